@@ -1,5 +1,9 @@
 //! Dispatches the requests that add jobs. Before admission, a request may have to wait for the start barrier
 //! (`joining.rs`) or for the verification of its token (`fencing.rs`).
+//!
+//! *Admission* checks a new job against the limits and its queue's policy. The *start barrier* holds requests back
+//! while a node that has just started catches up. THEN adds a job while it acknowledges another, and may present the
+//! worker's fencing *token*. A *unique* job has a key, which `Searches` first looks up on the other nodes.
 
 use super::FeatureSet;
 use super::job_commands::Context;
@@ -22,11 +26,11 @@ impl FeatureSet {
         request: Request<'_>,
         out: &mut Effects,
     ) {
-        let waits = self.joining.is_waiting();
+        let is_joining = self.joining.is_waiting();
         match request {
-            Request::AddJob(job) if waits => self.joining.hold(local, client, OwnedAdd::plain(job)),
-            Request::AddJobs(jobs) if waits => self.joining.hold(local, client, OwnedAdd::batch(*jobs)),
-            Request::AddUnique(job) if waits => self.joining.hold(local, client, OwnedAdd::unique(*job)),
+            Request::AddJob(job) if is_joining => self.joining.hold(local, client, OwnedAdd::plain(job)),
+            Request::AddJobs(jobs) if is_joining => self.joining.hold(local, client, OwnedAdd::batch(*jobs)),
+            Request::AddUnique(job) if is_joining => self.joining.hold(local, client, OwnedAdd::unique(*job)),
             Request::AddJob(job) => add::add_job(local, replicator, client, job, out),
             Request::AddJobs(jobs) => add::add_jobs(local, replicator, client, *jobs, out),
             Request::AddUnique(job) => {

@@ -1,5 +1,8 @@
 //! The peer's side of the start barrier (`joining.rs`). Answers the probes of a node that has just started. The last
 //! answer follows all the job ends and policies that the node has missed.
+//!
+//! A job *end* is the message that a job was acknowledged, cancelled or otherwise finished. A *holder* is a node with
+//! a replica, and must confirm each end.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -56,6 +59,8 @@ impl CatchUps {
     }
 
     /// Handles a probe from a node that has just joined or restarted.
+    ///
+    /// `is_last` marks the second kind of probe, whose answer must wait until everything was sent.
     pub(crate) fn probed(&mut self, local: &mut Local, node: NodeIndex, is_last: bool, out: &mut Effects) {
         local.nodes.note_running(node);
         if is_last {
@@ -69,6 +74,7 @@ impl CatchUps {
         }
     }
 
+    /// Sends each waiting node its next batch of ends, or its last answer once it has all ends and policies.
     pub(crate) fn continue_catch_ups(&mut self, local: &mut Local, policies: &Transfers, out: &mut Effects) {
         if self.passes.is_empty() || self.next_at > local.store.now {
             return;
@@ -80,6 +86,7 @@ impl CatchUps {
             else {
                 return false;
             };
+            // Pause if the node is behind with its confirmations, or has just been sent a full batch.
             if !pass.may_send_batch(&local.store, node) || send_ends(local, node, pass, out) == ENDS_PER_BATCH
             {
                 self.next_at = local.store.now + Millis(1);
@@ -99,8 +106,10 @@ impl CatchUps {
 /// Runs one batch of the scan, and returns how many ends were sent.
 fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effects) -> usize {
     if local.store.jobs.count_in(Phase::Ended) == 0 {
+        // There is no end to send. The default scan is a finished one.
         pass.scan = JobScan::default();
     }
+    // A placeholder records the end of a job that is unknown here, so any node may hold that job.
     let is_missed = |job: &Job| {
         job.phase == Phase::Ended
             && (job.is_ack_placeholder() || job.holders().contains(node))
@@ -114,6 +123,7 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
     missed.len()
 }
 
+/// Answers a probe. `follows_policies` marks the last answer.
 fn answer(local: &mut Local, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
     let reply = Message::ProbeReply { follows_policies, reached: local.nodes.reachable().len() };
     local.nodes.send_if_supported(NodeSet::only(node), &reply, out);

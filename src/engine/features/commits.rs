@@ -1,5 +1,9 @@
 //! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a deduplication key first claims the key in the
 //! whole cluster.
+//!
+//! A *prepared* job is stored, but not delivered until it is committed (`prepared.rs`). Of a job's *holders*, the
+//! nodes with a replica, only the *owner* may queue it; another holder first *acquires* it. A *status check* is a job
+//! that asks the application whether to commit.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::prepared;
@@ -33,9 +37,10 @@ pub(super) fn enqueue(
     };
     let phase = cx.local.store.jobs[index].phase;
     if is_prepared(&cx.local.store, id) {
-        let claims = phase != Phase::Replicating && cx.searches.claim_key(cx.local, index, client);
-        return (!claims).then(|| commit(cx, id));
+        let is_claiming_key = phase != Phase::Replicating && cx.searches.claim_key(cx.local, index, client);
+        return (!is_claiming_key).then(|| commit(cx, id));
     }
+    // A job that is being replaced by its dead letter, or by a job in another queue, must not be queued.
     let is_replaced = phase.is_held() && handoff::is_replaced(&cx.local.store, id);
     Some(
         !is_replaced
@@ -78,7 +83,9 @@ impl JobCommands {
         commit_elsewhere(cx.local, [job].into_iter(), cx.out);
         let is_done =
             match (cx.local.store.jobs.find(&job).filter(|_| is_prepared(&cx.local.store, &job)), holder) {
+                // No job holds the key.
                 (Some(_), None) => return self.submit(cx, job, caller, Act::Commit),
+                // Another job holds the key, so this one is a duplicate.
                 (Some(index), Some(holder)) if holder != job => {
                     cx.replicator.end_known(cx.local, index, EndReason::Dropped, cx.out)
                 }

@@ -2,6 +2,10 @@
 //!
 //! The dead letter's ID is derived from the job's. If both sides of a network partition dead-letter a job, they
 //! therefore create the same dead letter. It can also be found and withdrawn if a worker completes the job after all.
+//!
+//! The replacement is a *hand-off* (`replication/handoff.rs`), and the new job is the *successor*. A job's *holders*
+//! are the nodes with a replica, and its *extras* are its optional fields. A *redrive* sends a dead letter back. A
+//! *topic* is a queue whose jobs *fan out* into one job for each queue that is bound to it.
 
 use rand::Rng as _;
 
@@ -98,6 +102,7 @@ pub(super) fn dead_letter(
         let letter = admit_dead_letter(local, replicator, index, why);
         replicator.hand_off(local, index, letter, EndReason::Dead, out);
     } else {
+        // The disk has no space for the dead letter. Store the reason for `retry_dead_letter`, which the timer calls.
         local.store.change_extras(index, |jobs| jobs.set_extra(index, DEAD_LETTER_PENDING, &[why as u8]));
         let pause = Millis(1000 + local.rt.rng.next_u64() % MAX_JITTER.0);
         local.store.begin_hand_off(index, pause);
@@ -152,6 +157,8 @@ pub(super) fn dead_letter_expired(
         let letter = replicator.create_successor(local, letter, out);
         replica_sender::send_to_unconfirmed(local, letter, out);
     } else if is_recent {
+        // Create only a standby replica of the dead letter, which this node queues after `TAKEOVER_DELAY` at the
+        // earliest.
         let confirmed = job.replicas().confirmed();
         let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);
         let letter = local.make(letter);
@@ -207,6 +214,8 @@ pub(super) fn retry_dead_letter_fan_out(
     true
 }
 
+/// Whether a job may become a dead letter: it is not one already, is committed, and its queue's name fits in the
+/// metadata.
 fn can_dead_letter(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
     // A dead letter that passed through an older node has lost its metadata, and is recognized by its queue.
@@ -225,6 +234,7 @@ fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
     retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry())
 }
 
+/// Builds the draft of a job's dead letter. Its extras say why the job failed, and hold what a redrive must restore.
 fn admit_dead_letter(
     local: &mut Local,
     replicator: &Replicator,
@@ -260,6 +270,7 @@ fn admit_dead_letter(
     if is_bound_in_topic || store.jobs.extras(job).get(NO_FAN_OUT).is_some() {
         extras.set(HAD_NO_FAN_OUT, b"");
     }
+    // Store the TTL and the retry time only if the queue's policy would not restore them.
     let ttl = job.expires_at().since(job.ctime.millis() + store.jobs.first_delay(index));
     // Allow a margin of 1 %, because the creation time may come from another node's clock.
     if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
@@ -276,6 +287,7 @@ fn admit_dead_letter(
     admit_successor(local, replicator, index, id, letter)
 }
 
+/// Builds the draft of the job `id`, which replaces the job at `index`.
 fn admit_successor(
     local: &mut Local,
     replicator: &Replicator,

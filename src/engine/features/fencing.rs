@@ -4,6 +4,11 @@
 //! owner runs it, so a worker may reconnect to any node. If no owner answers, one of the other holders is asked to
 //! acquire the job and run the command. For THEN, the owner only verifies the token, and the client's node runs the
 //! command.
+//!
+//! A *token* is a number that grows with each delivery of a job. The *holders* of a job are the nodes with a replica.
+//! One of them is the *owner*, and another *acquires* the job to become that. THEN adds a job while it acknowledges
+//! another. Forwarded commands and their results are encoded as `Extras`, a list of tagged fields. A *legacy* node is
+//! too old to know owners.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};
@@ -96,6 +101,7 @@ impl Forwards {
 }
 
 impl Forwards {
+    /// Handles a client's command with a token: forwards it, runs it now, or runs it once the job is acquired.
     pub(crate) fn fenced(
         &mut self,
         cx: &mut Context<'_>,
@@ -172,10 +178,12 @@ impl Forwards {
         }
     }
 
+    /// Takes the THEN requests that may continue, each with its client if that is still connected.
     pub(super) fn take_verified(&mut self) -> Vec<(Option<ClientId>, OwnedAdd)> {
         std::mem::take(&mut self.verified)
     }
 
+    /// Sends a command to the nodes `asked`, and blocks its client until the round ends.
     fn forward(&mut self, local: &mut Local, worker: ForwardedCommand, asked: NodeSet, out: &mut Effects) {
         let (id, command) = (worker.id, worker.command.0.clone());
         let deadline =
@@ -188,6 +196,8 @@ impl Forwards {
             if command.get(HOLDER).is_some() { asked } else { asked.without(local.nodes.lagging()) };
         let request = self.rounds.begin(Some(worker), asked, awaited, deadline);
         local.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
+        // This node takes part in every round, and has nothing to add. If no other node is awaited, that ends the
+        // round.
         if let Some(gathered) = self.rounds.reply(request, NodeIndex::MYSELF, |_| {}) {
             return self.end_forward(local, gathered, out);
         }
@@ -221,6 +231,7 @@ impl Forwards {
                 local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
             }
             (None, reply) => local.rt.blocked.answer(client, reply.unwrap_or(stale), out),
+            // The owner has answered VERIFY: the token is out of date.
             (Some(_), Some(Reply::Int(0))) => local.rt.blocked.answer(client, stale, out),
             (Some(mut then), reply) => {
                 // A request that keeps its token succeeds only as the repetition of one that has succeeded.
@@ -250,6 +261,7 @@ impl Forwards {
         worker.was_silent |= !silent.is_empty()
             || !peers(local).contains_all(possible_peers(local))
             || !collect::knows_all_members(local);
+        // Ask a node that has said that it holds the job. If there is none and some were silent, ask the legacy nodes.
         let legacy = if silent.is_empty() {
             silent
         } else {
@@ -295,6 +307,7 @@ impl Forwards {
         }
     }
 
+    /// Ends the rounds whose deadline has passed, and marks the nodes that did not answer as lagging.
     pub(super) fn time_out_forwards(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(gathered) = self.rounds.pop_overdue(local.store.now) {
             if let Gathered::Partial(_, silent) = &gathered {
@@ -381,6 +394,7 @@ fn asked_with(local: &Local, sender: NodeIndex, command: &Extras<'_>) -> NodeSet
     silent.chain([sender]).fold(local.nodes.responsive(), |nodes, node| nodes.without(NodeSet::only(node)))
 }
 
+/// Sends the result of a forwarded command to the node that forwarded it.
 pub(super) fn send_result(
     local: &mut Local,
     to: &NodeId,
@@ -400,6 +414,7 @@ pub(super) fn send_result(
     local.nodes.send_if_supported(to, &Message::Forwarded { job, request, result }, out);
 }
 
+/// Returns the members to which a command can be forwarded now.
 fn peers(local: &Local) -> NodeSet {
     local.nodes.responsive().intersection(local.nodes.members_with(Features::EXTENSIONS))
 }

@@ -2,6 +2,10 @@
 //!
 //! A holder that is not the owner first acquires the job, which takes a round trip, and then runs the command. A node
 //! without a replica forwards the command (`commits.rs`, `fencing.rs`).
+//!
+//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue and deliver it. A command
+//! that waits here is *parked* until `job_acquired` runs it. `Phase::is_parked` means something else: that a job waits
+//! for its commit or its fan-out, and so cannot be with a worker.
 
 use std::collections::BTreeMap;
 
@@ -59,9 +63,12 @@ pub(crate) struct JobCommands {
     tallies: BTreeMap<ClientId, Tally>,
 }
 
+/// The progress of a command on several jobs.
 #[derive(Debug, Default)]
 struct Tally {
+    /// How many jobs the command has changed so far.
     count: i64,
+    /// How many jobs have no result yet.
     open: usize,
 }
 
@@ -136,6 +143,7 @@ impl JobCommands {
         commits::commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let mut tally = Tally::default();
         for id in job_ids(ids).filter(|id| !commits::is_committed(&cx.local.store, id)).collect::<Vec<_>>() {
+            // The outer `None` means that the job is being acquired, and the inner one that its key is being claimed.
             let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, Some(client), false));
             if result.is_none() {
                 self.park(id, Caller::Counting(client), Act::Enqueue);
@@ -148,6 +156,7 @@ impl JobCommands {
         self.begin_tally(cx, client, tally);
     }
 
+    /// Replies with the count if all jobs have their result. Otherwise blocks the client until they do.
     fn begin_tally(&mut self, cx: &mut Context<'_>, client: ClientId, tally: Tally) {
         if tally.open == 0 {
             return cx.out.reply(client, Reply::Int(tally.count));
@@ -179,6 +188,8 @@ impl JobCommands {
         }
     }
 
+    /// Runs a command on a job that this node owns or does not have. Answers the caller, unless the result comes
+    /// later.
     fn run(&mut self, cx: &mut Context<'_>, id: JobId, caller: Caller, act: Act) {
         let client =
             if let Caller::Client(client) | Caller::Counting(client) = caller { Some(client) } else { None };
@@ -201,6 +212,7 @@ impl JobCommands {
         reply.into_iter().for_each(|reply| self.answer(cx, id, caller, reply));
     }
 
+    /// Passes a command's result for one job to its caller.
     pub(super) fn answer(&mut self, cx: &mut Context<'_>, job: JobId, caller: Caller, reply: Reply) {
         match caller {
             Caller::Client(client) => cx.local.rt.blocked.answer(client, reply, cx.out),

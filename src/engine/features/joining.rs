@@ -13,6 +13,8 @@
 //!    (`catch_up.rs`).
 //!
 //! It waits for every peer, except those that refuse its connection or are silent for [`PEER_TIMEOUT`].
+//!
+//! The *driver* is the event loop that calls the engine. A *stall* is a time in which this process did not run.
 
 use std::collections::VecDeque;
 
@@ -61,7 +63,9 @@ struct Wait {
     /// When the peers that have not sent everything are asked again, in case a link has lost the request.
     repeat_at: UnixMillis,
     probe_at: UnixMillis,
+    /// Whether this node was alone before, and so has yet to meet all members.
     is_new_member: bool,
+    /// Whether this node has jobs from before its restart or stall.
     has_restored_jobs: bool,
     /// The peers that were asked for their policies, and those that have sent everything.
     asked: NodeSet,
@@ -123,6 +127,7 @@ impl Joining {
         }
     }
 
+    /// Raises the barrier, or restarts the wait if it is already raised.
     fn begin(&mut self, local: &mut Local, is_new_member: bool) {
         let (now, none) = (local.store.now, NodeSet::EMPTY);
         // Held requests keep their deadline.
@@ -189,6 +194,7 @@ impl Joining {
         let connected = self.held.drain(..).filter(|held| local.rt.blocked.remove(held.client).is_some());
         connected
             .map(|Held { client, mut request, deadline }| {
+                // Pass on what is left of the request's timeout.
                 if !deadline.is_never() {
                     request.job_mut().timeout = deadline.since(now).max(Millis(1));
                 }
@@ -208,6 +214,7 @@ impl Joining {
         let Some(wait) = &mut self.wait else { return };
         wait.reached_by_peers = wait.reached_by_peers.max(reached);
         if !wait.synced.contains(sender) {
+            // The peer is still sending, so extend the wait, up to a node timeout in total.
             let latest = wait.began + local.rt.settings.node_timeout;
             wait.until = wait.until.max(latest.min(local.store.now + PEER_TIMEOUT));
         }
@@ -225,6 +232,7 @@ impl Joining {
 }
 
 impl Wait {
+    /// Whether every peer that may be up has sent everything, and a new member reaches as many nodes as its peers do.
     fn is_over(&self, local: &Local) -> bool {
         let maybe_up = local.nodes.maybe_up();
         if maybe_up.is_empty() {
@@ -235,6 +243,7 @@ impl Wait {
             && (!self.is_new_member || local.nodes.reachable().len() >= self.reached_by_peers)
     }
 
+    /// Probes the peers that have not sent everything. A new member also pings one, to learn of the other members.
     fn probe(&mut self, local: &mut Local, out: &mut Effects) {
         let awaited = local.nodes.linked().without(self.synced);
         local.nodes.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
@@ -250,6 +259,7 @@ impl Wait {
     }
 }
 
+/// Starts step 2 with a peer: asks for its policies, and sends the probe whose answer follows them.
 fn ask_for_everything(local: &mut Local, peer: NodeIndex, out: &mut Effects) {
     gossip::ask_for_policies(local, peer, out);
     local.nodes.send_if_supported(NodeSet::only(peer), &Message::Probe { follows_policies: true }, out);

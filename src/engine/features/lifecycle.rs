@@ -79,6 +79,7 @@ impl FeatureSet {
         times.into_iter().flatten().min().map(|at| at.max(local.store.now))
     }
 
+    /// Runs one bounded batch of each feature's due work.
     pub(crate) fn do_feature_work(
         &mut self,
         local: &mut Local,

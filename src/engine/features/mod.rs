@@ -46,10 +46,13 @@ use waitjob::EndWaits;
 /// The state of all features.
 #[derive(Default)]
 pub(crate) struct FeatureSet {
+    /// WAITJOB.
     pub(crate) end_waits: EndWaits,
     pub(crate) schedules: Schedules,
+    /// Bound queues with `idle-delete`.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) purges: Purges,
+    /// QLEN, QSTAT and QSCAN with GLOBAL.
     pub(crate) questions: Questions,
     pub(crate) pages: Pages,
     pub(crate) bulk: BulkOperations,
@@ -59,10 +62,13 @@ pub(crate) struct FeatureSet {
     pub(crate) readings: RetainedReads,
     pub(crate) resumption: Resumption,
     pub(crate) missed_bindings: MissedBindings,
+    /// Workers' commands that were forwarded to the owner of their job.
     pub(crate) forwards: Forwards,
     pub(crate) catch_ups: catch_up::CatchUps,
     pub(crate) commands: job_commands::JobCommands,
     pub(crate) joining: Joining,
+    /// Policies that are being sent to other nodes.
     pub(crate) transfers: Transfers,
+    /// The agreement on dropping the tombstones of deleted policies.
     pub(crate) deletions: Deletions,
 }

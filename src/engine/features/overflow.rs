@@ -22,26 +22,28 @@ const MAX_PER_CALL: usize = 1000;
 pub(crate) fn enforce_capacity(
     local: &mut Local,
     replicator: &mut Replicator,
-    name: QueueId,
+    queue_id: QueueId,
     out: &mut Effects,
 ) {
-    if local.store.queues.queue(name).is_some_and(|queue| queue.has_excess()) {
-        end_excess(local, replicator, name, out);
+    if local.store.queues.queue(queue_id).is_some_and(|queue| queue.has_excess()) {
+        end_excess(local, replicator, queue_id, out);
     }
 }
 
+/// Ends the jobs for which no space can be made (the misfits) first, and then those that the overflow policy selects.
 #[cold]
-fn end_excess(local: &mut Local, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+fn end_excess(local: &mut Local, replicator: &mut Replicator, queue_id: QueueId, out: &mut Effects) {
     let store = &mut local.store;
-    store.update_policy_now(name);
-    let misfits = store.queues.queue_mut(name).map_or(Vec::new(), |queue| queue.take_unfitting(&store.jobs));
+    store.update_policy_now(queue_id);
+    let misfits =
+        store.queues.queue_mut(queue_id).map_or(Vec::new(), |queue| queue.take_unfitting(&store.jobs));
     let mut misfits = misfits.into_iter().map(|index| store.jobs[index].id).collect::<Vec<_>>().into_iter();
     for _ in 0..MAX_PER_CALL + misfits.len() {
-        let queue = local.store.queues.queue(name);
+        let queue = local.store.queues.queue(queue_id);
         let Some((next, overflow)) = queue.and_then(|queue| queue.excess(&local.store.jobs)) else { return };
         let index = misfits.find_map(|id| local.store.jobs.find(&id)).unwrap_or(next);
         if is_spared(&local.store, index) {
-            return local.store.queues.open(name, local.store.now).tolerate_excess();
+            return local.store.queues.open(queue_id, local.store.now).tolerate_excess();
         }
         if overflow == Overflow::Dead
             && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::NoRoom, out)
@@ -57,6 +59,8 @@ fn end_excess(local: &mut Local, replicator: &mut Replicator, name: QueueId, out
 /// its exact name.
 fn is_spared(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
-    let is_own = |field| store.queues.policies.is_set_exactly(store.queues.name(job.queue), field);
-    is_derived(store.jobs.extras(job)) && !is_own(PolicyField::MaxLength) && !is_own(PolicyField::MaxBytes)
+    let has_own_limit = |field| store.queues.policies.is_set_exactly(store.queues.name(job.queue), field);
+    is_derived(store.jobs.extras(job))
+        && !has_own_limit(PolicyField::MaxLength)
+        && !has_own_limit(PolicyField::MaxBytes)
 }

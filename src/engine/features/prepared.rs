@@ -8,6 +8,9 @@
 //! The due time of each check is derived from the job's creation time, and its ID from its number, so a new owner of
 //! the job does not repeat a check. Until the commit, the job's `additional_deliveries` counts the checks that were
 //! added.
+//!
+//! A job's *holders* are the nodes with a replica. Its *owner* is the one that runs its timer, and *announces* changes
+//! to the others. Its *key* is its deduplication key.
 
 use super::topics::fan_out;
 use crate::bus::Counts;
@@ -55,6 +58,7 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Stat
         if at > now {
             return (Some(StatusCheck { number, next_at: at }), at);
         }
+        // The interval no longer grows, so compute the remaining checks instead of looping over them.
         if pause >= MAX_CHECK_INTERVAL {
             let further = now.since(at).0 / pause.0 + 1;
             let next_at = at + Millis(further * pause.0);
@@ -123,10 +127,12 @@ pub(crate) fn check_on_prepared(
         return;
     }
     let checks = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
+    // If the check's queue is a topic without capacity, try again within a second.
     if check_due.is_some() && check_fan_out_capacity(&local.store, &checks, index).is_err() {
         return local.store.set_due(index, Due::In(next_at.since(local.store.now).min(Millis(1000))));
     }
     local.store.set_due(index, Due::In(next_at.since(local.store.now)));
+    // Log the job's new due time and counters.
     local.store.journal.mark_changed(index, Change::Standing);
     if let Some(check_due) = check_due {
         let mut job = local.store.jobs.marks(index);
@@ -136,6 +142,8 @@ pub(crate) fn check_on_prepared(
     }
 }
 
+/// Adds the job that asks about a prepared job, unless it exists or has existed. It expires when the next check is
+/// due.
 fn add_status_check(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -205,6 +213,7 @@ pub(crate) fn withdraw_status_checks(
     }
 }
 
+/// Derives the ID of a job's status check with this number, which is the same on every node.
 fn status_check_id(job: &JobId, queue: &[u8], number: u32) -> JobId {
     job.derive(Derivation::Question, &[queue, &number.to_le_bytes()].concat())
 }

@@ -1,5 +1,9 @@
 //! ADDJOB … REPLACE: the owner of the old job suspends it before the new one is added, so that a running job is never
 //! cancelled.
+//!
+//! The node that adds the new job has found the old one by its deduplication *key*. It calls `suspend_for_key`, and
+//! `resume_suspended` if the old job is to stay after all. The *owner*, the one node that may deliver the old job,
+//! then runs `suspend`, `resume` or `reschedule`.
 
 use super::FeatureSet;
 use super::job_commands::{Caller, Context};
@@ -25,10 +29,12 @@ const POSTPONED: i64 = 1 << 16;
 const SUSPENSION: Millis = Millis(2000);
 
 impl FeatureSet {
+    /// Has the owner of `job` suspend it. The result arrives as an event for the search of `key`.
     pub(crate) fn suspend_for_key(&mut self, cx: &mut Context<'_>, key: KeyMark, job: JobId) {
         self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Key(key), (SUSPEND, None));
     }
 
+    /// Undoes a suspension, if it has changed anything and is still in effect.
     pub(crate) fn resume_suspended(&mut self, cx: &mut Context<'_>, job: JobId, how: Suspension) {
         let now = cx.local.store.now;
         let command = match how {
@@ -41,6 +47,9 @@ impl FeatureSet {
 }
 
 /// Keeps a job from being delivered for [`SUSPENSION`], unless a worker already has it.
+///
+/// Returns `RUNNING` if it is too late, `DEQUEUED` if the job was taken out of its queue, `POSTPONED` if its timer was
+/// extended, and `HELD` if nothing was changed.
 pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
     let Some(index) = store.jobs.find(id) else { return Reply::NoJob };
     let job = &store.jobs[index];

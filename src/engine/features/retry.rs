@@ -2,6 +2,9 @@
 //!
 //! The job is retried after a growing backoff. It is dead-lettered when it has used up its deliveries, when a worker
 //! rejects it permanently, or when its time to live would end before the next attempt.
+//!
+//! A *lease* is the time for which a worker has a job. To *dead-letter* a job is to set it aside in another queue.
+//! Only a job's *owner*, one of the nodes with a replica, handles its failures. *Extras* are a job's optional fields.
 
 use rand::Rng as _;
 
@@ -53,19 +56,20 @@ pub(crate) fn nack_job(
         return postpone(local, replicator, index, failure.delay.unwrap_or(Millis(0)), out);
     }
     record_attempt(&mut local.store, index, FailureCause::Nack, failure.reason.unwrap_or_default());
-    let name = local.store.jobs[index].queue;
+    let queue_id = local.store.jobs[index].queue;
     // The name must outlive this job, which may be the last one that refers to it.
-    local.store.queues.retain(name);
-    let given_back = failure.dead
-        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Rejected, out)
-        || {
-            local.store.take_out_of_queue(index);
-            try_again_later(local, replicator, index, Cause::Nack, failure.delay, out)
-        };
-    if given_back {
-        local.store.queues.open(name, local.store.now).count_nack();
+    local.store.queues.retain(queue_id);
+    let is_dead_lettered =
+        failure.dead && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Rejected, out);
+    if !is_dead_lettered {
+        local.store.take_out_of_queue(index);
     }
-    local.store.queues.release(name);
+    let given_back =
+        is_dead_lettered || try_again_later(local, replicator, index, Cause::Nack, failure.delay, out);
+    if given_back {
+        local.store.queues.open(queue_id, local.store.now).count_nack();
+    }
+    local.store.queues.release(queue_id);
     given_back
 }
 
@@ -78,6 +82,7 @@ fn postpone(
     delay: Millis,
     out: &mut Effects,
 ) -> bool {
+    // A job that was cancelled while its worker had it ends instead of returning.
     if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
         return replicator.end_known(local, index, EndReason::Cancelled, out);
     }
@@ -116,6 +121,7 @@ pub(super) fn dead_letter_if_exhausted(
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
+    // The range starts at 1 because a limit of 0 means no limit.
     (1..=local.store.jobs.failures(index)).contains(&retry_rules(&local.store, index).max_deliveries)
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Exhausted, out)
 }
@@ -143,9 +149,11 @@ fn try_again_later(
     requested_delay: Option<Millis>,
     out: &mut Effects,
 ) -> bool {
+    // A job that was cancelled while its worker had it is not retried.
     if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
         return replicator.end_known(local, index, EndReason::Cancelled, out);
     }
+    // The count includes the delivery that has just failed.
     let (failures, rules) =
         (local.store.jobs.failures_with(index, true).max(1), retry_rules(&local.store, index));
     if rules.max_deliveries > 0

@@ -28,5 +28,8 @@ pub(super) fn make_space_for_task<T: UserTask>(
         return true;
     }
     let ended = tasks.iter().position(|task| !task.is_running() && (!is_at_limit || is_own(task)));
-    ended.map(|at| tasks.remove(at)).is_some() || !is_at_limit
+    if let Some(at) = ended {
+        tasks.remove(at);
+    }
+    ended.is_some() || !is_at_limit
 }

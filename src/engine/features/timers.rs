@@ -1,5 +1,9 @@
 //! Handles the timer of a job: expiry, the end of a delay, lease or backoff, and protocol retries. Also resumes the
 //! jobs that were suspended by a pause or a failing disk.
+//!
+//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue it. A *legacy* holder is
+//! too old to know owners. A *tombstone* is a short-lived record that keeps a late replica from reviving a removed
+//! job. A *topic* is a queue whose jobs *fan out* into the queues that are bound to it.
 
 use super::topics::fan_out;
 use super::{dead_letter, retry};
@@ -40,6 +44,7 @@ impl Resumption {
         }
     }
 
+    /// Runs one batch of the scan, if it is running.
     pub(super) fn resume_suspended_jobs(&mut self, store: &mut Store) {
         if !self.has_work() {
             return;
@@ -105,6 +110,7 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
         // may replicate it here.
         return local.store.remove_with_tombstone(index);
     }
+    // All holders see the expiry, but only one counts it.
     let is_responsible = is_counted_here(local, index);
     let is_dead = dead_letter::dead_letter_expired(local, replicator, index, is_responsible, out);
     let why = if is_dead { EndReason::Dead } else { EndReason::Expired };
@@ -121,9 +127,11 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
     }
 }
 
+/// Handles the timer of a job that this node owns, and that is neither queued nor ended. Usually queues the job.
 fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let now = local.store.now;
     let mut job = local.store.jobs.marks(index);
+    // The job is not due yet. The timer may have fired to report its state to the other holders.
     if job.requeue_at() > now {
         if job.set_todo(Todo::Announce, false) {
             ownership::report(local, local.store.jobs[index].holders(), index);
@@ -135,6 +143,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         let policy = local.store.policy_of(index);
         (policy.pause.input && !is_at_most_once, policy.is_topic())
     };
+    // The calls in the guards act on the job, and return true if that has settled it.
     let cause = match phase {
         Phase::Leased if !is_at_most_once => return retry::on_lease_expired(local, replicator, index, out),
         Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(local, index, out) => return,

@@ -4,6 +4,9 @@
 //! holder that was polled notifies it of the end. Polls are repeated, quickly at first and then every second, because
 //! messages and holders can be lost. A wait for thousands of jobs polls less often. A job that no node knows is
 //! reported as unknown.
+//!
+//! A job's *holders* are the nodes with a replica. Its *outcome* is the record of how it ended, with its result. A
+//! holder keeps a *subscription* for the nodes that have polled it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -38,6 +41,7 @@ const ROW_BYTES: usize = size_of::<(JobId, JobEnd)>();
 /// What the other nodes have answered about an unfinished job.
 #[derive(Clone, Copy, Debug, Default)]
 struct Answers {
+    /// How many polls in a row no holder has answered.
     unanswered: u8,
     /// A holder has answered the last poll.
     is_held: bool,
@@ -79,6 +83,7 @@ impl Wait {
         self.open.is_empty() || (self.any && !self.ended.is_empty()) || self.ended_bytes > out.reply_limit()
     }
 
+    /// Moves a job from `open` to `ended` and copies its outcome into `results`. Does nothing if it has not ended.
     fn note_end(&mut self, store: &mut Store, results: &mut Results, id: JobId) {
         let Some(outcome) = outcome_of(store, id) else { return };
         self.open.remove(&id);
@@ -220,6 +225,7 @@ impl EndWaits {
         }
         ended.into_iter().for_each(|id| wait.note_end(&mut local.store, &mut self.results, id));
         closed.iter().for_each(|id| _ = wait.open.remove(id));
+        // With fewer jobs than the limit, this poll has reached the last one. Schedule the next poll.
         if polled < most {
             (wait.poll_at, wait.polled_to) = (local.store.now + POLL_BACKOFF.delay(wait.polls), None);
             wait.polls = wait.polls.saturating_add(1);
@@ -246,6 +252,7 @@ impl EndWaits {
             let (nodes, until) = (self.unsubscribe(&mut local.store, id), local.store.now + SUBSCRIPTION_TTL);
             self.subscriptions.insert(id, (nodes.union(NodeSet::only(sender)), until));
             self.expiries.insert((until, id));
+            // A watched job leaves an outcome when it ends. No local client stands behind this watch.
             local.store.outcomes.watch(id, ClientId::NOBODY);
             local.store.memory.extend(&mut self.for_subscriptions, JOB_BYTES);
             local.store.agenda.work_by(until);
@@ -361,6 +368,7 @@ fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Clai
     let (mut claim, mut last, mut jobs) = (Claim::default(), None, 0);
     for id in request.ids.iter().filter_map(|text| JobId::parse(text).ok()) {
         let queue = store.queue_of(&id).or(payer).or(last);
+        // Charge each run of jobs from the same queue at once.
         if last.is_some() && queue != last {
             claim.add(store, last, Cost::wait(std::mem::take(&mut jobs) * JOB_BYTES));
         }

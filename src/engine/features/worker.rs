@@ -1,4 +1,7 @@
 //! The commands that move a job between its queue and a worker: DEQUEUE and WORKING.
+//!
+//! A *lease* is the time for which a worker has a job. Only a job's *owner*, one of the nodes with a replica, changes
+//! the job, and *announces* the change to the others.
 
 use crate::bus::Counts;
 use crate::engine::api::{Refusal, Reply};
@@ -38,6 +41,8 @@ pub(crate) fn working(
     if job.phase == Phase::Ended {
         return local.store.tombstones.refusal_for_ended(id, Refusal::Acked, local.store.now);
     }
+    // Limit how long a job can be kept by renewals: to the queue's `working-limit`, or else to half of its lifetime
+    // unless the worker names a lease.
     match local.store.queues.policy(job.queue).working_limit {
         None if lease.is_none()
             && is_half_over(job, local.store.jobs.first_delay(index), local.nodes.me(), local.store.now) =>
@@ -63,6 +68,7 @@ pub(crate) fn working(
         }
         local.store.take_out_of_queue(index);
         local.store.set_due(index, Due::Renewed(lease));
+        // Log the job's new phase and due time.
         local.store.journal.mark_changed(index, Change::Standing);
         progress.iter().for_each(|text| local.store.set_progress(index, text));
         local.store.announce(index, Counts::NONE);

@@ -3,6 +3,11 @@
 //! Each node handles only the jobs that it is responsible for, so that none is handled twice, and reports its count at
 //! the end. Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum if all members report within a
 //! minute and none has skipped a job. Otherwise it gets the error PARTIAL, and work that has begun continues.
+//!
+//! An *operation* is one client's command, and a *task* is one node's part of it. A *dead letter* is a failed job that
+//! was set aside in another queue, and to *redrive* it is to send it back. That is a *hand-off*: the job is replaced
+//! by a successor, and is *in transit* until its other holders have confirmed that. A *spilled* body is on disk, and
+//! must be read before it can be searched.
 
 use std::collections::VecDeque;
 
@@ -120,6 +125,7 @@ pub(crate) struct BulkOperations {
 
 impl BulkOperations {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        // Time 0 means at once.
         let turn = self.turns.is_due().then_some(UnixMillis(0));
         self.tasks.iter().map(|task| task.next_at).chain(self.counts.next_deadline()).chain(turn).min()
     }
@@ -218,6 +224,7 @@ impl BulkOperations {
     ) {
         let asked_by = local.nodes.id(sender);
         local.store.agenda.work_by(local.store.now + PAUSE);
+        // For dead letters, fix the latest creation time of the jobs that exist now, in any queue.
         let created_until = if search.dead { local.store.close_generation(b"*") } else { Ctime(u64::MAX) };
         let is_draining = local.nodes.is_leaving()
             && local.store.jobs.len() as u64 > local.store.jobs.count_in(Phase::Ended);
@@ -290,6 +297,7 @@ impl BulkOperations {
         }
     }
 
+    /// Sends a finished task's result to the node that began the operation, which may be this one.
     fn report_count(
         &mut self,
         local: &mut Local,
@@ -336,6 +344,8 @@ impl BulkOperations {
     }
 }
 
+/// Finds a task's next jobs, and enqueues or cancels them. `reads` has the spilled bodies that were read for this
+/// batch.
 fn run_batch(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -361,6 +371,7 @@ fn run_batch(
     };
     let mut found = Vec::new();
     if let Some(id) = Criteria::decode(&task.search.text).job_id() {
+        // One job is looked up directly. The default scan is a finished one.
         scan = JobScan::default();
         // Also try the derived IDs, because a worker's log shows the ID from before the job became a dead letter.
         let ids = [id].into_iter().chain(task.search.dead.then(|| id.later_ids()).into_iter().flatten());
@@ -374,6 +385,7 @@ fn run_batch(
             found.len() < MOST_AT_ONCE && !matcher.is_exhausted()
         });
     }
+    // If bodies have to be read first, discard this attempt. `resume_bulk` repeats it from the same position.
     if reads.fetch_missing(|| Purpose::Bulk { asked_by: task.asked_by, request: task.request }, out) {
         task.next_at = local.store.now + READ_TIMEOUT;
         return;
@@ -410,6 +422,8 @@ fn queue_now(
     out: &mut Effects,
 ) -> Result<bool, Refusal> {
     let Some(index) = local.store.jobs.find(id) else { return Ok(false) };
+    // Only the owner may queue a job, so take it over first. A parked job is not taken: it awaits its commit or
+    // fan-out.
     if !local.store.jobs[index].is_owned()
         && !local.store.jobs[index].phase.is_parked()
         && !replicator.seize(local, index)
@@ -418,8 +432,11 @@ fn queue_now(
     }
     Ok(match local.store.jobs[index].phase {
         Phase::Queued if is_letter => {
-            let home = dead_letter_source(local.store.jobs.extras_at(index)).map(<[u8]>::to_vec);
-            home.map(|home| moving::move_job(local, replicator, index, &home, out)).transpose()?.is_some()
+            let source_queue = dead_letter_source(local.store.jobs.extras_at(index)).map(<[u8]>::to_vec);
+            source_queue
+                .map(|source_queue| moving::move_job(local, replicator, index, &source_queue, out))
+                .transpose()?
+                .is_some()
         }
         Phase::Delayed
         | Phase::BackingOff
@@ -451,6 +468,7 @@ fn answer_count(local: &mut Local, turns: &mut Turns, gathered: Gathered<Operati
     answer(local, client, tally.jobs, cause, out);
 }
 
+/// Replies with the number of jobs, or with PARTIAL if there is a `cause`. Does nothing if the client has left.
 fn answer(
     local: &mut Local,
     client: Option<ClientId>,

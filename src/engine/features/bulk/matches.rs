@@ -61,6 +61,7 @@ impl Matches {
         let (slots, queue) = (store.agenda.scan_slots.take(), store.queues.find(queue));
         let waits = |job: &Job| Some(job.queue) == queue && job.phase == Phase::Queued;
         let by_body = self.filter.as_ref().filter(|filter| filter.reads_body()).zip(self.scan.cursor());
+        // If the filter reads bodies, stop before the first job whose body has yet to be read from disk.
         let end = by_body.and_then(|(filter, cursor)| store.filterable_slots((cursor, slots), filter, waits));
         let jobs = &store.jobs;
         let verdict = |job: &Job| {
@@ -122,6 +123,7 @@ impl Shipments {
     pub(crate) fn need_matches(&mut self, local: &mut Local, sender: NodeIndex, queue: &[u8], filter: &[u8]) {
         let to = local.nodes.id(sender);
         let is_known = self.0.iter().any(|shipment| shipment.to == to && *shipment.queue == *queue);
+        // Ignore the request if its filter cannot be parsed, its shipment is running, or there are too many shipments.
         if let Ok(filter) = (!filter.is_empty()).then(|| Filter::parse(filter)).transpose()
             && !is_known
             && self.0.len() < MOST_SHIPMENTS
@@ -137,9 +139,11 @@ impl Shipments {
         }
     }
 
+    /// Advances the due shipments, beginning with those that have been due longest.
     pub(crate) fn continue_shipping(&mut self, local: &mut Local, out: &mut Effects) {
         let mut shipments = std::mem::take(&mut self.0);
         shipments.sort_by_key(|shipment| shipment.next_at);
+        // Keep the shipments that are not due, that get no turn in this call, or that have not ended after their turn.
         let mut turns = 0..SHIPMENTS_AT_ONCE;
         shipments.retain_mut(|shipment| {
             shipment.next_at > local.store.now || turns.next().is_none() || ship_some(local, shipment, out)

@@ -13,6 +13,9 @@
 //! unreachable at the end, or if this node begins to leave, because a leaving node must not fetch jobs. It is also
 //! partial if it skips a job: a dead letter whose source queue the user may not write to, or a job whose body the
 //! filter needs but cannot read.
+//!
+//! A *dead letter* is a failed job that was set aside in another queue. A *successor* is the new job that replaces a
+//! moved one, which is *in transit* until its other holders have confirmed that. *Extras* are a job's optional fields.
 
 use std::collections::BTreeSet;
 
@@ -91,6 +94,7 @@ struct Task {
     from: Box<[u8]>,
     /// The destination. `None` redrives each dead letter to its source queue.
     to: Option<Box<[u8]>>,
+    /// The user and its permissions, if it is restricted to some queues.
     restriction: Option<Box<Restriction>>,
     /// Whether a job was skipped because the user may not write to its destination, or another node cannot read its
     /// body.
@@ -99,6 +103,7 @@ struct Task {
     matches: Option<Matches>,
     /// Jobs created after this time are not moved.
     created_until: Ctime,
+    /// How many more jobs may be moved.
     left: u64,
     /// The interval between two jobs at the requested rate, in nanoseconds. `next_job_at` has the same unit.
     nanos_apart: u64,
@@ -117,6 +122,7 @@ struct Task {
     /// The nodes that have sent all their jobs.
     shipped: NodeSet,
     next_at: UnixMillis,
+    /// When the task last found a job. Time spent searching or collecting moves it forward.
     last_job_at: UnixMillis,
     collection: Collection,
 }
@@ -160,6 +166,8 @@ impl Moves {
                     return Reply::Refused(Refusal::TooManyMoves);
                 }
                 local.store.spill.for_filters.forget_failed_reads();
+                // Fix the latest creation time of the jobs that exist now. Jobs that are added from here on get later
+                // times.
                 let created_until = local.store.close_generation(from);
                 // Without RATE, backdate the start so that the first batch is moved immediately.
                 let (rate, start) = if *rate == 0 {
@@ -201,6 +209,7 @@ impl Moves {
         }
     }
 
+    /// Builds the reply that reports the state of the task at index `at`, and what it waits for, if anything.
     fn state_of_move(&self, local: &Local, at: usize) -> Reply {
         let (store, task) = (&local.store, &self.tasks[at]);
         let in_transit = task.in_transit.iter().any(|id| handoff::is_in_transit(local, id));
@@ -261,10 +270,11 @@ impl Moves {
     }
 }
 
+/// Moves a task's next batch of jobs, as far as its rate and the step's budget allow, and sets when it runs next.
 fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
-    let now = local.store.now.0.saturating_mul(NANOS_PER_MS);
+    let now_nanos = local.store.now.0.saturating_mul(NANOS_PER_MS);
     // Limit the rate credit, so that idle time does not cause a burst.
-    task.next_job_at = task.next_job_at.max(now.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
+    task.next_job_at = task.next_job_at.max(now_nanos.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
     task.next_at = local.store.now + ASK_EVERY;
     task.in_transit.retain(|id| handoff::is_in_transit(local, id));
     let began = local.store.agenda.effort;
@@ -275,7 +285,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         if is_collecting(local, task, out) {
             return;
         }
-        if task.next_job_at > now {
+        if task.next_job_at > now_nanos {
             task.next_at = UnixMillis(task.next_job_at.div_ceil(NANOS_PER_MS)).max(local.store.now + TICK);
             return;
         }
@@ -300,6 +310,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         let is_final = |why: &mut Refusal| {
             *why == capacity::NEVER_FITS || *why == Refusal::BodyBeingRead && is_unreadable()
         };
+        // Skip a job that can never be moved. After any other refusal, the same job is tried again later.
         if task.refusal.take_if(is_final).is_some() {
             task.refused.insert(local.store.jobs[job].id);
             continue;
@@ -362,6 +373,7 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
             task.has_skipped = true;
             return None;
         }
+        // A job waits while an earlier job of its group is queued elsewhere, and so is only a standby replica here.
         let is_early = keeps_order
             && store.jobs.member(index).is_some_and(|member| {
                 store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
@@ -444,17 +456,17 @@ pub(crate) fn move_job(
         retry: Some(job.retry()),
         ..admit::derived_job(&local.store, index, to, local.store.jobs.extras(job).for_another_job())
     };
-    let home = original_queue(&next.extras).map(<[u8]>::to_vec);
-    let is_home = home.as_deref() == Some(to);
-    if let Some(home) =
-        home.filter(|_| is_home || (next.extras.get(DEAD_LETTER).is_some() && !to.ends_with(DEAD_SUFFIX)))
+    let source_queue = original_queue(&next.extras).map(<[u8]>::to_vec);
+    let is_redrive = source_queue.as_deref() == Some(to);
+    if let Some(source_queue) = source_queue
+        .filter(|_| is_redrive || (next.extras.get(DEAD_LETTER).is_some() && !to.ends_with(DEAD_SUFFIX)))
     {
         next.retry = next.extras.number(ORIGINAL_RETRY).map(|retry| Span32::new(Millis(retry)));
         // In a queue other than its source, the job may be parked for inspection. It keeps at least the dead letter's
         // remaining TTL, and can still be redriven later.
         next.ttl = Some(left.max(local.store.queues.policy_named(to).ttl.millis()));
         next.extras.remove(DEAD_LETTER);
-        if is_home {
+        if is_redrive {
             next.ttl = next.extras.number(ORIGINAL_TTL).map(Millis);
             // Do not fan out again, because the other bound queues have already received their jobs.
             if next.extras.get(HAD_NO_FAN_OUT).is_some() {
@@ -464,7 +476,7 @@ pub(crate) fn move_job(
                 .into_iter()
                 .for_each(|tag| next.extras.remove(tag));
         } else {
-            next.extras.set(ORIGINAL_QUEUE, &home);
+            next.extras.set(ORIGINAL_QUEUE, &source_queue);
         }
     }
     let successor = admit::admit(

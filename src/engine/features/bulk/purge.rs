@@ -7,6 +7,10 @@
 //! Each node removes its own replicas: a bounded number of queued ones at once, the others in a pass over all jobs.
 //! Until that pass ends, the queue checks each job before delivering it (`store/queue/purging.rs`). If queued jobs are
 //! left to the pass, the client's reply waits for it.
+//!
+//! For a client's QPURGE, the router calls `purge` and then `reply_when_purged`. Storing the policy emits an event,
+//! which calls `queues_were_purged` in the same step of the engine. A purge that arrives from another node causes only
+//! that event. Background work then calls `continue_purging`.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -49,7 +53,8 @@ impl Purges {
         self.scan.is_running() || self.needed > self.begun || !self.queues.is_empty()
     }
 
-    /// Sends the reply to QPURGE: a refusal now, OK when the purged jobs have left this node's queues.
+    /// Takes the result of `purge`. Sends a refusal now. For OK, blocks the client and remembers it, so that it is answered
+    /// when the purged jobs have left this node's queues.
     pub(crate) fn reply_when_purged(
         &mut self,
         local: &mut Local,
@@ -73,6 +78,7 @@ impl Purges {
         name: &[u8],
         out: &mut Effects,
     ) {
+        // A running pass may already have visited some of the purged jobs, so a new one is needed.
         self.needed = self.begun + 1;
         local.store.agenda.work_by(local.store.now);
         local.store.purge_outcomes(name);
@@ -100,6 +106,8 @@ impl Purges {
         if local.store.queues.slot(queue.0 as usize).is_none() {
             return;
         }
+        // The sweep has made the queue check its jobs until pass `u64::MAX`, as a placeholder. Remove that, and have
+        // the queue served again. `purge_queue` sets the real number of the pass.
         local.store.queues.open(queue, local.store.now).end_purge(u64::MAX);
         local.store.signal(queue);
         // If the purge's pass has finished, no purged jobs remain.
@@ -114,13 +122,14 @@ impl Purges {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        name: QueueId,
+        queue_id: QueueId,
         out: &mut Effects,
     ) -> bool {
-        let Some((_, queue)) = local.store.queues.slot(name.0 as usize) else { return false };
+        let Some((_, queue)) = local.store.queues.slot(queue_id.0 as usize) else { return false };
         let filters = if self.filter.is_some() { 1 } else { queue.policy().purges.len().max(1) };
         let most = (MOST_AT_ONCE - self.examined).min(FILTERS_AT_ONCE / filters);
         let until = queue.policy().last_purge();
+        // Take one more job than can be ended, to learn whether any are left.
         let mut oldest = queue.oldest_while(&local.store.jobs, most + 1, |job| was_purged(job.ctime, until));
         let has_backlog = oldest.len() > most;
         oldest.truncate(most);
@@ -134,12 +143,12 @@ impl Purges {
             }
         }
         // Purged jobs that are leased or delayed may come back to the queue before the pass reaches them.
-        if local.store.queues.has_jobs(name)
-            && let Some(queue) = local.store.queues.queue_mut(name)
+        if local.store.queues.has_jobs(queue_id)
+            && let Some(queue) = local.store.queues.queue_mut(queue_id)
         {
             queue.begin_purge(self.needed, has_backlog, &local.store.jobs);
-            self.queues.push_back((self.needed, name));
-            local.store.signal(name);
+            self.queues.push_back((self.needed, queue_id));
+            local.store.signal(queue_id);
         }
         has_backlog
     }
@@ -159,13 +168,15 @@ impl Purges {
             for index in self.next_purged(&mut local.store) {
                 // The job may be gone already: jobs that wait for replication together also end together.
                 let Some(job) = local.store.jobs.get(index) else { continue };
+                // If this job blocks the head of its queue, have the queue served at the end of the step.
                 if local.store.queues.queue(job.queue).and_then(Queue::purged_next) == Some(index) {
                     local.store.signal(job.queue);
                 }
                 replicator.end_purged(local, index, out);
             }
         }
-        self.release(local, self.begun - u64::from(self.scan.is_running()), out);
+        let last_finished = self.begun - u64::from(self.scan.is_running());
+        self.release(local, last_finished, out);
     }
 
     /// Returns the purged jobs in the next batch of the pass.
@@ -185,16 +196,17 @@ impl Purges {
     /// Releases the queues and clients that wait for passes up to number `ended`.
     fn release(&mut self, local: &mut Local, ended: u64, out: &mut Effects) {
         for _ in 0..MOST_AT_ONCE {
-            let Some((_, name)) = self.queues.pop_front_if(|(pass, _)| *pass <= ended) else { break };
-            if local.store.queues.slot(name.0 as usize).is_some() {
-                local.store.queues.open(name, local.store.now).end_purge(ended);
-                local.store.signal(name);
+            let Some((_, queue_id)) = self.queues.pop_front_if(|(pass, _)| *pass <= ended) else { break };
+            if local.store.queues.slot(queue_id.0 as usize).is_some() {
+                local.store.queues.open(queue_id, local.store.now).end_purge(ended);
+                local.store.signal(queue_id);
             }
         }
         while let Some((_, client)) = self.clients.pop_front_if(|(pass, _)| *pass <= ended) {
             // Hold the reply until the policy is saved, so that it reports a failure to store the purge, as an
             // immediate reply would.
             local.store.journal.hold_replies(Hold::Policy);
+            // Policies are stored in `nodes.conf`. Marking its node table as changed forces a save.
             local.nodes.mark_unsaved();
             local.save_changed_nodes(out);
             local.rt.blocked.answer(client, Reply::Ok, out);
@@ -213,9 +225,12 @@ pub(crate) fn end_skipped(local: &mut Local, replicator: &mut Replicator, id: Jo
 
 /// Runs QPURGE: ends all existing jobs of a queue, or of all queues that match a prefix pattern.
 pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
+    // Fix the latest creation time of the jobs that exist now. Jobs that are added from here on get later times.
     let until = local.store.close_generation(queue).millis();
     let value: Box<[u8]> = until.0.to_string().into_bytes().into();
     let field: Box<[u8]> = match filter {
+        // Under `PURGED_WHERE`, a quoted number counts as a number, as it did before 0.2.0. A filter that compares one
+        // as text therefore needs the other prefix.
         Some(filter) if *filter != filter.clone().with_numbers_unquoted() => {
             [PURGED_WHERE_TEXT, filter.text()].concat().into()
         }

@@ -60,6 +60,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
+    /// Decides whether a user's new operation starts now, and queues it otherwise, if there is memory for it.
     pub(super) fn ask(
         &mut self,
         store: &mut Store,
@@ -94,6 +95,7 @@ impl Turns {
         }
     }
 
+    /// Lowers the user's count of running operations, and forgets a user who has none left.
     fn release_slot(&mut self, user: &[u8]) {
         let own = self.by_user.get_mut(user).expect("it has a running operation");
         own.running -= 1;
@@ -102,6 +104,7 @@ impl Turns {
         }
     }
 
+    /// Whether `next_call` has slots to reassign.
     pub(super) fn is_due(&self) -> bool {
         !self.ended.is_empty()
     }

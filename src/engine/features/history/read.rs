@@ -5,6 +5,9 @@
 //!
 //! A node examines a bounded number of jobs per request. If too few of them match the filter, the read takes several
 //! rounds.
+//!
+//! An *outcome* is the record that stays after a job has ended. A *spilled* body is on disk, and is read before the
+//! answer is built. The messages call retained jobs *kept*, and a request ID a *question*.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -70,6 +73,7 @@ pub(crate) struct RetainedReads {
 
 impl RetainedReads {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        // Time 0 means at once.
         if self.paused.is_empty() { self.rounds.next_deadline() } else { Some(UnixMillis(0)) }
     }
 
@@ -90,9 +94,11 @@ pub(crate) struct Page {
 }
 
 impl Reading {
+    /// Merges a node's answer. `whole` is false if the node has more jobs than it has sent.
     fn take(&mut self, jobs: Vec<(JobId, Vec<u8>)>, whole: bool) {
         let mut last = Ctime(0);
         for (id, bytes) in jobs {
+            // A row of exactly eight bytes is a boundary row: only a creation time.
             if let Ok(boundary) = bytes.as_slice().try_into() {
                 last = Ctime(u64::from_le_bytes(boundary));
             } else if let Some(retained) = RetainedJob::read(&bytes) {
@@ -116,7 +122,9 @@ impl Reading {
         {
             end = end.min(*last);
         }
+        // `first` is the lowest job ID. If `end` is the highest time, no rows remain and the addition returns `None`.
         let (first, next) = (JobId::from_bytes([0; 24]), Ctime(end.0.checked_add(1)?));
+        // Discard the rows from `next` on.
         self.rows.split_off(&(next, first));
         self.bytes += self.rows.range((self.from, first)..).map(|(_, row)| row.len()).sum::<usize>();
         Some(next)
@@ -163,6 +171,7 @@ impl RetainedReads {
         self.begin_round(local, reading, out)
     }
 
+    /// Asks all nodes, including this one, for the rows that a read still lacks.
     fn begin_round(&mut self, local: &mut Local, reading: Reading, out: &mut Effects) -> Option<Page> {
         let (from, to, count) = (reading.from, reading.to, (reading.count - reading.rows.len()) as u32);
         let range =
@@ -217,6 +226,7 @@ impl RetainedReads {
         pages
     }
 
+    /// Finishes a round. Returns the page of a replay. For a client, replies or schedules another round.
     fn end_round(
         &mut self,
         local: &mut Local,
@@ -232,6 +242,7 @@ impl RetainedReads {
             Reader::Replay(task) => return Some(Page { task, rows: reading.rows, next, missing }),
             Reader::Client(client) => client,
         };
+        // Stop if the client has disconnected.
         local.rt.blocked.waits_for(client)?;
         // Refuse instead of skipping a slow node, because a reader that continued to the next page would never see its
         // jobs. The jobs of a failed node are lost with it.
@@ -336,6 +347,8 @@ fn answer(
     (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }
 
+/// Builds a row of QREAD's reply: the ID, the creation time, the body, and then the names and values of the
+/// attributes.
 fn reply_row(((created, id), bytes): (&(Ctime, JobId), &Vec<u8>)) -> Option<Vec<Vec<u8>>> {
     let retained = RetainedJob::read(bytes)?;
     let pairs = Pairs::new(retained.attributes).flat_map(|(name, value)| [name.to_vec(), value.to_vec()]);

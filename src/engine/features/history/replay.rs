@@ -4,6 +4,10 @@
 //! Each new job has a deduplication key made of the replay's name and the old job's ID. Repeating a page, or a whole
 //! replay under the same name on any node, therefore adds only what is missing. A page counts only when every member
 //! that has not failed has answered.
+//!
+//! A *retained* job is an ended one whose body is kept. A page is split into *lanes*, which are added in parallel; the
+//! jobs of one ordered group share a lane. For each page, `continue_replays` starts the read, `replay_page` adds the
+//! first job of each lane, and `job_was_replayed` adds the next.
 
 use std::collections::BTreeMap;
 
@@ -67,6 +71,7 @@ struct Task {
     number: u64,
     restriction: Option<Box<Restriction>>,
     queue: Box<[u8]>,
+    /// The queue to which the new jobs are added.
     into: Box<[u8]>,
     name: Box<[u8]>,
     filter: Option<Filter>,
@@ -137,10 +142,12 @@ impl Task {
         adding.busy += 1;
         let retained = RetainedJob::read(&bytes).expect("a reading takes only rows that it can read");
         let mut extras = Extras::parse(retained.ordering).unwrap_or_default().to_static();
+        // The new job gets its own sequence number in its group.
         extras.remove(PLACE);
         if !retained.attributes.is_empty() {
             extras.set(ATTRIBUTES, retained.attributes);
         }
+        // A job that is replayed into its own queue is marked by its key, so that it is not retained a second time.
         let prefix = if self.into == self.queue { REPLAY_KEY_PREFIX } else { b"replay " };
         let key = [prefix, &self.name, b" ", &id.text()].concat().into();
         let body = BodyArg::Owned(retained.body.to_vec());
@@ -279,6 +286,7 @@ impl Replays {
     ) {
         let is_reading = |task: &Task| task.number == page.task && matches!(task.stage, Stage::Reading);
         let Some(at) = self.tasks.iter().position(is_reading) else { return };
+        // The task is put back at the same index below.
         let mut task = self.tasks.remove(at);
         // Without a slow node's jobs the others would be added out of order.
         let is_slow = !page.missing.intersection(local.nodes.alive()).is_empty();
@@ -319,11 +327,13 @@ impl Replays {
         if added > task.replayed_of_page {
             (task.replayed_of_page, task.progress_at) = (added, local.store.now);
         }
+        // A job that can never fit in the queue is left out, since repeating the page would not help.
         task.is_partial |= result == Err(capacity::NEVER_FITS);
         match result {
             Err(why) if why != capacity::NEVER_FITS => task.waiting = Some(why.reason()),
             _ => {
-                if let Some(job) = task.take_job((request & ((1 << LANE_BITS) - 1)) as usize) {
+                let lane = (request & ((1 << LANE_BITS) - 1)) as usize;
+                if let Some(job) = task.take_job(lane) {
                     searches.add_unique(local, replicator, None, job, out);
                 }
             }

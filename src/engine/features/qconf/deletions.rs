@@ -6,6 +6,9 @@
 //! on its disk or in transit to this node.
 //!
 //! While a member is unreachable or runs an earlier release, tombstones stay for their full lifetime.
+//!
+//! The *policy map* holds the settings of all queues, and every node has a copy. A *tombstone* is the row that records
+//! a deleted value, so that a node which still has the value cannot bring it back.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +47,7 @@ pub(crate) struct Deletions {
 }
 
 impl Deletions {
+    /// Returns the confirmations of a proposal. Registers a new one, which may evict the oldest.
     fn confirmations(&mut self, proposal: Proposal) -> &mut Confirmations {
         if self.proposals.len() >= MAX_PROPOSALS && !self.proposals.contains_key(&proposal) {
             self.proposals.pop_first();
@@ -122,6 +126,7 @@ impl Deletions {
     }
 }
 
+/// Whether every member is linked and supports this agreement.
 fn can_all_confirm(local: &Local) -> bool {
     let able = local.nodes.responsive().intersection(local.nodes.members_with(Features::LARGE_POLICIES));
     able.contains_all(local.nodes.members())

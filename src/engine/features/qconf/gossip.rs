@@ -7,6 +7,9 @@
 //!
 //! Nodes that do not support these messages are notified of the pauses of single queues with PAUSE, as in Disque 1.0
 //! RC1.
+//!
+//! The *map* holds one *row* for each field that is set for a queue, with a *stamp* that orders the changes. A row
+//! without a stamp is local to one node. The rows are divided into *partitions*, and a *digest* is a hash of rows.
 
 use super::deletions::Deletions;
 use super::publish;
@@ -56,6 +59,7 @@ pub(crate) fn policy_digests(
         return;
     }
     // Another version may partition its map differently, and then gets everything.
+    // Inverting this node's digests makes every partition differ.
     let theirs = theirs.try_into().unwrap_or(ours.map(|digest| !digest));
     let differs = std::array::from_fn(|part| ours[part] != theirs[part]);
     transfers.begin(local, sender, differs, out);
@@ -69,6 +73,7 @@ fn own_digests(local: &Local) -> [u64; PARTS] {
 
 /// Handles the POLICIES message: merges the rows that are newer than this node's.
 pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &[PolicyRow]) {
+    // The names whose rows have changed, each with whether it names a schedule instead of a queue.
     let mut changed: Vec<(&[u8], bool)> = Vec::new();
     let mut has_binding = false;
     for row in rows.iter().filter(|row| row.stamp.is_some()) {
@@ -100,6 +105,7 @@ pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &
     }
 }
 
+/// Combines the digests of the partitions into that of the whole map.
 fn sum(digests: &[u64]) -> u64 {
     digests.iter().fold(0, |sum, digest| sum.wrapping_add(*digest))
 }

@@ -1,4 +1,8 @@
 //! QCONF and PAUSE: the commands that read and change queue policies.
+//!
+//! A *policy* is a queue's settings. The *policy map* holds one *row* for each field that is set for a name or a
+//! pattern, is replicated to all nodes, and has a size limit. *Urgent* changes may use a reserve beyond that limit, so
+//! that operators can relieve a full node. Schedules, topic bindings and purges are stored in the same map.
 
 pub(crate) mod deletions;
 pub(crate) mod gossip;
@@ -27,6 +31,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             if !has_capacity_for_values(&local.store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
+            // Resuming a queue also ends its timed pauses.
             let ended = if values.chunks(1).any(resumes) {
                 end_of_timed_pauses(&local.store, queue)
             } else {
@@ -52,6 +57,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
         QConf::List => {
             let rows = local.store.queues.policies.rows();
             let rows = rows.filter(|row| {
+                // A row without a stamp applies only to this node.
                 row.stamp.is_some() && !is_of_schedule(row.field) && !is_binding_field(row.field)
             });
             let rows = rows.filter_map(|row| {
@@ -173,6 +179,7 @@ pub(crate) fn pause_for(
     Reply::Pause(local.store.queues.policies.policy_of(name).pause)
 }
 
+/// Returns how many bytes a timed pause adds to the policy map.
 fn timed_growth(local: &Local, name: &[u8], state: PauseState, span: Millis) -> usize {
     let end = (local.store.now + span).show();
     timed_pause_fields(state, local.nodes.me())
@@ -194,6 +201,7 @@ fn has_capacity_for_values(store: &Store, name: &[u8], values: &[(PolicyField, B
         || (are_urgent(store, name, values) && policies.has_urgent_capacity_for(bytes))
 }
 
+/// Whether the values only set the pause state or replace existing values.
 fn are_urgent(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
     values.iter().all(|(field, _)| {
         *field == PolicyField::Pause || store.queues.policies.value(name, field.name().as_bytes()).is_some()
@@ -216,12 +224,14 @@ pub(crate) fn check_memory(local: &Local, request: &Request<'_>) -> Result<(), R
     }
 }
 
+/// Whether the values do nothing but resume a queue.
 fn resumes(values: &[(PolicyField, Box<[u8]>)]) -> bool {
     values
         .iter()
         .all(|(field, value)| *field == PolicyField::Pause && **value == *PauseState::NONE.word().as_bytes())
 }
 
+/// Returns how many bytes the values add to the policy map.
 fn growth(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> usize {
     values
         .iter()
@@ -248,6 +258,7 @@ impl Stored<'_> {
 pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stored<'a>> {
     let policies = &local.store.queues.policies;
     let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
+    // Whether a resume or a purge is free: it replaces a value, or it concerns existing queues and fits in the map.
     let relieves = |name: &[u8], field: Option<PolicyField>, has_room: bool| {
         field.is_some_and(|field| policies.value(name, field.name().as_bytes()).is_some())
             || (has_room

@@ -1,4 +1,6 @@
 //! Applies the changes of policies, schedules and users that are made on this node, and broadcasts them to all members.
+//!
+//! Each value is a *row* of a replicated map, and a deleted one leaves a *tombstone*.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -21,6 +23,7 @@ pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldVal
     }
     let rows = local.policies.set_policy(&mut local.store, name, values);
     let notified = send_rows(local, &rows, out);
+    // Members that do not support policies get a pause as a PAUSE message, which cannot name a pattern.
     if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
         legacy::send_pause(local, local.nodes.members().without(notified), name, out);
     }
@@ -34,6 +37,7 @@ pub(crate) fn change_schedule(local: &mut Local, name: &[u8], values: Vec<FieldV
     note_deletions(&mut local.store);
 }
 
+/// Applies a change of the ACL users, and broadcasts it if this node shares its users.
 pub(crate) fn change_users(local: &mut Local, change: UsersChange, out: &mut Effects) {
     let rows = local.policies.set_users(&mut local.nodes, change, local.store.now);
     if local.policies.users.are_shared {

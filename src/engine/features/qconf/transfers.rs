@@ -1,4 +1,7 @@
 //! Sends another node the policy rows of the partitions in which its map differs, one batch per step.
+//!
+//! The map holds the policies of all queues, one *row* per field, and is divided into `PARTS` *partitions*.
+//! `gossip.rs` compares their digests and calls `begin`. Background work then calls `continue_transfers`.
 
 use std::collections::BTreeMap;
 
@@ -53,6 +56,8 @@ impl Transfers {
         }
     }
 
+    /// Sends the next batch of policies, or of users after the last of those. Keeps the transfer if there is more to
+    /// send.
     fn send_batch(&mut self, local: &mut Local, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
         // Abandon the transfer if the link is gone. The next comparison of digests finds what is missing.
         if !local.nodes.linked().contains(node) {
@@ -60,6 +65,7 @@ impl Transfers {
         }
         let mut rows = Vec::new();
         let mut take = |row: RowRef<'_>| {
+            // A row without a stamp is local to this node.
             if row.stamp.is_some() && transfer.differs[part_of(&row.queue, row.field)] {
                 rows.push(row.into_row());
             }

@@ -10,6 +10,10 @@
 //! *Alternative:* QSCAN GLOBAL asks all nodes at once, in an order of names that all nodes compute identically, so that
 //! a client needs only one cursor. That requires examining all queues, which is too expensive to repeat every few
 //! seconds for 100,000 queues.
+//!
+//! A page is a `Piece` in the messages. The range of a cursor selects the kind of page (see `build_page`), and a next
+//! cursor of 0 means the end. A *completion record*, or outcome, stays after a job has ended. *Extras* are the
+//! optional fields of a job or record. Of a job's *holders*, the nodes with a replica, one is its *owner*.
 
 use std::collections::BTreeMap;
 
@@ -133,6 +137,7 @@ pub(crate) fn answer_page(
     None
 }
 
+/// Builds the page that the cursor and the search select.
 fn build_page(
     local: &Local,
     cursor: u64,
@@ -269,7 +274,7 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Body
     };
     let slots = if search.text.is_empty() { JOBS } else { JOBS_READ };
     let mut matches = 0;
-    let mut told: Vec<(Place, JobIndex)> = Vec::new();
+    let mut listed: Vec<(Place, JobIndex)> = Vec::new();
     let next = local.store.jobs.scan(cursor, slots, |index, job| {
         if prefix.is_none_or(|prefix| job.queue != QueueId::NONE && queue_of(job).starts_with(prefix))
             && let Some(time) = matcher.sort_time_if_match(local, job)
@@ -277,14 +282,14 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Body
             matches += 1;
             let place = (time.0, job.id);
             if search.tells(place) {
-                told.push((place, index));
+                listed.push((place, index));
             }
         }
         !matcher.is_exhausted()
     });
-    keep_first(&mut told, search);
+    keep_first(&mut listed, search);
     let next = if next == 0 && matcher.states.admits_done() { FIRST_OUTCOME } else { next };
-    let jobs = told.into_iter().map(|((at, _), index)| {
+    let jobs = listed.into_iter().map(|((at, _), index)| {
         let job = &local.store.jobs[index];
         // Truncate the body, because the search may have read all of it.
         let body = reads.head(job);
@@ -299,8 +304,9 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Body
 /// row lists the fingerprints of all matches.
 fn page_of_outcomes(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
     let (store, matcher) = (&local.store, JobMatcher::new(local, search, reads));
-    let mut told = Vec::new();
+    let mut listed = Vec::new();
     let (mut matches, mut next, mut fingerprints) = (0, 0, Vec::new());
+    // The shift drops the bit `FIRST_OUTCOME`, and turns the rest of the cursor back into a position.
     for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
         if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ || matcher.is_exhausted() {
             next = FIRST_OUTCOME | place >> 2;
@@ -316,11 +322,11 @@ fn page_of_outcomes(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &
         fingerprints.extend(place.to_be_bytes());
         let place = (end_of(&outcome.extras).0, id);
         if search.tells(place) {
-            told.push((place, &outcome.extras));
+            listed.push((place, &outcome.extras));
         }
     }
-    keep_first(&mut told, search);
-    let jobs = told.into_iter().map(|((_, id), extras)| found_outcome(id, extras));
+    keep_first(&mut listed, search);
+    let jobs = listed.into_iter().map(|((_, id), extras)| found_outcome(id, extras));
     let row = (matches > 0).then(|| QueueFigures { name: fingerprints.into(), ..QueueFigures::default() });
     Piece { next, matches, jobs: jobs.collect(), queues: row.into_iter().collect() }
 }
@@ -333,7 +339,7 @@ pub(super) fn reported_state(
     reachable: NodeSet,
 ) -> Option<(JobState, Option<ActiveJob>)> {
     let has_legacy_holders = !job.holders().intersection(local.nodes.legacy()).is_empty();
-    let is_told_here = match job.owner() {
+    let is_reported_here = match job.owner() {
         _ if job.phase == Phase::Ended => false,
         // On legacy nodes, the first holder is responsible for a job in backoff.
         _ if job.is_held() && has_legacy_holders => acts_for_holders(local, job, reachable),
@@ -346,8 +352,9 @@ pub(super) fn reported_state(
     };
     let is_waiting =
         job.stage() == Stage::Waiting && job.has_announcing_owner() && job.phase == Phase::Standby;
-    let place = (if is_waiting { JobState::Queued } else { job.state() }, part_of(&local.store, job));
-    (is_told_here && place != (JobState::Active, None)).then_some(place)
+    let state = (if is_waiting { JobState::Queued } else { job.state() }, part_of(&local.store, job));
+    // An active job that is neither delayed, retrying nor with a worker is not reported.
+    (is_reported_here && state != (JobState::Active, None)).then_some(state)
 }
 
 /// Returns whether an active job is delayed, retrying or with a worker, on this node or on its owner.
@@ -362,6 +369,7 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     }
 }
 
+/// Converts a job to a search result, with `at` as its sort time and `body` as the part of its body to show.
 fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {
     let part = part_of(store, job);
     let mut extras = store.jobs.extras(job).to_static();
@@ -432,13 +440,13 @@ pub(super) fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ct
 }
 
 /// Sorts the matches, and keeps only as many as the search asks for.
-fn keep_first<T>(told: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
+fn keep_first<T>(listed: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
     let most = (search.most as usize).min(MOST_TOLD);
     let order =
         |(a, _): &(Place, T), (b, _): &(Place, T)| if search.latest_first { b.cmp(a) } else { a.cmp(b) };
-    if told.len() > most {
-        told.select_nth_unstable_by(most, order);
-        told.truncate(most);
+    if listed.len() > most {
+        listed.select_nth_unstable_by(most, order);
+        listed.truncate(most);
     }
-    told.sort_unstable_by(order);
+    listed.sort_unstable_by(order);
 }

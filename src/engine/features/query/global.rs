@@ -7,6 +7,8 @@
 //! A scan orders queues by a hash of their name, which all nodes compute identically. Each node returns its next queues
 //! in that order, and queues beyond the end of any node's incomplete page are left to the next call. A node builds an
 //! index in that order when a scan begins; with many queues, the first answer waits for the index.
+//!
+//! The messages call statistics *figures*, and a request ID a *question*. RC1 is Disque 1.0-rc1.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -65,6 +67,7 @@ pub(crate) struct Questions {
 
 impl Questions {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        // Time 0 means at once.
         let index = if self.deferred.is_empty() { self.index_until } else { Some(UnixMillis(0)) };
         self.asked.next_deadline().into_iter().chain(index).min()
     }
@@ -206,6 +209,7 @@ fn page_of_statistics(store: &Store, after: u64, count: usize) -> (Vec<QueueFigu
     (queues, next.next().is_none())
 }
 
+/// Returns this node's statistics for one queue.
 pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
     let pause = store.queues.policy(id).pause;
     QueueFigures {
@@ -241,12 +245,14 @@ impl PendingRequest {
         }
     }
 
+    /// Builds the reply from the merged answers. `silent` is the number of nodes that did not answer.
     fn answer(mut self, silent: u32, now: UnixMillis) -> Reply {
         self.queues.retain(|(place, _), _| *place <= self.scanned);
         // A silent node may have the queue, so the reply must not say that there is none.
         if let Some(name) = self.name.filter(|_| silent > 0 && self.queues.is_empty()) {
             self.queues.insert((0, name.clone()), QueueFigures { name, ..QueueFigures::default() });
         }
+        // `u64::MAX` means that no answer was cut off, so the scan is over.
         let cursor = if self.scanned == u64::MAX { 0 } else { self.scanned };
         Reply::Global(Box::new(GlobalFigures {
             about: match self.about {

@@ -27,10 +27,12 @@ pub(crate) fn with_worker(shown: Reply) -> Reply {
     }
 }
 
+/// Runs QLEN for this node.
 pub(crate) fn queue_len(store: &Store, name: &[u8]) -> Reply {
     Reply::Int(store.queues.find_queue(name).map_or(0, |(_, queue)| queue.len() as i64))
 }
 
+/// Runs QPEEK: replies with the first `count` jobs of a queue, or with the last ones if `count` is negative.
 pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) -> Reply {
     let mark = out.rows_mark();
     if let Some((_, queue)) = store.queues.find_queue(name) {
@@ -58,6 +60,7 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
     Reply::Jobs { rows: out.rows_since(mark), with: With::default() }
 }
 
+/// Runs QSTAT for this node.
 pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
     let Some((id, queue)) = local.store.queues.find_queue(name) else { return Reply::NoSuchQueue };
     let traffic = queue.traffic.as_ref();

@@ -1,5 +1,9 @@
 //! Decides which jobs of this node a search finds. The dashboard's lists and the bulk operations share it, so that an action
 //! applies to exactly the jobs that were listed.
+//!
+//! A search has two texts: `find` is looked for in the start of the body, and `contains` (the *needle*) in the whole
+//! body. Both are also looked for in the *extras*, a job's optional fields. A *spilled* body is on disk, so a page
+//! that needs one is built again after it was read.
 
 use std::cell::Cell;
 
@@ -32,6 +36,8 @@ pub(crate) struct JobMatcher<'a> {
     needle: Option<Needle>,
     filter: Option<Result<Filter, FilterError>>,
     /// The search texts of the form `name=value`, split once here because they may be too long to split for each job.
+    ///
+    /// The first is from `find`, and the second from `contains`.
     attributes: [Option<(&'a [u8], &'a [u8])>; 2],
     reads: &'a BodyReads,
     /// The bytes examined so far. Spilled bodies count even before they are fetched, so that a second attempt ends at
@@ -106,6 +112,7 @@ impl<'a> JobMatcher<'a> {
             Some(origin) if self.search.dead => {
                 self.search.queue.as_deref().is_none_or(|queue| queue == origin)
             }
+            // Other searches find a dead letter only if they name the queue that it is in.
             Some(_) => self.search.queue.is_some(),
             None => !self.search.dead,
         }
@@ -134,6 +141,7 @@ impl<'a> JobMatcher<'a> {
         if !filter.reads_body() {
             return filter.admits(extras);
         }
+        // Avoid reading the body if the filter rejects the job whatever the body is.
         if !filter.admits_job(extras, &JsonBody::unknown()) {
             return false;
         }
@@ -169,6 +177,7 @@ impl<'a> JobMatcher<'a> {
         self.reads.whole(job)
     }
 
+    /// Counts examined bytes against the page's budget.
     fn charge(&self, bytes: usize) {
         self.examined_bytes.update(|examined| examined + bytes);
     }

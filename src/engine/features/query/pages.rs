@@ -3,6 +3,9 @@
 //!
 //! Both kinds of reply go to the engine's driver, not to a connection. Every request gets a reply, even if its client
 //! has disconnected.
+//!
+//! The *driver* is the event loop that calls the engine. A *round* is one request to several nodes, which ends when
+//! all have answered or its time is up. ASKPIECE asks for a page, and `dashboard.rs` answers it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,6 +103,8 @@ impl Pages {
         self.look_up(local, Lookup { client, unasked: ids, open, owed, found }, out);
     }
 
+    /// Starts a lookup's next round, for up to `JOBS_AT_ONCE` of its jobs. If no node can be asked, the round takes
+    /// all of them.
     fn look_up(&mut self, local: &mut Local, mut lookup: Lookup, out: &mut Effects) {
         let asked = local.nodes.timely();
         let first = if asked.is_empty() { 0 } else { lookup.unasked.len().saturating_sub(JOBS_AT_ONCE) };
@@ -155,6 +160,7 @@ impl Pages {
         gathered.into_iter().for_each(|gathered| self.finish(local, gathered, out));
     }
 
+    /// Counts a node as having answered without a page. Each round waits for this node too, so it needs this call.
     fn node_is_done(&mut self, local: &mut Local, node: NodeIndex, id: u64, out: &mut Effects) {
         if let Some(gathered) = self.rounds.reply(id, node, |_| ()) {
             self.finish(local, gathered, out);
@@ -168,6 +174,7 @@ impl Pages {
         }
     }
 
+    /// Replies with the result of a round, or starts the next round of a lookup that has more jobs.
     fn finish(&mut self, local: &mut Local, gathered: Gathered<Round>, out: &mut Effects) {
         let (round, is_partial) = match gathered {
             Gathered::Complete(round) => (round, false),

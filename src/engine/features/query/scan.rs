@@ -2,6 +2,9 @@
 //!
 //! The cursor is a slot number. Slots do not move, so an element that exists throughout an iteration is returned
 //! exactly once. An invalid cursor at worst skips some elements.
+//!
+//! JSCAN can also list *completion records* (outcomes), which stay after jobs have ended. They follow the jobs, under
+//! cursors of their own.
 
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
@@ -38,8 +41,9 @@ impl ScanBudget {
     }
 }
 
+/// Runs QSCAN.
 pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Reply {
-    let mut room = out.reply_budget();
+    let mut reply_budget = out.reply_budget();
     let extent = request.budget.extent();
     let start = usize::try_from(request.cursor).unwrap_or(usize::MAX);
     let end = start.saturating_add(extent.slots).min(store.queues.slots());
@@ -49,7 +53,7 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Repl
         if let Some((name, queue)) = store.queues.slot(slot)
             && admits(request, queue, store.now)
         {
-            if !room.take(ELEMENT_BYTES + store.queues.name(name).len()) {
+            if !reply_budget.take(ELEMENT_BYTES + store.queues.name(name).len()) {
                 break;
             }
             queues.push(store.queues.name(name).into());
@@ -60,9 +64,10 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Repl
         }
     }
     let cursor = if next >= store.queues.slots() { 0 } else { next as u64 };
-    room.finish(Reply::QueueScan { cursor, queues })
+    reply_budget.finish(Reply::QueueScan { cursor, queues })
 }
 
+/// Runs JSCAN. If the filter reads bodies, the page ends before the first job whose body has yet to be read from disk.
 pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effects) -> Reply {
     let extent = request.budget.extent();
     // A queue that this node has never heard of has no jobs here.
@@ -108,6 +113,7 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
     // Completion records follow the jobs. They are skipped in a scan of one queue, because they need not name their
     // queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
+        // The shift drops the bit `OUTCOMES`, and turns the rest of the cursor back into a position.
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
         for (seen, (place, id, outcome)) in local.store.outcomes.from(from).enumerate() {
             if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots {
@@ -168,6 +174,7 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
     }
 }
 
+/// Whether a queue passes QSCAN's conditions on length and import rate.
 fn admits(request: &QScan, queue: &Queue, now: UnixMillis) -> bool {
     let len = i64::try_from(queue.len()).unwrap_or(i64::MAX);
     let rate = queue.traffic.as_ref().map_or(0, |traffic| traffic.import_rate(now));

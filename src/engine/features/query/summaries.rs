@@ -1,4 +1,7 @@
 //! The pages from which the dashboard computes its failure groups, and its charts of failures and durations.
+//!
+//! A *failure group* is the jobs of one queue and schedule whose last errors have the same pattern. A page is a
+//! `Piece`, whose `next` is the cursor of the next page, or 0 at the end. *Extras* are a job's optional fields.
 
 use std::collections::BTreeMap;
 

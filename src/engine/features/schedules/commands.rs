@@ -75,13 +75,15 @@ impl Schedules {
             if !local.store.queues.policies.has_capacity_for(name.len() + schedule.bytes().len()) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
-            let [says, ..] = SCHEDULE_FIELDS;
-            self.update_schedule(local, name, vec![(says.into(), Some(schedule.bytes().into()))], out);
+            let [definition_field, ..] = SCHEDULE_FIELDS;
+            let values = vec![(definition_field.into(), Some(schedule.bytes().into()))];
+            self.update_schedule(local, name, values, out);
         }
         local.save_policies(out);
         Reply::Ok
     }
 
+    /// Runs CRON PAUSE or CRON RESUME. `state` is `paused` or `active`.
     fn set_schedule_state(
         &mut self,
         local: &mut Local,
@@ -93,13 +95,14 @@ impl Schedules {
             return Reply::Refused(Refusal::NoSchedule);
         };
         if known.is_paused != (state == b"paused") {
-            let [_, field, _] = SCHEDULE_FIELDS;
-            self.update_schedule(local, name, vec![(field.into(), Some(state.into()))], out);
+            let [_, state_field, _] = SCHEDULE_FIELDS;
+            self.update_schedule(local, name, vec![(state_field.into(), Some(state.into()))], out);
         }
         local.save_policies(out);
         Reply::Ok
     }
 
+    /// Returns what CRON GET shows, including why the schedule's job is being refused on this or another node.
     fn schedule_details(&self, store: &Store, name: &[u8]) -> Option<ScheduleDetails> {
         let known = schedules::known_schedule(store, name)?;
         let timing = known.schedule.timing();
@@ -119,6 +122,7 @@ impl Schedules {
     }
 }
 
+/// Runs CRON RUN: adds the schedule's job now, and replies as ADDJOB does.
 fn run_schedule_now(
     local: &mut Local,
     replicator: &mut Replicator,

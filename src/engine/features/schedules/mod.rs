@@ -49,6 +49,7 @@ const REMEMBERED: Millis = Millis(600_000);
 #[derive(Debug)]
 struct Plan {
     timing: Timing,
+    /// What to do about ticks that have passed without a job.
     missed: Missed,
     /// The first tick that has no job yet.
     due: Option<UnixMillis>,
@@ -66,6 +67,7 @@ struct Plan {
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
     plans: BTreeMap<Box<[u8]>, Plan>,
+    /// The names of the schedules, ordered by their `next_check`.
     times: BTreeSet<(UnixMillis, Box<[u8]>)>,
     /// How many jobs this node added for schedules since its start.
     added: u64,
@@ -145,6 +147,7 @@ impl Schedules {
         }
     }
 
+    /// Sets when a schedule is checked next, and wakes the engine then.
     fn plan_schedule(&mut self, store: &mut Store, name: &[u8], at: UnixMillis) {
         self.set_next_check(name, at);
         store.agenda.work_by(at);
@@ -173,6 +176,8 @@ impl Schedules {
         }
     }
 
+    /// Handles a schedule whose check is due: waits for the nodes ahead of this one, skips missed ticks, or adds a
+    /// job.
     fn process_tick(
         &mut self,
         local: &mut Local,
@@ -197,12 +202,14 @@ impl Schedules {
         if acts_at > now && !plan.is_catching_up {
             return self.plan_schedule(&mut local.store, name, acts_at.min(now + LOOK_AGAIN));
         }
+        // `due` is the first tick without a job, and `last` is the latest tick that has passed.
         let last = plan.timing.last_until(due, now);
         let is_missed = |time| now.since(time) > IN_TIME.max(Millis(4 * timeout.0));
         if plan.missed == Missed::Skip && is_missed(last) {
             return self.schedule_ran(local, name, last, None, out);
         }
         let time = if plan.missed == Missed::All || !is_missed(due) { due } else { last };
+        // Check again later in case the job is refused. If it is added, `schedule_ran` replaces this plan.
         self.plan_schedule(&mut local.store, name, now + COPIES_TIME + LOOK_AGAIN);
         self.add_for_schedule(local, replicator, searches, name, time, out);
     }
@@ -219,11 +226,14 @@ impl Schedules {
     ) {
         let Some(Known { schedule, .. }) = known_schedule(&local.store, name) else { return };
         let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
-        let pause = timing.after(time).map_or(Millis(0), |next| next.since(time));
+        let interval = timing.after(time).map_or(Millis(0), |next| next.since(time));
         // Wait at most half the interval for replicas. The next tick waits for this one, and a schedule that has fallen
         // behind must be able to catch up.
-        let mut job =
-            schedule.job(if pause == Millis(0) { COPIES_TIME } else { COPIES_TIME.min(Millis(pause.0 / 2)) });
+        let mut job = schedule.job(if interval == Millis(0) {
+            COPIES_TIME
+        } else {
+            COPIES_TIME.min(Millis(interval.0 / 2))
+        });
         // Charge the fan-out in advance, because the job may be created later in this step, or when other nodes answer.
         local
             .store
@@ -236,7 +246,7 @@ impl Schedules {
         set_attribute(&mut job.extras, b"due", date.as_bytes());
         let unique = schedule.unique().unwrap_or_else(|| Unique {
             key: [name, b" ", date.as_bytes()].concat().into(),
-            window: Some(Millis(2 * pause.0 + REMEMBERED.0)),
+            window: Some(Millis(2 * interval.0 + REMEMBERED.0)),
             is_cause: true,
             ..Unique::default()
         });
@@ -273,6 +283,7 @@ impl Schedules {
         // Check the key and the queue too, because any producer can set the attributes. A producer that can use the key
         // in this queue can block the schedule anyway.
         let schedule = known_schedule(store, name)?.schedule;
+        // The stored key begins with a `KeyMark`, which is skipped.
         let has_key = extras.get(KEY)?.get(size_of::<KeyMark>()..) == Some(&schedule.unique()?.key[..]);
         (has_key && store.queues.name_of(job) == Some(schedule.queue())).then(|| (name.to_vec(), time))
     }
@@ -294,8 +305,8 @@ impl Schedules {
         let last = job.map(|job| (time, job)).or(known.last);
         let last = last.map_or_else(String::new, |(time, job)| format!(" {} {job}", time.0));
         let run = format!("{}{last}", time.0);
-        let [_, _, field] = SCHEDULE_FIELDS;
-        let mut values = vec![(field.into(), Some(run.into_bytes().into()))];
+        let [_, _, run_field] = SCHEDULE_FIELDS;
+        let mut values = vec![(run_field.into(), Some(run.into_bytes().into()))];
         values.extend(end_of_refusal(&local.store, name));
         self.update_schedule(local, name, values, out);
         // Persist the run now. Once a job with the schedule's own key has ended, only this record keeps a restarted
@@ -361,9 +372,10 @@ fn end_of_refusal(store: &Store, name: &[u8]) -> Option<FieldValue> {
     store.queues.policies.schedule(name, REFUSED_FIELD).map(|_| (REFUSED_FIELD.into(), None))
 }
 
+/// Decodes a schedule from the policy map. Returns `None` if it does not exist or cannot be read.
 fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
-    let [says, state, run] = SCHEDULE_FIELDS.map(|field| store.queues.policies.schedule(name, field));
-    let (says, set_at) = says?;
+    let [definition, state, run] = SCHEDULE_FIELDS.map(|field| store.queues.policies.schedule(name, field));
+    let (definition, set_at) = definition?;
     // The value is `done_until`, followed by the last tick that got a job and that job's ID.
     let mut words = run.and_then(|(run, _)| std::str::from_utf8(run).ok()).unwrap_or_default().split(' ');
     let mut time = || words.next().and_then(|word| word.parse().ok()).map(UnixMillis);
@@ -371,7 +383,7 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
     let job = words.next().and_then(|id| JobId::parse(id.as_bytes()).ok());
     let state_since = state.map_or(UnixMillis(0), |(_, since)| since);
     Some(Known {
-        schedule: Schedule::read(says)?,
+        schedule: Schedule::read(definition)?,
         is_paused: state.is_some_and(|(state, _)| state == b"paused"),
         settled: set_at.max(state_since).max(done_until),
         done_until,

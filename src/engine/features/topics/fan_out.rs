@@ -11,6 +11,9 @@
 //!
 //! A node that was partitioned or alone may accept a job before it knows of a binding. When it learns of the binding,
 //! it hands each such job off to a successor in the same queue, which then fans out.
+//!
+//! A job's *holders* are the nodes with a replica, and its *owner* is the one that runs its timer. The parent lists
+//! its bound queues in the *extra* (optional field) `TARGETS`. A *spilled* body is on disk.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -68,6 +71,7 @@ impl MissedBindings {
         }
     }
 
+    /// Runs one batch of the scan, and starts the scan again if a repetition is due.
     pub(crate) fn hand_off_missed_jobs(
         &mut self,
         local: &mut Local,
@@ -105,6 +109,7 @@ impl MissedBindings {
 /// Fans out a topic job that is due: creates and queues its bound jobs, and ends it.
 pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let Some(unmatched) = targets::unmatched_targets(&local.store, &local.store.jobs[index]) else {
+        // A binding's filter needs the body, which must first be read from disk.
         local.store.want_bodies_from(index);
         return local.store.set_due(index, Due::In(BODY_RETRY_DELAY));
     };
@@ -224,10 +229,10 @@ fn make_bound_jobs(
     let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(local.store.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
     let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
-    let (once, is_first) =
-        (Span32::ZERO.show(), job.is_owned() && sender.is_none() && !job.may_have_fanned_out());
+    let zero_retry = Span32::ZERO.show();
+    let is_first = job.is_owned() && sender.is_none() && !job.may_have_fanned_out();
     let with_id = |(queue, retry)| match parent.derive(Derivation::Topic, queue) {
-        id if retry == &once[..] && id.is_at_least_once() => {
+        id if retry == &zero_retry[..] && id.is_at_least_once() => {
             is_first.then(|| (id.at_most_once(), queue, retry))
         }
         id => Some((id, queue, retry)),
@@ -289,6 +294,7 @@ pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
     let is_exempt = extras.get(TARGETS).or(extras.get(NO_FAN_OUT)).is_some() || is_derived(extras);
     !is_exempt
         && store.queues.policies.first_binding(name).is_some_and(|stamp| {
+            // The stamp's clock has the milliseconds above its lowest 16 bits.
             let (bound, created) = (UnixMillis(stamp.clock.0 >> 16), job.ctime.millis());
             created > bound || (created == bound && !job.id.is_from(&stamp.node))
         })

@@ -1,4 +1,7 @@
 //! Topics: queues to which other queues are bound. This file implements QBIND, QUNBIND and QBINDINGS.
+//!
+//! Each job that is added to a topic becomes one job in each bound queue (`fan_out.rs`). A binding is a field of the
+//! topic's policy, whose value is the binding's filter, so it is replicated like any other setting.
 
 pub(crate) mod fan_out;
 pub(crate) mod subscriptions;
@@ -77,6 +80,7 @@ pub(crate) fn binding(
     mark.into_iter().chain([(Binding::field_for(queue), Some(value.into()))]).collect()
 }
 
+/// Returns the change that deletes the mark "bound by a user who may only write", if the binding has it.
 fn removal_of_mark(store: &Store, topic: &[u8], queue: &[u8]) -> Option<FieldValue> {
     store.queues.policies.is_bound_by_writer(topic, queue).then(|| (Binding::writer_field_for(queue), None))
 }
@@ -94,6 +98,7 @@ pub(crate) fn growth(store: &Store, topic: &[u8], values: &[FieldValue]) -> usiz
     values.iter().filter_map(growth).sum()
 }
 
+/// Checks that a new binding fits within the topic's limit, and that `values` fit in the policy map.
 fn check_binding_capacity(
     local: &Local,
     topic: &[u8],

@@ -76,6 +76,7 @@ impl Subscriptions {
         }
     }
 
+    /// Brings the watched queues up to date with the policies. A newly watched queue counts as used now.
     fn list_subscriptions(&mut self, store: &mut Store) {
         let (policies, Subscriptions { used_at, checks, .. }) = (&store.queues.policies, self);
         let names: BTreeSet<&[u8]> = policies.queues_deleted_if_idle().collect();
@@ -93,6 +94,8 @@ impl Subscriptions {
         }
     }
 
+    /// Checks whether a queue has workers. Removes it if it has been idle for long enough, or schedules its next
+    /// check.
     fn check_subscription(
         &mut self,
         local: &mut Local,
@@ -120,23 +123,24 @@ impl Subscriptions {
         if is_used || !reaches_all {
             *used_at = store.now;
         }
-        let pause = check_interval(idle);
+        let interval = check_interval(idle);
         // Another node reports its workers up to one interval late, and a network partition is detected only after a
         // node timeout.
-        let unseen = if local.nodes.is_alone() {
+        let margin = if local.nodes.is_alone() {
             Millis(0)
         } else {
-            Millis(pause.0 + 2 * local.rt.settings.node_timeout.0)
+            Millis(interval.0 + 2 * local.rt.settings.node_timeout.0)
         };
         if idle == Millis(0) {
             self.used_at.remove(&name);
-        } else if *used_at + idle + unseen <= local.store.now && !bulk.is_busy() {
+        } else if *used_at + idle + margin <= local.store.now && !bulk.is_busy() {
             self.remove_subscription(local, replicator, bulk, &name, out);
         } else {
-            self.checks.insert((local.store.now + pause, name));
+            self.checks.insert((local.store.now + interval, name));
         }
     }
 
+    /// Removes an idle queue's bindings and policy, and cancels its jobs on all nodes.
     fn remove_subscription(
         &mut self,
         local: &mut Local,
@@ -153,6 +157,7 @@ impl Subscriptions {
         for topic in local.store.queues.policies.topics_of(name) {
             super::unbind(local, &topic, name, out);
         }
+        // QCONF DEL would read such a name as a pattern, and delete the policy of other queues.
         if !name.ends_with(b"*") {
             qconf::qconf(local, QConf::Del { queue: name, fields: Vec::new() }, out);
         }
