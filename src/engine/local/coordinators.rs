@@ -117,9 +117,9 @@ impl Coordinators {
 
 impl Local {
     /// Returns the coordinator of a queue, or `None` if this node is leaving and reaches no other.
-    pub(crate) fn coordinator(&self, name: QueueId) -> Option<NodeId> {
-        let name = RendezvousKey::of_queue(self.store.queues.name(name));
-        self.nodes.coordinator_of(name, self.coordinators.candidates()).map(|node| self.nodes.id(node))
+    pub(crate) fn coordinator(&self, queue_id: QueueId) -> Option<NodeId> {
+        let key = RendezvousKey::of_queue(self.store.queues.name(queue_id));
+        self.nodes.coordinator_of(key, self.coordinators.candidates()).map(|node| self.nodes.id(node))
     }
 
     /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if the active or the unstable nodes

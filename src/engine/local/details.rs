@@ -1,4 +1,6 @@
 //! Builds the details that SHOW reports for a job or its outcome.
+//!
+//! An *outcome* is the record that stays after a job has ended. A *spilled* body is one that was moved to disk.
 
 use crate::engine::api::reply::JobDetails;
 use crate::engine::api::{JobBody, JobState, Reply};
@@ -57,6 +59,7 @@ impl Local {
 
     /// Returns the details of an ended job from its outcome.
     pub(crate) fn outcome_details(&self, id: JobId, outcome: &Outcome) -> JobDetails {
+        // An empty job supplies the fields that an outcome does not have.
         let job = NewJob::plain(id, Ctime::default(), QueueId::NONE, JobBody::copied(b"")).alone();
         JobDetails {
             state: JobState::Acked,

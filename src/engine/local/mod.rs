@@ -1,4 +1,7 @@
 //! The state of this node that all higher layers share, and the few operations that need several of its parts.
+//!
+//! A job's *holders* are the nodes with a replica, and it names them by their *rows* in the node table. A *derived*
+//! job is made from another one, as a dead letter is, and comes with its ID.
 
 pub(crate) mod coordinators;
 mod details;
@@ -22,8 +25,11 @@ use policies::Policies;
 /// This node's state. No part refers to another, and code that needs only one part should take only that
 /// part.
 pub(crate) struct Local {
+    /// The jobs, queues and timers.
     pub(crate) store: Store,
+    /// The members of the cluster, and the links to them.
     pub(crate) nodes: Cluster,
+    /// The settings, the random number generator, the blocked clients and other state that is not stored.
     pub(crate) rt: Runtime,
     pub(crate) policies: Policies,
     pub(crate) coordinators: Coordinators,

@@ -1,5 +1,8 @@
 //! Applies changes to the policy map, and decides when to save it in `nodes.conf` with the users and the node
 //! table. The map itself is in the queue table.
+//!
+//! The *policy map* holds the settings of all queues and the schedules, one *row* per field. A deleted value leaves a
+//! *tombstone*. The *driver*, the event loop that calls the engine, writes the file.
 
 use super::Local;
 use super::users::UserRows;
@@ -57,6 +60,7 @@ impl Policies {
         store.policy_changed(name);
     }
 
+    /// Makes a save due at `at`, unless one is due earlier. Returns when it is due.
     pub(super) fn set_save_deadline(&mut self, at: UnixMillis) -> UnixMillis {
         *self.due.insert(self.due.map_or(at, |due| due.min(at)))
     }
@@ -124,6 +128,7 @@ impl Policies {
         self.save_by(store, self.last_save + SAVE_INTERVAL);
     }
 
+    /// Schedules a save for `at` at the latest, or for now if many rows are unsaved.
     pub(crate) fn save_by(&mut self, store: &mut Store, at: UnixMillis) {
         let has_many = store.queues.policies.unsaved_rows() >= MAX_UNSAVED_ROWS;
         let due = self.set_save_deadline(if has_many { store.now } else { at });
@@ -204,12 +209,14 @@ impl Local {
     pub(crate) fn save_nodes(&mut self, out: &mut Effects) {
         (self.policies.last_save, self.policies.due) = (self.store.now, None);
         self.store.agenda.effort.add_save();
+        // `changes` is `None` if all rows have to be written again.
         let changes = self.store.queues.policies.take_unsaved().zip(self.policies.users.take_unsaved());
         let changes = changes.filter(|_| out.appends_policies()).map(|(mut policies, users)| {
             policies.extend(users);
             policies
         });
         let conf = match changes {
+            // Only rows have changed, so the node table is left out.
             Some(policies) if !self.nodes.is_unsaved() => NodesConf { policies, ..NodesConf::default() },
             changes => {
                 self.nodes.saved();
@@ -217,6 +224,8 @@ impl Local {
                 match changes {
                     Some(policies) => NodesConf { policies, ..self.node_table() },
                     None => {
+                        // A driver that appends changes sees from this counter that it must rewrite all rows. Any
+                        // other gets them here.
                         self.policies.replacements += 1;
                         if out.appends_policies() { self.node_table() } else { self.nodes_conf() }
                     }

@@ -25,6 +25,7 @@ impl Local {
     pub(crate) fn restore(&mut self, record: Record<'_>) {
         let Local { store, nodes, policies, restoring, .. } = self;
         match record {
+            // `keeps_pauses` says that `nodes.conf` has the pauses. Until it does, they are taken from the AOF.
             Record::Pause { queue, input, output } if !policies.keeps_pauses => {
                 policies.set_local_pause(store, &queue, PauseState { input, output });
             }
@@ -41,6 +42,7 @@ impl Local {
         let Local { store, policies, .. } = self;
         store.now = store.now.max(now);
         store.agenda.work_by(self.nodes.references.next_check().unwrap_or(UnixMillis::NEVER));
+        // Complete the migration: from now on, `nodes.conf` stores the pauses.
         if !std::mem::replace(&mut policies.keeps_pauses, true) {
             store.queues.policies.mark_all_unsaved();
             policies.save_soon(store);

@@ -5,6 +5,9 @@
 //! them, and a full policy map cannot prevent the removal of a user. A node neither sends nor accepts users
 //! unless the bus requires the cluster secret, because any node that joined could read the password hashes
 //! and make itself an operator.
+//!
+//! The *driver* is the event loop that calls the engine. A user's row has the user's name in its `queue` field, and a
+//! *stamp* that orders the changes: the later one wins.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -33,6 +36,7 @@ pub(crate) struct UserRows {
     pub(crate) are_shared: bool,
     /// How often the map has changed.
     version: u64,
+    /// The users that `take_changed` has yet to return.
     changed: BTreeSet<Box<[u8]>>,
 }
 
@@ -88,6 +92,7 @@ impl UserRows {
         std::mem::take(&mut self.changed).into_iter().map(with_rules).collect()
     }
 
+    /// Takes the rows that have changed since the last save. Returns `None` if all rows must be stored.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
         let of_file = std::mem::take(&mut self.unsaved_file);
         self.map.take_unsaved().map(|rows| rows.into_iter().chain(of_file).collect())
