@@ -6,6 +6,9 @@
 //!
 //! Each job of the batch waits like a single job (`replica_wait.rs`). If a node does not answer the first message, the
 //! jobs are therefore resent one by one (`batch_parts.rs`). Whatever ends the wait of one job ends it for all.
+//!
+//! A *holder* is a node with a replica of a job. REPLJOBS has the full *image* (the wire form) of the first job, and
+//! only the ID, creation time and body of the others, its *siblings*.
 
 use std::collections::BTreeMap;
 
@@ -236,10 +239,13 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let first = jobs.first().and_then(|id| local.store.jobs.find(id));
+        // The batch is gone here, perhaps because it was withdrawn.
         if first.is_none() {
             self.batch_parts.withdraw_again(local, sender, jobs, out);
         }
         let batch = first.and_then(|index| self.pending.batch_of(index));
+        // Confirm the batch in one go if the message covers all of it and no job waits for disks. Otherwise go job by
+        // job.
         let whole = batch.and_then(|number| {
             let batch = self.batches.by_number.get(&number)?;
             (batch.jobs.len() == jobs.len()).then(|| (number, batch.jobs.clone()))
@@ -272,7 +278,7 @@ impl Replicator {
                 .iter()
                 .for_each(|job| replica_receiver::report_refusal(local, sender, &job.image(first)));
         }
-        let purged = local.store.queues.is_image_purged(first, name);
+        let is_purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);
         // The reference is released below, which removes the queue's name again if no job was stored.
         local.store.queues.retain(name);
@@ -281,7 +287,7 @@ impl Replicator {
         let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
         for job in std::iter::once(&first_body).chain(others) {
             let is_new = local.store.jobs.find(&job.id).is_none() && !local.store.was_removed(&job.id);
-            if is_new && !purged {
+            if is_new && !is_purged {
                 self.keep_replica(local, sender, job.image(first), Some(name), holders);
                 stored.push(job.id);
             } else {
@@ -290,6 +296,7 @@ impl Replicator {
         }
         local.store.queues.release(name);
         if !stored.is_empty() {
+            // Do not confirm the replicas before they are as durable as the AOF policy requires.
             local.store.journal.hold_replies(Hold::Policy);
             local.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: stored })), out);
         }

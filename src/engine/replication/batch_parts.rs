@@ -6,6 +6,9 @@
 //!
 //! A batch that fails is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or
 //! repair it drops all of it. A holder that has begun, or that misses the withdrawal, delivers all of it.
+//!
+//! A *holder* is a node with a replica. An *image* is a job in its wire form, and *extras* are its optional fields. A
+//! *tombstone* would keep a removed job from being stored again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -213,6 +216,7 @@ impl Replicator {
                     && (job.phase == Phase::Prepared || (job.nacks(), job.additional_deliveries()) == (0, 0))
             })
         };
+        // This is `None` if any job is missing or was touched, and then none is dropped.
         let jobs: Option<Vec<JobIndex>> = std::iter::once(&first).chain(others).map(untouched).collect();
         jobs.into_iter().flatten().for_each(|index| store.drop_record(index));
     }

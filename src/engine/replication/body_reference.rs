@@ -4,6 +4,9 @@
 //! For a holder that only has to confirm its replica again, that is the job itself. Otherwise it is another job from
 //! the same fan-out of a topic. A receiver that lacks the named job answers NEEDBODY, so a wrong guess costs only a
 //! round trip.
+//!
+//! In a *fan-out*, one job becomes a job with the same body in each queue that is bound to a topic. Those jobs have
+//! *derived* IDs, computed from the first job's ID.
 
 use super::replica_sender;
 use crate::bus::Features;
@@ -37,6 +40,7 @@ pub(super) fn choose(
     }
     // The ID of a job with a deduplication key does not determine its body.
     let may_share = job.id.may_be_derived() && extras.get(KEY).is_none();
+    // Look for a job with the same body that was recently sent to this node.
     may_share.then(|| local.rt.sent_bodies.carrier(job.body(), node, job.id))?
 }
 

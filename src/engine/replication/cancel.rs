@@ -3,6 +3,9 @@
 //! CANCEL is an acknowledgement with a different reason, and reaches the holders in the same way (`ends/`). A purge
 //! reaches every node as a queue policy, so each holder removes its own replica. Workers learn of both from the reply
 //! to WORKING.
+//!
+//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue it. A *topic job* is
+//! never delivered: it *fans out* into one job for each queue that is bound to its topic.
 
 use super::Replicator;
 use super::ends::collect;
@@ -41,6 +44,7 @@ impl Replicator {
             local.store.acknowledge(index, EndReason::Purged);
             collect::collect(local, index, out);
         } else if is_counted_here(local, index) {
+            // Every holder removes the job, but only one counts its end.
             local.store.end(index, EndReason::Purged);
         } else {
             local.store.record_outcome(index, EndReason::Purged);

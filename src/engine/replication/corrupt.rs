@@ -1,4 +1,6 @@
 //! Drops a replica whose body was spilled to disk and is corrupt there, and has the other holders replace it.
+//!
+//! A *holder* is a node with a replica of the job. A *retained* job has ended, and its body is kept for replay.
 
 use super::pending::Requester;
 use super::{Replicator, ownership};
@@ -40,6 +42,7 @@ impl Replicator {
             other_holders = others.len(),
             "a spilled body is corrupt; this node drops its replica"
         );
+        // If the job is still being added, its producer gets a refusal.
         let requester = match local.store.jobs[index].phase {
             Phase::Replicating => self.end_wait(local, index),
             _ => Requester::Nobody,

@@ -1,6 +1,9 @@
 //! Creates a job, starts its replication, and reports the result to whoever requested the job.
 //!
 //! A job that must wait for other nodes continues in `replica_wait.rs`.
+//!
+//! A *draft* is a new job that has passed all checks but is not stored yet. Of a job's *holders*, the nodes with a
+//! replica, one is its *owner* and may queue it. A holder *bids* to become the owner.
 
 use super::images::ownership_of;
 use super::pending::{ReplicaWait, Requester};
@@ -114,6 +117,7 @@ impl Replicator {
             Requester::Client(_) | Requester::KeyLookup(_) | Requester::Batch(_)
                 if !is_done && !is_enough =>
             {
+                // Detach the requester, so that finishing the replication below does not report success to it.
                 self.pending.insert(
                     index,
                     &local.store.jobs[index],

@@ -10,6 +10,9 @@
 //!
 //! The drain scans the job table repeatedly, and limits the number of jobs that await confirmation. A job that no node
 //! has taken is tried again in the next scan. `drain/rules.rs` decides what happens to each job.
+//!
+//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue it. Each change of owner
+//! starts a new *term*. An *outcome* is the record that stays after a job has ended; outcomes are handed over too.
 
 mod rules;
 
@@ -258,9 +261,10 @@ impl Replicator {
     fn replicate_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(!matches!(local.store.jobs[index].phase, Phase::Ended | Phase::Replicating));
         let possible = possible_holders(local, index);
-        let stays = replicas_needed(local, index) > possible.len();
+        let has_too_few_nodes = replicas_needed(local, index) > possible.len();
+        // Send nothing if no node can take a replica, or if too few can and all of those have confirmed one.
         if possible.is_empty()
-            || stays && local.store.jobs[index].replicas().confirmed().contains_all(possible)
+            || has_too_few_nodes && local.store.jobs[index].replicas().confirmed().contains_all(possible)
         {
             return;
         }
@@ -271,6 +275,7 @@ impl Replicator {
         self.note_unconfirmed_job(&mut local.store, index);
     }
 
+    /// Counts a job against the window until it is gone or its confirmations time out.
     fn note_unconfirmed_job(&mut self, store: &mut Store, index: JobIndex) {
         let job = &store.jobs[index];
         let unconfirmed = UnconfirmedJob { job: job.id, bytes: job.body().len(), sent_at: store.now };
@@ -298,8 +303,10 @@ impl Replicator {
         let is_handed_over = match job.phase {
             // A command is acquiring the job, and would find it gone.
             _ if self.bids.is_wanted(&job.id) => false,
+            // A plain replica can go, unless its record names this node as the owner or the job is at-most-once.
             _ if !job.is_owned() => job.owner() != Some(NodeIndex::MYSELF) && !is_at_most_once,
             Phase::HandingOff => false,
+            // The job stays until its lease ends.
             Phase::Leased if !is_at_most_once => false,
             _ => transfer::hand_to_any(local, index, out),
         };
@@ -393,6 +400,7 @@ fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 
+/// Counts the confirmed replicas on nodes that can be given jobs.
 fn replicas_elsewhere(local: &Local, index: JobIndex) -> u32 {
     local.store.jobs[index].replicas().confirmed().intersection(target_nodes(local)).len()
 }

@@ -3,6 +3,10 @@
 //!
 //! A placeholder is the record of an end for a job that this node knows only by its ID. It asks all members, until a
 //! holder answers or none has the job.
+//!
+//! A job's *holders* are the nodes with a replica. To *collect* an ended job is to gather their confirmations and then
+//! remove it. A *tombstone* then keeps a late replica from reviving it. A *legacy* node does not speak the *ownership
+//! protocol*, and has its own messages for ends.
 
 use rand::Rng as _;
 
@@ -86,6 +90,7 @@ pub(crate) fn collect(local: &mut Local, index: JobIndex, out: &mut Effects) {
 /// Sends END to `nodes`, each in its own protocol. A node on a new link is skipped until it has announced its protocol.
 pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
+    // If the job was replaced by a successor, such as its dead letter, the nodes must get that first.
     let plan = handoff::send_successor_ahead(local, index, nodes, out);
     let (nodes, job) = (nodes.without(plan.postponed), &local.store.jobs[index]);
     let (id, reason) = (job.id, job.end_reason());
@@ -189,6 +194,7 @@ pub(crate) fn send_end_to(local: &mut Local, node: NodeIndex, index: JobIndex, o
     if !local.store.jobs[index].is_ack_placeholder() {
         local.store.add_holders(index, NodeSet::only(node));
     }
+    // From now on the end is confirmed singly, not as part of a range (`numbering.rs`).
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
     let is_repeated = local.store.jobs[index].end_repeats() > 0;
     let must_reconfirm =

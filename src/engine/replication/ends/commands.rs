@@ -1,4 +1,8 @@
 //! Ends jobs at this node, for ACKJOB, FASTACK and DELJOB, and for the features that end a job.
+//!
+//! A job's *holders* are the nodes with a replica, and it is *shared* if another node may hold one. A
+//! *placeholder* records the end of a job that this node knows only by its ID. A *tombstone* keeps a late replica from
+//! reviving a removed job. An *outcome* is the record of how a job ended, with its result.
 
 use super::super::outcome::known_end;
 use super::super::{Replicator, handoff, legacy, send};
@@ -45,6 +49,7 @@ impl Replicator {
         result: Option<&[u8]>,
         out: &mut Effects,
     ) -> bool {
+        // The job may have been dead-lettered while its worker was still running it.
         self.withdraw_dead_letter(local, &id, out);
         if let Some(result) = result {
             set_result(local, id, result);
@@ -86,6 +91,7 @@ impl Replicator {
         }
         let job = &local.store.jobs[index];
         if job.phase == Phase::Ended {
+            // If the reason changes, all holders must confirm the end again.
             if receive::revise_reason(&mut local.store, id, why, SecondEnd::Later) {
                 local.store.jobs.reset_confirmations(index);
             }
@@ -94,6 +100,7 @@ impl Replicator {
         }
         if job.is_shared() {
             local.store.acknowledge(index, why);
+            // This node may be bidding to become the job's owner, which is pointless now.
             self.bids.settle(&mut local.store, &id);
             self.broadcast_end(local, index, out);
         } else {

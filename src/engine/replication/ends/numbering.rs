@@ -4,6 +4,10 @@
 //! When all holders have confirmed, the sender *settles* the ends: SETTLED lets the receiver delete the jobs of a
 //! range. An end that is irregular, or whose confirmation is late, is left out of the ranges, and `collect.rs` handles
 //! it singly.
+//!
+//! END tells a job's other *holders*, the nodes with a replica, that the job has ended. The sender runs
+//! `broadcast_end`, and later `stored_message`. The receiver runs `note_stored`, and later `settled_message`. A job
+//! has the flag `NUMBERED` while a range may confirm its end.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -88,7 +92,11 @@ impl Throttle {
 
     /// Whether a round is due. If so, starts the next interval.
     fn take_if_due(&mut self, now: UnixMillis) -> bool {
-        self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + RANGE_INTERVAL).is_some()
+        let is_due = self.due.take_if(|due| *due <= now).is_some();
+        if is_due {
+            self.not_before = now + RANGE_INTERVAL;
+        }
+        is_due
     }
 }
 
@@ -293,6 +301,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let Some(peer) = self.numbering.peers.get_mut(&sender.0) else { return };
+        // Forget all ends up to the last one in the range. The sender has left out those that are not in it.
         let count =
             peer.received.iter().rposition(|end| ends.contains(end.number)).map_or(0, |last| last + 1);
         let settled = peer.received.drain(..count).filter(|end| ends.contains(end.number));

@@ -1,6 +1,9 @@
 //! Handles END and DELJOB, by which another node reports that a job has ended or is to be removed.
 //!
-//! `rules.rs` has the decisions, and `mod.rs` defines digests and placeholders.
+//! `rules.rs` has the decisions. A job's *holders* are the nodes with a replica, and an END has a *digest* (a hash)
+//! of the sender's list of them. A *placeholder* records the end of a job that a node knows only by its ID. In a
+//! *hand-off*, a *source* job is replaced by a *successor*, such as its dead letter. A topic job ends as
+//! `Distributed` when it *fans out* into one job for each bound queue.
 
 use super::super::{Replicator, handoff};
 use super::rules::{self, Confirmation, IncomingEnd, OnEnd, SecondEnd, StoredEnd};
@@ -35,6 +38,7 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) {
+        // Ignore a non-holder's report of a fan-out while the job's owner can still send its own.
         if end.reason == Some(EndReason::Distributed)
             && end.digest == NOT_A_HOLDER
             && awaits_owner(local, sender, &id)
@@ -66,6 +70,7 @@ impl Replicator {
     ) -> Applied {
         let (is_done, sender_is_holder) =
             (end.reason == Some(EndReason::Acknowledged), end.digest != NOT_A_HOLDER);
+        // Do not confirm the end before it is as durable as the AOF policy requires.
         local.store.journal.hold_replies(Hold::Policy);
         if is_done {
             self.withdraw_dead_letter(local, &id, out);
@@ -107,6 +112,7 @@ impl Replicator {
         {
             return Applied::Handled;
         }
+        // The sender has not counted this end in its statistics, so one of the holders does.
         if let Some(why) = end.reason.filter(|_| end.is_uncounted && is_counted_here(local, index)) {
             local.store.count_end(index, why);
         }
