@@ -81,10 +81,13 @@ fn next_work(engine: &Engine) -> Option<(UnixMillis, &'static str)> {
 impl Engine {
     /// Does the background work that is due.
     pub(crate) fn work_in_background(&mut self, out: &mut Effects) {
+        // Refill the budget of job slots that the scans of this round share.
         self.local.store.agenda.scan_slots = ScanSlots::FULL;
         for work in ALL {
             (work.run)(self, out);
         }
+        // Once the start barrier (`features/joining.rs`) has opened, handle the messages and workers that it held
+        // back.
         for (sender, message) in self.features.joining.take_deferred() {
             if let Some(sender) = self.local.nodes.find_member(&sender) {
                 self.delivery_message(sender, message, out);
