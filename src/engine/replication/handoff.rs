@@ -13,6 +13,10 @@
 //! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a
 //! crash or on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own
 //! messages, since they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
+//!
+//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. A
+//! *legacy* node runs a version before 0.4, and a *tombstone* briefly remembers a job whose record was
+//! removed.
 
 use super::ends::collect;
 use super::images::possible_receivers;
@@ -151,6 +155,7 @@ pub(super) fn send_successor_ahead(
     if nodes.is_empty()
         || job.is_at_most_once()
         || job.is_ack_placeholder()
+        // A job whose end reason is unknown may have a successor.
         || !job.end_reason().is_none_or(has_successor)
     {
         return plan;
@@ -173,6 +178,7 @@ pub(super) fn send_successor_ahead(
             plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_legacy);
         }
     }
+    // No successor is live here. It may have gone to a topic, and fanned out.
     if plan.must_keep_source.is_empty() {
         plan.must_keep_source = send_bound_jobs_ahead(local, index, nodes, out);
     }
@@ -244,6 +250,7 @@ pub(super) fn is_kept_for_another(
 ) -> bool {
     why.is_some_and(has_successor) && {
         let job = &local.store.jobs[index];
+        // `keep_until_replaced` records the instructing node as an owner that does not announce.
         let is_other =
             |node| node != sender && local.nodes.current().contains(node) && local.nodes.is_answering(node);
         job.stage() == Stage::HandingOff
@@ -280,7 +287,9 @@ pub(crate) fn follow_successor(local: &mut Local, index: JobIndex, out: &mut Eff
     let ends = [(Derivation::DeadLetter, EndReason::Dead), (Derivation::Move, EndReason::Moved)];
     let found =
         ends.into_iter().find(|(derivation, _)| is_known(&local.store, successor_of(&id, *derivation)));
-    found.inspect(|(_, why)| end_source(local, index, *why, out)).is_some()
+    let Some((_, why)) = found else { return false };
+    end_source(local, index, why, out);
+    true
 }
 
 /// Leaves a tombstone for the dead letter of a job that was completed or moved, and of which this node keeps no record.

@@ -3,6 +3,9 @@
 //!
 //! A holder is a node that may have a replica, and a confirmed holder is one that is believed to have it. The list only
 //! grows, because a node that it omits would miss the job's end and deliver the job again.
+//!
+//! The *owner* is the holder that delivers the job. A *legacy* node runs a version before 0.4, which knows no
+//! owners, and a *current* node runs a later one.
 
 use super::ends::collect;
 use super::ownership::{self, transfer};
@@ -36,6 +39,8 @@ impl Replicator {
                 self.on_replicated(local, index, out);
             }
         } else if transfer::awaits_reservation(&local.store, index) {
+            // An at-most-once job is being transferred. Its receiver now has the replica, and may become the
+            // owner.
             transfer::hand_over(local, index, sender, out);
         } else if local.nodes.is_leaving() {
             self.on_replicated_elsewhere(local, index, out);
@@ -52,6 +57,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         match local.store.jobs.find(&id) {
+            // If the sender was the owner, `owner_has_deleted` has already handled the message.
             Some(index) if nodes.is_empty() && self.owner_has_deleted(local, sender, index) => {}
             _ if nodes.is_empty() => self.lack_message(local, sender, id, out),
             Some(index) => {

@@ -4,6 +4,9 @@
 //! - The *ownership record* names the job's owner and its stage there (`ownership/mod.rs`).
 //! - A *report* is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
 //!   image may.
+//!
+//! *Extras* are a job's optional fields, and its *holders* are the nodes that may have a replica. A *legacy*
+//! node runs a version before 0.4, which knows no owners.
 
 use crate::bus::internal::JobReport;
 use crate::engine::api::effect::{Image, ImageFields};
@@ -57,6 +60,7 @@ pub(super) fn ownership_of(local: &Local, index: JobIndex) -> Ownership {
 pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
     let job = &local.store.jobs[index];
     let (holders, confirmed) = (job.holders(), job.replicas().confirmed().intersection(job.holders()));
+    // The usual case, in which the list is left empty.
     let is_regular = holders.len() == u32::from(job.replicate()) && holders == confirmed;
     let listed = confirmed.iter().chain(holders.without(confirmed).iter()).filter(|_| !is_regular);
     let mut extras = Extras::NONE;
@@ -79,6 +83,7 @@ pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
 /// partition can create the same successor in different queues.
 pub(super) fn queue_checksum(store: &Store, index: JobIndex) -> Option<[u8; 4]> {
     let job = &store.jobs[index];
+    // A job of a fan-out and a job with a key also have derived IDs, but are not successors.
     let may_differ = job.id.may_be_derived()
         && !job.is_at_most_once()
         && job.queue != QueueId::NONE

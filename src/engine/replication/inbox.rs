@@ -46,6 +46,8 @@ impl Replicator {
                 for job in jobs {
                     let id = job.id;
                     self.import(local, sender, job, out);
+                    // The job was sent for this node's workers. If it is not live here, routing must look for
+                    // another.
                     if local
                         .store
                         .jobs

@@ -1,4 +1,6 @@
 //! Dispatches changes of the cluster and of this node to the parts of replication, and runs their background work.
+//!
+//! The router calls this file. `mod.rs` defines the terms, and lists the files that implement each part.
 
 use super::batch_parts::BatchParts;
 use super::outcome_transfer::OutcomeTransfer;
@@ -14,6 +16,7 @@ use crate::engine::store::{Phase, Store, Usage};
 use crate::types::{NodeIndex, UnixMillis};
 
 impl Replicator {
+    /// Passes a change of the cluster, or of this node, to the parts of replication that it concerns.
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::NodeBack(node) => self.peer_is_back(&mut local.store, node),
@@ -44,6 +47,8 @@ impl Replicator {
             Lifecycle::Leaving(true) => self.begin_drain(&mut local.store),
             Lifecycle::Removed => self.resignation.begin(&mut local.store),
             Lifecycle::Restored => {
+                // Jobs that other nodes hold too may have ended while this node was down, so it must not take
+                // them yet.
                 if local.store.jobs.iter().any(|(_, job)| job.is_shared() && job.phase != Phase::Ended) {
                     local.nodes.begin_restart_hold(local.store.now);
                 }
@@ -114,6 +119,7 @@ impl Replicator {
         self.time_out_bids(local, out);
         self.continue_takeovers(local, out);
         self.continue_resigning(local);
+        // Read first, because `continue_resync` may finish its scan.
         let was_resyncing = self.resync.follows_node_change();
         self.continue_resync(local, out);
         self.shortage_scan.advance(local, was_resyncing);

@@ -2,6 +2,10 @@
 //!
 //! A queue's coordinator is the node that matches its jobs with workers on other nodes, and an OFFER tells it that a
 //! job has no local worker. A new job sends one of its replicas to the coordinator instead, with the flag `OFFERED`.
+//!
+//! `replica_wait.rs` calls `offer_by_replica` before it sends the replicas, and `settle_offer` when the wait
+//! for them ends. `replica_sender.rs` calls `notified_by_replica`, and the receiving node calls
+//! `treat_replica_as_offer`.
 
 use super::Replicator;
 use crate::engine::api::PauseState;
@@ -29,6 +33,8 @@ impl Replicator {
         }
         let queue = local.store.queues.open(name, now);
         let waiting = queue.len() as u32;
+        // `line` has the workers that wait here. `promise` comes last, because it counts the job as offered
+        // if it returns true.
         if coordinator != Some(local.nodes.me())
             && queue.line.is_empty()
             && queue.policy().pause == PauseState::NONE

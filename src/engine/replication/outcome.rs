@@ -1,5 +1,8 @@
 //! Exchanges outcomes with other nodes. An outcome records how a job ended, and its result. It outlives the job's
 //! record.
+//!
+//! An outcome is a list of *extras*, which are tagged optional fields. With `KEPT` it retains the job's body,
+//! and with `SPILLED` that body is in a file of this node, which means nothing to another node.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -45,6 +48,7 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             }
             store.jobs.keep_of(index, store.now).unwrap_or(left)
         }
+        // This node does not hold the job, but one of its clients waits for the end.
         None if store.outcomes.is_watched(id) => {
             return store.keep_admitted_outcome(id, store.now + left.min(SHORT_KEEP), extras);
         }
@@ -61,6 +65,7 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
         return announce_outcome(local, NodeSet::only(sender), id, out);
     }
     let Some(index) = local.store.jobs.find(&id) else { return };
+    // For a live job the extras are empty, which says that it has not ended.
     let extras = local.store.jobs.implied_outcome(index).unwrap_or(Extras::NONE);
     let message = Message::Trace { job: id, left: SHORT_KEEP, extras };
     local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);

@@ -3,6 +3,9 @@
 //!
 //! An outcome has no list of holders. So it is offered to one node after another, until one that lacked it has stored
 //! it, or all have it. That preserves its number of replicas.
+//!
+//! An *offer* is the OUTCOME message, which the receiver answers through `outcome_offered`. The *transfer
+//! window* limits the bytes of the offers that await an answer.
 
 use std::collections::BTreeMap;
 
@@ -54,6 +57,7 @@ pub(crate) struct OutcomeTransfer {
 }
 
 impl Replicator {
+    /// Starts the transfer from the first outcome, discarding any earlier progress.
     pub(super) fn begin_outcome_transfer(&mut self, store: &mut Store) {
         self.outcome_transfer =
             OutcomeTransfer { cursor: Some(0), remaining: store.outcomes.len(), offers: BTreeMap::new() };
@@ -83,6 +87,7 @@ impl Replicator {
         }
         self.fill_outcome_window(&mut local.store);
         let mut offers = std::mem::take(&mut self.outcome_transfer.offers);
+        // Keeps the offers that are still open, and sends those that are due.
         offers.retain(|id, offer| {
             if local.store.outcomes.get(id).is_none() {
                 return false;
@@ -93,9 +98,11 @@ impl Replicator {
                 None => {}
             }
             let lacking = targets.without(offer.had_it);
+            // Every node that may lack the outcome has stayed silent, so start another round.
             if offer.silent.contains_all(lacking) {
                 offer.silent = NodeSet::EMPTY;
             }
+            // Rendezvous hashing of the job's ID picks the node. If none is left, all have the outcome.
             let Some(node) = local
                 .nodes
                 .coordinator_of(RendezvousKey::of_queue(id.bytes()), lacking.without(offer.silent))
@@ -151,6 +158,8 @@ pub(crate) fn send_outcome(
     let Some(outcome) = local.store.outcomes.get(&id) else { return };
     let (left, extras) =
         (outcome.until.since(local.store.now), reads.outcome(id, &outcome.extras).to_static());
+    // If the body is on disk, `fetch_missing` starts the read, after which the router calls this function
+    // again.
     if !reads.fetch_missing(|| Purpose::Outcome { id, to: local.nodes.id(node) }, out) && !reads.has_failed()
     {
         local.nodes.send_if_supported(NodeSet::only(node), &Message::Outcome { job: id, left, extras }, out);
@@ -170,6 +179,7 @@ pub(crate) fn outcome_offered(
         return;
     }
     let is_new = adopt_outcome(local, id, local.store.now + left, extras);
+    // The sender relies on the answer, so the answer waits for the AOF.
     local.store.journal.hold_replies(Hold::Policy);
     local.nodes.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
 }

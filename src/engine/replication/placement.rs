@@ -1,4 +1,7 @@
 //! Chooses the nodes that store the replicas of a job.
+//!
+//! A *holder* is a node that is given a replica. `replica_sender.rs` starts from `candidates`, narrows them
+//! with `prefer_healthy`, and then calls one of the `choose` functions.
 
 use rand::Rng as _;
 
@@ -18,6 +21,7 @@ pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet,
     let job = &local.store.jobs[index];
     let capable = nodes.intersection(local.nodes.holders_of_keys());
     let Some(key) = local.store.jobs.extras(job).get(KEY) else { return choose(local, capable, wanted) };
+    // The extra consists of the key's fixed-size mark, and then the key itself.
     let rendezvous_key =
         RendezvousKey::within_queue(local.store.queues.name(job.queue), &key[KEY_MARK_LEN.min(key.len())..]);
     local.nodes.top_ranked(rendezvous_key, capable, wanted as usize)
@@ -59,8 +63,9 @@ pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, nee
         return nodes;
     }
     let healthy = nodes.without(slow).without(full);
-    let slow = choose(local, slow, needed.saturating_sub(healthy.len()));
-    healthy.union(slow).union(choose(local, full, wanted.saturating_sub(healthy.len() + slow.len())))
+    let chosen_slow = choose(local, slow, needed.saturating_sub(healthy.len()));
+    let chosen_full = choose(local, full, wanted.saturating_sub(healthy.len() + chosen_slow.len()));
+    healthy.union(chosen_slow).union(chosen_full)
 }
 
 /// Chooses `wanted` of `nodes` at random, or all of them if there are no more.

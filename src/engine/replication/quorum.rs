@@ -1,6 +1,9 @@
 //! Decides when enough nodes have answered a request about an ordered group.
 //!
 //! Both the request for a sequence number (`sequence.rs`) and the vote on a delivery (`delivery/groups`) use this rule.
+//!
+//! The jobs of an *ordered group* are delivered one after another. A *strict* group always needs a majority
+//! of the nodes, and a *soft* group continues without one during a network partition.
 
 use crate::bus::internal::Message;
 use crate::bus::{Features, GroupWord};
@@ -31,6 +34,7 @@ pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, ord
     if !expected.is_empty() && local.store.now < since + QUORUM_TIMEOUT {
         return false;
     }
+    // The 1 is this node.
     let is_majority = answered.intersection(members).len() + 1 >= u32::from(local.nodes.majority());
     // A node that has just started has no links yet, and must not mistake that for a network partition.
     let is_cut_off =

@@ -3,6 +3,10 @@
 //!
 //! A job stays scheduled only while some node could take a replica. When a node returns or fails, `resync.rs` checks
 //! all jobs again.
+//!
+//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it.
+//! Only confirmed replicas on *trusted* nodes count, which are those neither suspected nor failed. The
+//! *transfer window* limits the bytes of the replicas in transit.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -83,6 +87,7 @@ impl Repairs {
         self.unconfirmed_bytes > local.store.memory.transfer_window() / 2
     }
 
+    /// Counts the replicas of a large job against the transfer window.
     fn note_sent(&mut self, store: &Store, index: JobIndex) {
         let job = &store.jobs[index];
         let len =
@@ -138,6 +143,7 @@ impl Replicator {
             return;
         };
         let mut job = local.store.jobs.marks(index);
+        // `set_todo` returns whether the job was scheduled before.
         if !job.set_todo(Todo::Repair, true) || job.repair_attempts() > 0 {
             job.set_repair_attempts(0);
             self.repairs.schedule(local, index, FIRST_ATTEMPT_DELAY);
@@ -174,6 +180,7 @@ impl Replicator {
             }
         }
         if self.repairs.due.is_empty() {
+            // Free the lists' memory.
             self.repairs = Repairs { paused_until: self.repairs.paused_until, ..Repairs::default() };
         }
     }
@@ -195,9 +202,9 @@ impl Replicator {
         }
         // The first attempt relies on the unconfirmed holders, so that the job gains no more holders than it needs.
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
-        let others = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
+        let new_holders = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         local.store.jobs.marks(index).set_repair_attempts(attempts + 1);
-        replica_sender::add_replicas(local, index, others, out);
+        replica_sender::add_replicas(local, index, new_holders, out);
         self.repairs.note_sent(&local.store, index);
         self.repairs.schedule(local, index, RETRY_BACKOFF.delay(attempts));
         true

@@ -2,6 +2,10 @@
 //!
 //! A replica arrives as an *image* of the job. The image may carry a *report* with the job's ownership record
 //! (`images.rs`). Without one, the job is new and its sender owns it.
+//!
+//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it. A
+//! *current* node speaks the ownership protocol, and a *legacy* node does not. `repl_job` is the entry point
+//! for replicas, and `import` for jobs that move to this node's queue.
 
 use super::ends::collect;
 use super::images::report_of;
@@ -50,6 +54,7 @@ impl Replicator {
         if !is_taken || (confirm == Confirm::OnDisk && !local.store.journal.has_file()) {
             return report_refusal(local, sender, &image);
         }
+        // The job belongs to a batch of ADDJOBS, whose parts are collected first.
         if batch_parts::batch_of_part(&image.extras).is_some() {
             self.collect_part(local, sender, &image, confirm, out);
         } else {
@@ -79,11 +84,13 @@ impl Replicator {
             None if local.store.was_removed(&id) => {
                 return collect::answer_for_removed_job(local, sender, id, out);
             }
+            // The image refers to the body of another job, which is not available here.
             None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
                 let others = local.rows_of(&image.nodes);
                 let index = self.keep_replica(local, sender, image, name, others);
                 self.add_earlier_receivers(local, index);
+                // The sender is not both the job's creator and its owner.
                 if !id.is_from(&local.nodes.id(sender)) || local.store.jobs[index].owner() != Some(sender) {
                     announce_new_replica(local, sender, index, out);
                 } else if is_offer {
@@ -175,6 +182,7 @@ impl Replicator {
         if local.store.jobs[index].phase == Phase::Ended || !local.nodes.current().contains(sender) {
             return;
         }
+        // An image without a report implies that its sender is the first owner.
         let report = report_in(&local.store, image).unwrap_or_else(|| {
             let mut implied = report_of(local, index);
             implied.record.version = Version { term: 0, owner: local.nodes.id(sender), step: 0 };
@@ -226,6 +234,7 @@ impl Replicator {
                 index
             }
         };
+        // A report has already transferred the job above. Without one, `import_from_legacy` queues it.
         if (!is_legacy || self.import_from_legacy(local, sender, index, out))
             && !local.store.jobs[index].is_at_most_once()
         {
@@ -305,6 +314,7 @@ pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option
         image.extras.get(DEAD_LETTER).is_some()
             && local.store.memory_level() <= MemoryLevel::High
             && !local.store.disk.fails
+            // The bytes count twice: for the log, and for the next AOF base.
             && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
     // A pause keeps only new jobs out. It must not block repair, a drain, a hand-off or a transaction status check.

@@ -2,6 +2,9 @@
 //!
 //! A holder is a node that may have a replica. Every replica lists all holders, so when one is added, the others are
 //! sent the job again. `placement.rs` chooses the new holders, and `replica_receiver.rs` is the other side.
+//!
+//! An *image* is the job as a message carries it, and a *report* in it says who owns the job (`images.rs`).
+//! RC1 is Disque 1.0-rc1.
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};
@@ -100,7 +103,8 @@ pub(super) fn send_replicas(
     let unasked = candidates.without(local.store.jobs[index].holders());
     let eligible = placement::prefer_healthy(local, unasked, wanted, needed);
     let offered_to = offers::notified_by_replica(local, index).intersection(eligible);
-    let chosen = match offered_to.is_empty() || wanted == 0 {
+    let is_free_choice = offered_to.is_empty() || wanted == 0;
+    let chosen = match is_free_choice {
         // All jobs of a batch have the same holders.
         _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
             holders.intersection(unasked)
@@ -150,14 +154,16 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
     let disks = if moves_from_disk { local.nodes.members_with(DISK_FEATURES) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(possible_receivers(local, index));
-    let get_report = if needs_report(local, index) {
+    let report_receivers = if needs_report(local, index) {
         receivers.intersection(local.nodes.current())
     } else {
         NodeSet::EMPTY
     };
+    // A receiver can have the body already only if it was sent the job before, or the job that this one
+    // derives from. The image may then refer to that body instead of repeating it.
     let may_refer = !round.is_first || local.store.jobs[index].id.may_be_derived();
     for (receivers, report) in
-        [(get_report, Report::Attached), (receivers.without(get_report), Report::Omitted)]
+        [(report_receivers, Report::Attached), (receivers.without(report_receivers), Report::Omitted)]
     {
         let mut full_image = None;
         for node in receivers.iter() {
@@ -171,9 +177,10 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
                 _ => disks.contains(node),
             };
             let has_replica = no_reply || round.confirmed_before.contains(node);
-            let named = may_refer.then(|| body_reference::choose(local, index, node, has_replica)).flatten();
-            let image = match named {
-                Some(_) => image_with_reference(local, index, delay, report, named, out),
+            let body_of =
+                may_refer.then(|| body_reference::choose(local, index, node, has_replica)).flatten();
+            let image = match body_of {
+                Some(_) => image_with_reference(local, index, delay, report, body_of, out),
                 None => *full_image.get_or_insert_with(|| image_of(local, index, delay, report, out)),
             };
             let message = if is_for_disk {

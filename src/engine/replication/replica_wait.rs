@@ -7,6 +7,9 @@
 //!
 //! A waiting job is in `Phase::Replicating`, and `pending.rs` has the terms of its wait. A job has only one timer, so
 //! its requeue time holds the time of the next attempt.
+//!
+//! A job's *holders* are the nodes that were asked for a replica, and usually this node. Its *requester* is
+//! whoever must learn the result: a client, a batch or the lookup of a deduplication key.
 
 mod rules;
 
@@ -54,6 +57,7 @@ impl Replicator {
     /// confirmed. If none does, it stays permanently, because its producer already has the ID.
     pub(super) fn place_elsewhere(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
+        // A leaving node can get no more replicas than there are other members.
         let possible = if local.nodes.is_leaving() { local.nodes.members().len().max(1) } else { u32::MAX };
         let (deadline, min_replicas) = (
             local.store.now + ASYNC_PLACEMENT_TIMEOUT,
@@ -240,6 +244,7 @@ impl Replicator {
     pub(crate) fn on_replicated(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         if replication_of(&local.store, index) == Replication::OnDisk {
+            // The AOF was turned off while the job waited.
             if !local.store.journal.has_file() {
                 return self.fail_replication(local, index, Refusal::NoFile, out);
             }

@@ -2,6 +2,8 @@
 //!
 //! A holder is a node that may have a replica. Holders are ranked by comparing their IDs with the job's ID, as Disque
 //! 1.0-rc1 does, so they agree without exchanging messages.
+//!
+//! The *owner* is the holder that delivers the job. A *legacy* node runs a version before 0.4.
 
 use std::cmp::Ordering;
 
@@ -37,12 +39,15 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
     match job.owner() {
         // Legacy nodes know no owners, so with one among the holders only the rank decides.
         Some(NodeIndex::MYSELF) if legacy.is_empty() => true,
+        // Another node owns the job and is running, so that node counts the end.
         Some(owner)
             if legacy.is_empty() && job.has_announcing_owner() && !local.nodes.is_gone(owner, now) =>
         {
             false
         }
         _ => {
+            // A holder that has not confirmed its replica may not have the job, and so cannot be relied on to
+            // count.
             let lacking = match job.phase {
                 Phase::Ended => NodeSet::EMPTY,
                 _ => job.holders().without(job.replicas().confirmed()),

@@ -5,6 +5,10 @@
 //!
 //! A scan visits every slot of the job table once, in bounded batches, and pauses when it has sent many messages. An
 //! event during a scan starts another scan after it.
+//!
+//! A job's *holders* are the nodes that may have a replica. Jobs refer to nodes by their *rows* in the node
+//! table, so a row can be freed only after a scan has found no reference to it. A job in a topic *fans out*
+//! into one job for each bound queue. `lifecycle.rs` reports the changes.
 
 use super::ends::collect;
 use super::{Replicator, legacy, ownership, repair};
@@ -145,6 +149,7 @@ impl Replicator {
         store.agenda.work_by(at);
     }
 
+    /// Makes the next scan start now, unless work is already planned.
     fn begin_resync(&mut self, store: &mut Store) {
         if self.resync.continue_at.is_none() {
             self.resync.continue_at = Some(store.now);
@@ -170,6 +175,7 @@ impl Replicator {
         self.resync.continue_at = busy.then(|| local.store.now + delay);
     }
 
+    /// Starts a scan for the events that have been collected, and returns them.
     fn begin_scan(&mut self, local: &mut Local) -> NodeEvents {
         let events = std::mem::take(&mut self.resync.next);
         self.resync.running = Some(events);
@@ -235,8 +241,11 @@ fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut 
     let job = &local.store.jobs[index];
     if job.phase == Phase::Ended {
         let (back, reason) = (job.holders().intersection(events.back), job.end_reason());
+        // From now on the end is confirmed by itself, and not in a batch with others.
         local.store.jobs.marks(index).flags_mut().remove(JobFlags::NUMBERED);
         local.store.jobs.reset_confirmation(index, events.lost);
+        // A returning holder that has missed the end may have replicated the job to nodes that had confirmed
+        // it.
         local.store.jobs.reconfirm_end(index, back);
         if local.store.jobs[index].holders() != before {
             // The forgotten node may soon return with its replica, possibly under another ID.

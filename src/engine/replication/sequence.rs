@@ -4,6 +4,9 @@
 //! clocks show. So this node first reads the logical clocks of the others (ASKCLOCK and CLOCK). Meanwhile the job waits
 //! as it does for its replicas, which are sent once it has its number. One request serves all jobs that an iteration of
 //! the event loop has added.
+//!
+//! The jobs of an *ordered group* are delivered in the order of these numbers. A *strict* group needs the
+//! answers of a majority, and a *soft* one can do without (`quorum.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,6 +53,7 @@ impl Replicator {
     pub(super) fn wait_for_sequence_number(&mut self, local: &mut Local, index: JobIndex, wait: ReplicaWait) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
         debug_assert!(local.store.jobs.lacks_sequence_number(index));
+        // Requests are numbered by the logical clock, so the next one that is sent has a higher number.
         let request = local.store.next_group_number();
         let job = &local.store.jobs[index];
         let order = local.store.queues.policy(job.queue).group_order;
@@ -127,6 +131,7 @@ impl Replicator {
             while let Some(&UnnumberedJob { job, request, since }) =
                 self.sequencer.jobs[order as usize].front()
             {
+                // `None` if the job no longer waits, in which case its entry is only removed.
                 let index = local.store.jobs.find(&job).filter(|index| {
                     self.pending.is_waited_for(*index) && local.store.jobs.lacks_sequence_number(*index)
                 });
@@ -147,6 +152,7 @@ impl Replicator {
         }
     }
 
+    /// Returns the members that have answered `request` or a later one.
     fn nodes_that_answered(&self, local: &Local, request: u64) -> NodeSet {
         let nodes = self.sequencer.answered.iter().filter(|(_, last)| **last >= request);
         nodes

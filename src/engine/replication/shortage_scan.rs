@@ -59,6 +59,7 @@ impl CountedNodes {
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
         replicas.len() < self.max_replicas.min(job.replicate().into())
+            // The owner counts the job. If it is not live, the holder of the highest rank does.
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,
                 None => is_first_of(local, replicas, job.id),

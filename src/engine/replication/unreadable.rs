@@ -2,6 +2,9 @@
 //!
 //! The fault may be temporary, and the other holders may have it too. So the replica stays unchanged until a body has
 //! arrived. A request that is lost or cannot be answered is repeated when a later read fails.
+//!
+//! A *holder* is a node that may have a replica. The router calls `request_body` when a read fails. A holder
+//! answers in `body_requested` with a replica, whose body `take_requested_body` stores.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,7 @@ const REQUEST_PERIOD: Millis = Millis(1000);
 const BYTES_PER_PERIOD: u64 = 8 << 20;
 /// How long a request stays open.
 const ANSWER_TIMEOUT: Millis = Millis(60_000);
+/// The most open requests, and the most sources that `note_source` remembers.
 const MAX_REQUESTS: usize = 10_000;
 
 /// The bodies that this node has requested.
@@ -144,6 +148,8 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
         return;
     };
     let to = local.nodes.id(node);
+    // Notes that the body is needed. If it is on disk, `fetch_missing` starts the read, after which the
+    // router calls this function again.
     reads.whole(&local.store.jobs[index]);
     if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
         holders::learn_holders(local, index, &[to], out);

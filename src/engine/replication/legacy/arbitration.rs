@@ -2,6 +2,11 @@
 //!
 //! QUEUED, WORKING and HELDBACK make their sender the owner in this node's record. ENQUEUE, TAKEJOBS, RELEASE and
 //! YOURJOBS pass the job to this node.
+//!
+//! A *legacy* node runs Disque 1.0-rc1 or a version before 0.4. A job's *holders* are the nodes that may have
+//! a replica, and its *owner* is the holder that delivers it. A holder *bids* to become the owner, and each
+//! new owner begins a *term*. A *stub* is what the sender of an at-most-once job keeps until the transfer is
+//! confirmed. `mod.rs` calls the handlers.
 
 use std::cmp::Ordering;
 
@@ -78,6 +83,7 @@ fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: O
 /// `span`, but never earlier than already planned.
 fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
     let job = &store.jobs[index];
+    // The time that is already planned, if the job has one.
     let earlier = Some(job.requeue_at())
         .filter(|at| !at.is_never() && !job.phase.is_parked() && job.phase != Phase::Queued);
     (store.now + span).max(earlier.unwrap_or_default())
@@ -178,6 +184,7 @@ impl Replicator {
     ) {
         let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
         let (job, due) = (&local.store.jobs[index], local.store.now + backoff);
+        // The message counts no attempt that is new to this node.
         let is_known =
             totals.nacks <= job.nacks() && totals.additional_deliveries <= job.additional_deliveries();
         let is_repeated = match job.stage() {
@@ -228,9 +235,11 @@ impl Replicator {
                 cancel::refuse_purged(local, sender, id, out)
             }
             None if !local.store.was_removed(&id) => local.rt.outbox.report_missing(sender, id),
-            _ => live_job(local, sender, id, out)
-                .into_iter()
-                .for_each(|index| _ = self.import_from_legacy(local, sender, index, out)),
+            _ => {
+                if let Some(index) = live_job(local, sender, id, out) {
+                    self.import_from_legacy(local, sender, index, out);
+                }
+            }
         }
     }
 
@@ -244,8 +253,10 @@ impl Replicator {
         delay: Millis,
         out: &mut Effects,
     ) {
+        // RELEASED makes the sender drop its stub, so it must wait until this node's AOF has the job.
         local.store.journal.hold_replies(Hold::Policy);
         local.nodes.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
+        // This node has only the replica so far, so the message is not a repetition.
         let is_reserved = |index: &JobIndex| {
             let job = &local.store.jobs[*index];
             !job.is_owned() && !job.is_stub() && job.phase != Phase::Ended && job.holders().contains(sender)
@@ -280,6 +291,7 @@ impl Replicator {
             }
             return false;
         }
+        // The job was queued at the sender, so its producer has committed it.
         if local.store.jobs[index].phase == Phase::Prepared {
             local.store.commit(index);
         }

@@ -1,6 +1,9 @@
 //! Translates the end of a job for legacy nodes (Disque 1.0-rc1, or RC1, and versions before 0.4).
 //!
 //! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
+//!
+//! A job's *holders* are the nodes that may have a replica. An *extended* node supports some extension to
+//! RC1. A job in a topic ends as `Distributed` when it *fans out* into one job for each bound queue.
 
 use super::super::Replicator;
 use super::super::ends::receive::{self, Applied};
@@ -107,6 +110,7 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
 impl Replicator {
     /// Handles ENDED, which has the reason for a job's end.
     pub(super) fn reason_message(&mut self, local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
+        // A worker has completed the job, so a dead letter that was made of it is no longer wanted.
         if why == EndReason::Acknowledged {
             return self.withdraw_dead_letter(local, &id, out);
         }
@@ -141,10 +145,12 @@ impl Replicator {
             collect::collect_later(local, index);
         }
         if !is_holder || digest != 0 && local.nodes.extended().contains(sender) {
+            // The numbers of holders need no comparison: the sender holds no replica, or has sent a digest.
             receive::confirm(local, sender, index, digest, out);
         } else if local.store.jobs[index].holders().len() <= nodes_known {
             send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
         } else {
+            // This node knows more holders than the sender, so it collects the confirmations itself.
             collect::collect(local, index, out);
         }
     }

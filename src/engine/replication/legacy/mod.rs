@@ -65,6 +65,8 @@ impl Replicator {
                 jobs.into_iter().for_each(|job| self.take_job(local, sender, job, out))
             }
             Message::Release { job, delay } => self.released_to_me(local, sender, job, delay, out),
+            // The new owner has confirmed the transfer of an at-most-once job, so the record kept for it can
+            // go.
             Message::Released { job } => {
                 if let Some(index) = local.store.jobs.find(&job)
                     && local.store.jobs[index].is_stub()
@@ -83,6 +85,7 @@ impl Replicator {
         None
     }
 
+    /// Dispatches a notice. The router has already handled GOTJOB, GOTACK and DELJOB.
     fn legacy_notice(
         &mut self,
         local: &mut Local,

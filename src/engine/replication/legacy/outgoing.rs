@@ -1,5 +1,8 @@
 //! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is Disque
 //! 1.0-rc1, the oldest of them.
+//!
+//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it.
+//! The *stage* says what the job waits for at its owner. An *extended* node supports some extension to RC1.
 
 use super::super::images::{Report, image_of};
 use super::super::send;
@@ -81,10 +84,10 @@ pub(in crate::engine::replication) fn announce(
     if !failures.is_empty() {
         local.nodes.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
     }
-    let get_held_back =
+    let held_back_receivers =
         if held_back { nodes.intersection(local.nodes.members_with_backoff()) } else { NodeSet::EMPTY };
-    local.nodes.send_all(get_held_back, &Message::HeldBack { job: id, pause: left, totals }, out);
-    let nodes = nodes.without(get_held_back);
+    local.nodes.send_all(held_back_receivers, &Message::HeldBack { job: id, pause: left, totals }, out);
+    let nodes = nodes.without(held_back_receivers);
     if queued {
         send::send_notice_to_all(local, nodes, id, Notice::Queued { counts, totals: Some(totals) }, out);
     }
@@ -136,6 +139,8 @@ pub(in crate::engine::replication) fn hand_over(
     record: &Ownership,
     out: &mut Effects,
 ) -> bool {
+    /// The longest wait for replicas that counts as short.
+    const SHORT_WAIT_MS: u64 = 50;
     let job = &local.store.jobs[index];
     let (id, left) = (job.id, record.due.since(local.store.now));
     let delay = match record.stage {
@@ -143,7 +148,9 @@ pub(in crate::engine::replication) fn hand_over(
         Stage::Waiting => Span32::ZERO,
         // After a short wait for replicas, send the original delay. It may be in whole seconds, which is all that RC1
         // supports.
-        _ if job.phase == Phase::Replicating && job.delay().millis().0 < left.0 + 50 => job.delay(),
+        _ if job.phase == Phase::Replicating && job.delay().millis().0 < left.0 + SHORT_WAIT_MS => {
+            job.delay()
+        }
         // The delay must not be zero, because only a delayed job makes the node check the queue's pause.
         _ => Span32::new(left.max(Millis(1))),
     };
@@ -176,6 +183,7 @@ pub(in crate::engine::replication) fn release(
     let delay =
         if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(local.store.now) };
     let message = Message::Release { job: job.id, delay };
+    // The message waits for the AOF. Otherwise this node could own the job again after a restart.
     local.store.journal.hold_replies(Hold::Policy);
     local.nodes.send_if_supported(to, &message, out);
 }

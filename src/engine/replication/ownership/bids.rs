@@ -4,6 +4,10 @@
 //! A live owner refuses the bid. If the bid is for a client's command, the owner transfers the job instead, so that
 //! each command runs at the owner. `takeover.rs` decides when to bid without a command, and `resume.rs` how the winner
 //! continues the job.
+//!
+//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. Each
+//! new owner begins a *term*. A bid carries the bidder's *report*: what it knows of the owner and the job's
+//! state. A *legacy* node runs a version before 0.4, and a *current* node a later one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -101,6 +105,7 @@ impl Bids {
     /// Closes the bid for a job that this node now owns, or that has ended, and resumes the commands that wait for it.
     #[inline]
     pub(in crate::engine::replication) fn settle(&mut self, store: &mut Store, id: &JobId) {
+        // Fast path: each open bid and each waiting command has a deadline.
         if !self.deadlines.is_empty() {
             self.open.remove(id);
             if self.wanted.remove(id).is_some() {
@@ -153,6 +158,7 @@ impl Replicator {
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, number) = (job.id, self.bids.last_number.wrapping_add(1));
         let mut awaited = job.holders().without(NodeSet::only(NodeIndex::MYSELF));
+        // Do not wait for the holders that are gone.
         awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_gone(node, now)));
         if self.bids.is_wanted(&id) {
             // Legacy nodes could only object. They are notified of the command's effect instead.
@@ -241,6 +247,7 @@ impl Replicator {
                 transfer::hand_over(local, index, sender, out);
             }
             Answer::Refuse => {
+                // A higher version makes the bidder adopt this node's record, which ends its bid.
                 local.store.next_step(index);
                 report_back(local, sender, index);
             }
@@ -248,6 +255,7 @@ impl Replicator {
             Answer::Outbid => self.send_bid(local, index, NodeSet::only(sender), out),
             Answer::Consent => {
                 self.bids.withdraw(&id);
+                // The bidder may become the owner, so a transfer that arrives from the former owner is void.
                 local.store.jobs.contest(index);
                 local.store.jobs.marks(index).set_todo(Todo::Bid, false);
                 local.store.wake_by(index, local.store.now + DELAY_AFTER_CONSENT);
@@ -300,6 +308,7 @@ impl Replicator {
                 return;
             };
             let open = self.bids.open.get(&id).map(|bid| bid.number);
+            // Skip the deadline of a bid that was replaced, or that has ended and left no command waiting.
             if open.is_some_and(|open| open != number) || open.is_none() && !self.bids.is_wanted(&id) {
                 continue;
             }

@@ -29,11 +29,13 @@ impl Replicator {
     ) {
         for received in jobs {
             let mut live = live_job(local, sender, received.job, out);
+            // A job that a purge covers is refused, and from here on treated as not live.
             if live.take_if(|index| local.store.is_purged(&local.store.jobs[*index])).is_some() {
                 cancel::refuse_purged(local, sender, received.job, out);
             }
             let Some(index) = live else {
                 let Ownership { version, stage, .. } = received.record;
+                // The report transfers a job to this node's queue, but the job has ended here.
                 if version.owner == local.nodes.me()
                     && stage == Stage::Waiting
                     && local.store.has_ended(&received.job)
@@ -82,6 +84,10 @@ impl Replicator {
     }
 
     /// Merges another node's report of a job that is live here. Returns the decision that it applied.
+    ///
+    /// Three cases override the decision. The owner of a prepared job adopts a commit that it has missed, which
+    /// any other stage in the record proves. `Doubt` is ignored for an at-most-once job, for which nobody bids.
+    /// `Follow` is ignored for a record that no owner has issued and that names none.
     pub(in crate::engine::replication) fn merge_report(
         &mut self,
         local: &mut Local,
@@ -114,6 +120,7 @@ impl Replicator {
         );
         let confirmed = merge_holders(local, sender, index, received);
         let job = &local.store.jobs[index];
+        // committed.
         let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
             Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
@@ -209,11 +216,11 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     if job.is_owned() {
         // A takeover counts one attempt. A record with more means that the worker has returned the job, or that another
         // worker has got it.
-        let outlasts = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
+        let lease_prevails = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
             && received.nacks <= job.nacks()
             && received.additional_deliveries <= job.additional_deliveries().saturating_add(1);
-        let is_undone = received.stage == Stage::Prepared && job.phase != Phase::Prepared;
-        Role::Owner { defends: job.is_leased(now) && outlasts || is_undone }
+        let undoes_commit = received.stage == Stage::Prepared && job.phase != Phase::Prepared;
+        Role::Owner { defends: (job.is_leased(now) && lease_prevails) || undoes_commit }
     } else if job.has_announcing_owner() || job.is_at_most_once() {
         Role::Replica { contested: job.is_contested() && !job.is_at_most_once() }
     } else {
@@ -268,6 +275,7 @@ pub(super) fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
 /// have counted more attempts than the winner.
 fn merge_counters(store: &mut Store, index: JobIndex, received: &JobReport) {
     let (mut job, record) = (store.jobs.marks(index), &received.record);
+    // The fencing token of a running lease derives from the counters, so they must not change under it.
     if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
         return;
     }

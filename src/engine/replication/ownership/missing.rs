@@ -2,6 +2,10 @@
 //!
 //! Depending on the job, that is the refusal of a new replica, the loss of a replica or of the owner, or the answer to
 //! a bid.
+//!
+//! A job's *owner* is the node that delivers it. Another holder of a replica *bids* in order to become the
+//! owner, and `watch` plans that bid (`takeover.rs`). An *announcing* owner reports its changes, which
+//! versions before 0.4 do not.
 
 use super::super::{Replicator, repair};
 use super::bids::Approval;
@@ -36,6 +40,7 @@ impl Replicator {
             // The owner may have delivered the job, so no other node may.
             return local.store.drop_record(index);
         }
+        // This node may just have transferred the job without its body, to a node that turns out to lack it.
         if is_owner && transfer::repeat_with_job(local, index, sender, out) {
             return;
         }
@@ -65,6 +70,8 @@ impl Replicator {
             && job.has_announcing_owner()
             && !job.is_at_most_once();
         if was_owner {
+            // Record the owner as unknown. As under a legacy owner, this node then runs its own timer for the
+            // job.
             local.store.follow_legacy(
                 index,
                 None,

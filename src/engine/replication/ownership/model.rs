@@ -3,6 +3,9 @@
 //! The engine's own functions in `rules.rs` make every decision. Links keep the order of messages, and may lose any of
 //! them. A link that has lost one eventually comes up again, and its sender then repeats what it knows, as `resync.rs`
 //! does.
+//!
+//! `mod.rs` defines records, terms, transfers and bids. Nodes are numbered from 0, and `at` is the node that
+//! acts. The `stateright` checker tries every order of the actions that a `Budget` allows.
 
 use std::collections::VecDeque;
 
@@ -23,12 +26,14 @@ fn others(node: usize) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |other| *other != node)
 }
 
+/// The part of an ownership record that the decisions depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Record {
     version: Version,
     is_leased: bool,
 }
 
+/// The record of a new job, which node 0 owns.
 const FIRST: Record =
     Record { version: Version { term: 0, owner: NodeId::from_bytes([1; 20]), step: 0 }, is_leased: false };
 
@@ -41,6 +46,7 @@ enum Message {
     End,
 }
 
+/// What a node has of the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Holding {
     Live,
@@ -83,7 +89,9 @@ struct Budget {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
     nodes: [Node; NODES],
+    /// The messages in transit, by sender and then by receiver.
     links: [[VecDeque<Message>; NODES]; NODES],
+    /// The links that have lost a message, indexed like `links`.
     needs_resync: [[bool; NODES]; NODES],
     budget: Budget,
     /// Whether silence has counted as consent to some bid.
@@ -99,6 +107,7 @@ enum Disk {
     Empty,
 }
 
+/// A step of the model. Two numbers are a sender and a receiver, and one is the node that acts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Receive(usize, usize),
@@ -137,10 +146,12 @@ impl State {
         self.nodes[at].holding == Holding::Live && !self.owns(at) && self.nodes[at].bid.is_none()
     }
 
+    /// Whether the node's record names no other owner, although the node does not own the job.
     fn must_bid(&self, at: usize) -> bool {
         self.may_bid(at) && [id(at), Version::UNKNOWN_OWNER].contains(&self.nodes[at].record.version.owner)
     }
 
+    /// Whether the protocol has nothing left to do.
     fn is_at_rest(&self) -> bool {
         self.links.iter().flatten().all(VecDeque::is_empty)
             && !self.needs_resync.as_flattened().contains(&true)
@@ -151,6 +162,7 @@ impl State {
         self.nodes.iter().filter(|node| node.holding == holding).count()
     }
 
+    /// Sends STATE. Like the engine, an owner first advances a version that is only implied.
     fn report(&mut self, from: usize, to: usize) {
         if self.owns(from) && self.nodes[from].record.version.is_implied() {
             self.nodes[from].record.version.step = 1;
@@ -192,6 +204,7 @@ impl State {
         }
     }
 
+    /// Counts a consent to the bid `number`, or with `None` the answer that `from` has no replica.
     fn count_answer(&mut self, at: usize, from: usize, number: Option<u8>) {
         if let Some(bid) =
             self.nodes[at].bid.as_mut().filter(|bid| number.is_none_or(|number| number == bid.number))
@@ -217,6 +230,7 @@ impl State {
             Disk::Empty => (node.holding, node.record) = (Holding::Lost, FIRST),
         }
         if node.record.version.owner == id(at) {
+            // The step of a restored record, `Version::RESTORED_STEP`.
             node.record.version.step = u16::MAX;
         }
         for other in others(at) {
@@ -265,6 +279,7 @@ impl Protocol {
                     version.leaves_contested(id(at), node.is_contested, node.record.version.term);
                 state.nodes[at] =
                     Node { record: Record { version, ..received }, is_contested, bid: None, ..node };
+                // A node that withdraws its bid reports to the owner, as `record_changed` does in `merge.rs`.
                 let owner = others(at).find(|owner| id(*owner) == version.owner && *owner != from);
                 owner.filter(|_| node.bid.is_some()).into_iter().for_each(|owner| state.report(at, owner));
             }

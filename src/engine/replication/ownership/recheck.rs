@@ -3,6 +3,9 @@
 //! A link that comes up starts a full comparison (`resync.rs`). This scan finds the losses that happen without one: a
 //! frame that was dropped as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas
 //! here, so that `takeover.rs` can stop watching the others.
+//!
+//! A replica's *owner* is the node that delivers the job. A replica is *overdue* if its due time has passed
+//! without news from the owner, which answers the report if it knows better or lacks the job.
 
 use super::report;
 use crate::engine::local::Local;
@@ -16,6 +19,7 @@ const REPORTS_PER_BATCH: usize = 100;
 const MIN_SCAN_INTERVAL: Millis = Millis(5000);
 const MAX_SCAN_INTERVAL: Millis = Millis(60_000);
 
+/// The state of the scan, which `takeover.rs` advances whenever it checks the owners.
 #[derive(Debug, Default)]
 pub(super) struct Recheck {
     /// The owners of the replicas that the scan has visited, or that have arrived since it began.
@@ -34,6 +38,7 @@ impl Recheck {
             *self = Recheck::default();
             return NodeSet::EMPTY;
         }
+        // Neither the next batch nor the next scan is due.
         if self.next_at > now
             || !self.scan.is_running()
                 && now.since(self.began_at) < holder_timeout.clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL)

@@ -3,6 +3,9 @@
 //!
 //! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its
 //! own.
+//!
+//! A job's *holders* have its replicas, and its *owner* is the holder that delivers it. A holder *bids* in
+//! order to become the owner.
 
 use super::super::Replicator;
 use crate::engine::local::Local;
@@ -26,6 +29,7 @@ impl Resignation {
         self.next_at
     }
 
+    /// Starts the first scan, because this node has been removed.
     pub(in crate::engine::replication) fn begin(&mut self, store: &mut Store) {
         *self = Resignation { scan: JobScan::START, next_at: Some(store.now) };
         store.agenda.work_by(store.now);
@@ -42,6 +46,7 @@ fn must_resign(job: &Job) -> bool {
 }
 
 impl Replicator {
+    /// Gives up the jobs of the next batch, if that is due. Stops scanning once this node is a member again.
     pub(in crate::engine::replication) fn continue_resigning(&mut self, local: &mut Local) {
         let (resignation, now) = (&mut self.resignation, local.store.now);
         if resignation.next_at.is_none_or(|at| at > now) {
@@ -63,6 +68,7 @@ impl Replicator {
         for index in owned {
             let job = &local.store.jobs[index];
             local.store.mark_ownership_uncertain(index, job.stage(), job.requeue_at());
+            // Plans the bid for what is now a replica.
             self.watch(local, index);
         }
     }

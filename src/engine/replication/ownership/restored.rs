@@ -3,6 +3,10 @@
 //! The AOF does not store the steps within a term, so a restored record outranks all others of its term. But a power
 //! loss can cut off the end of the AOF. The record may then describe a lease or a backoff that ended long ago, and the
 //! job would wait for it again.
+//!
+//! An *ownership record* has a job's stage, its attempt counters and a version. The version consists of the
+//! *term*, which grows with each new owner, and the *step*, which grows with each change within a term.
+//! `merge.rs` calls this file.
 
 use super::super::Replicator;
 use super::merge::follow;
@@ -41,12 +45,15 @@ impl Replicator {
         if job.is_owned() || job.is_at_most_once() {
             None
         } else if is_outdated(&received.record, &own) {
+            // The sender has the outdated record. Merge its version with this node's state, and send the
+            // result back.
             let record = Ownership { version: received.record.version, ..own };
             let corrected = JobReport { record, extras: report_of(local, index).extras, ..received.clone() };
             let merged = self.merge_report(local, sender, index, &corrected);
             report_back(local, sender, index);
             Some(merged)
         } else if is_outdated(&own, &received.record) {
+            // This node has the outdated record. Keep its version, and adopt the sender's state.
             let corrected = JobReport {
                 record: Ownership { version: own.version, ..received.record },
                 ..received.clone()

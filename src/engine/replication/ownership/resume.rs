@@ -3,6 +3,9 @@
 //! The new owner knows only the last ownership record that it received. An owner announces a lease up to a second late,
 //! so a job that the record shows as waiting may in fact be with a worker. Unless the former owner has ruled that out,
 //! the new owner counts a delivery. The next worker then gets a higher fencing token than that possible worker.
+//!
+//! A record's *stage* says what the job waited for at the former owner. `Dequeued` means that the job is out
+//! of its queue without a known lease.
 
 use crate::bus::Counts;
 use crate::types::ownership::Stage;
@@ -50,6 +53,7 @@ pub(super) enum NewDue {
 
 /// Decides how the winner of a bid continues the job.
 pub(super) fn resume(job: WonJob) -> Resume {
+    // If so, the former owner has no lease that the record does not show.
     let is_record_complete = job.has_announcing_owner && job.owner_has_yielded;
     let was_deliverable =
         job.stage == Stage::Waiting || job.is_due && matches!(job.stage, Stage::Delayed | Stage::BackingOff);

@@ -42,6 +42,8 @@ pub(crate) fn merge(me: NodeId, role: Role, own: &Version, received: &Version) -
     let names_me = received.owner == me;
     match (received.order(own), role) {
         (Ordering::Less, _) => Merge::Correct,
+        // Equal versions can name different owners only if they are implied, that is, inferred by their
+        // holders instead of issued by an owner. The arms after this one settle that case.
         (Ordering::Equal, _) if !received.is_implied() || received.owner == own.owner => Merge::Ignore,
         (Ordering::Equal, Role::Owner { .. }) => Merge::Correct,
         (Ordering::Equal, Role::Replica { .. }) if names_me => Merge::Doubt,
@@ -109,6 +111,7 @@ pub(crate) struct Rank {
 
 impl Rank {
     pub(crate) fn of(job: &JobId, bidder: NodeId, owner: NodeId) -> Rank {
+        // Folds the bidder's ID into one word, and mixes that with a random word of the job's ID.
         let node = bidder.bytes().as_chunks().0.iter().fold(0, |sum, word| sum ^ u64::from_le_bytes(*word));
         let mixed = (job.words()[1] ^ node).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let hash = (mixed ^ mixed >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -8,6 +8,10 @@
 //!
 //! The holders of a job are ranked by a hash. Only the one of the top rank bids at once, which divides the jobs among
 //! them.
+//!
+//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. A *bid*
+//! asks the other holders for the ownership (`bids.rs`). Other files call `watch` when a replica changes, and
+//! background work calls `continue_takeovers`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -178,6 +182,7 @@ impl Takeovers {
     /// Returns since when an owner has been silent, or has been ignoring this node, if that has lasted long enough to
     /// matter for its replicas.
     fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
+        // Leave time for a ping and a bid, so that the job is taken over within its retry time.
         let timeout =
             self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + BID_TIMEOUT.0);
         let silent =
@@ -201,6 +206,7 @@ impl Takeovers {
             (local.store.now, |owner| local.nodes.members().without(local.nodes.legacy()).contains(owner));
         // The time since which the owner has been silent. An owner that announces nothing counts as always silent.
         let since = match job.owner() {
+            // The record names this node, but is uncertain, for example after a restart.
             Some(NodeIndex::MYSELF) if job.holders().intersection(local.nodes.non_members()).is_empty() => {
                 return Some(now);
             }
@@ -228,6 +234,7 @@ impl Takeovers {
     /// Adds a replica to those that wait for a bid, unless it is among them.
     fn enqueue_bid(&mut self, local: &mut Local, index: JobIndex, priority: BidPriority) {
         let mut job = local.store.jobs.marks(index);
+        // `set_todo` returns whether the flag was set before.
         if job.set_todo(Todo::Bid, true) {
             return;
         }
@@ -246,8 +253,8 @@ impl Takeovers {
     fn pop(&mut self, now: UnixMillis) -> Option<JobIndex> {
         let later = self.top_ranked.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
         let Some((&queue, _)) = later.or(self.top_ranked.first_key_value()) else {
-            return (!self.scan.is_running() && self.lower_ranked_at <= now)
-                .then(|| self.lower_ranked.pop())?;
+            let is_their_turn = !self.scan.is_running() && self.lower_ranked_at <= now;
+            return if is_their_turn { self.lower_ranked.pop() } else { None };
         };
         self.last_queue = queue;
         let jobs = self.top_ranked.get_mut(&queue)?;
@@ -283,6 +290,7 @@ impl Takeovers {
             self.scan_all(&mut local.store);
         }
         (self.absent, self.gone, self.late, self.check_at) = (absent, gone, late, now + CHECK_INTERVAL);
+        // Ping the owners at least once in 60 % of the shortest retry time.
         local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
 }
@@ -294,6 +302,7 @@ fn ranks_first(local: &Local, job: &Job) -> bool {
         job.replicas().confirmed().intersection(local.nodes.current()).intersection(local.nodes.reachable());
     let mut rivals = rivals.iter().filter(|node| !local.nodes.is_gone(*node, local.store.now));
     let own = rank(NodeIndex::MYSELF);
+    // A leaving node yields to any rival.
     job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !local.nodes.is_leaving())
 }
 
@@ -318,6 +327,7 @@ impl Replicator {
         {
             let (id, holder_timeout) = (job.id, job.holder_timeout());
             self.takeovers.note_owner(&mut local.store, owner, holder_timeout);
+            // The usual case: the owner answers and no command waits, so the replica needs no timer.
             if !self.takeovers.absent.union(self.takeovers.late).contains(owner) && !self.bids.is_wanted(&id)
             {
                 return;
@@ -402,6 +412,7 @@ impl Replicator {
             let Some(index) = self.takeovers.pop(now) else { break };
             self.bid_if_due(local, index, out);
         }
+        // No bid can be opened now, so pause instead of polling.
         if free_bids == 0 && !self.takeovers.scan.is_running() {
             self.takeovers.continue_at =
                 now + if is_held_back && !local.rt.is_joining { CHECK_INTERVAL } else { Millis(1) };

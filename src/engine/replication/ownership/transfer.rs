@@ -7,6 +7,10 @@
 //! An at-most-once job is never taken over, so it moves in two phases. First the receiver confirms a replica, which is
 //! called its *reservation*. Then the sender issues the term, and keeps a *stub* of the job that repeats the term until
 //! the receiver confirms it.
+//!
+//! The *owner* is the node that delivers a job, and a *term* is the period of one owner. An *image* is a
+//! whole job in a message. A *current* node speaks the ownership protocol, and a *legacy* node does not.
+//! Routing calls `send_to_queue` for queued jobs, and `hand_over` transfers a job in any stage.
 
 use super::super::{Replicator, holders, legacy, placement};
 use super::bids::BID_TIMEOUT;
@@ -34,6 +38,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
         send_removed_bindings(local, *first, to, out);
     }
     let is_current = local.nodes.current().contains(to);
+    // Whether the receiver supports the two phases.
     let reserves = local.nodes.members_with(Features::EXTENSIONS).contains(to);
     let (two_phase, others): (Vec<JobIndex>, _) =
         jobs.iter().partition(|index| reserves && local.store.jobs[**index].is_at_most_once());
@@ -68,6 +73,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     if images > 0 {
         local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
     }
+    // All records share one message, and so do all images.
     u64::from(records > 0) + u64::from(images > 0)
 }
 
@@ -153,6 +159,7 @@ pub(in crate::engine::replication) fn hand_over(
     {
         return false;
     }
+    // Such an old node would never confirm the term, so no stub is kept.
     if is_at_most_once && !local.nodes.members_with(Features::EXTENSIONS).contains(to) {
         local.store.drop_record(index);
         return true;
@@ -196,6 +203,7 @@ pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects)
     let repeats = job.term_repeats();
     job.set_term_repeats(repeats + 1);
     local.store.wake_by(index, local.store.now + STUB_BACKOFF.delay(repeats));
+    // The term may leave only once the AOF has it, or a restart could find the job owned here again.
     if !local.store.disk.fails {
         report(local, NodeSet::only(owner), index);
         legacy::release(local, index, owner, out);
@@ -220,6 +228,7 @@ impl Replicator {
         let is_counted_here = job.delay().is_zero()
             && !local.store.jobs.is_prepared_or_topic_job(index)
             && local.nodes.current().contains_all(job.holders());
+        // `open` creates the queue if it does not exist.
         local.store.queues.open(queue, local.store.now);
         if !hand_to_any(local, index, out) {
             return false;
