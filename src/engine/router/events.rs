@@ -1,5 +1,8 @@
 //! Finishes a step: delivers the events of the lower layers, and serves the queues that have changed. Also
 //! dispatches client disconnects, client timeouts and the driver's events about spilled bodies.
+//!
+//! A *step* is the engine's handling of one input. The *driver* is the code that calls the engine and
+//! performs its I/O, and a *spilled* body is one that was moved from memory to a file.
 
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::api::{ClientId, Effect, Effects, Refusal, Reply};
@@ -53,6 +56,7 @@ impl Engine {
                 }
             }
             self.local.store.agenda.ready.clear();
+            // The last two calls do work, and return whether there was any.
             if self.local.store.agenda.events.is_empty()
                 && self.local.rt.outbox.is_empty()
                 && !self.local.store.jobs.groups().has_changed()
@@ -64,6 +68,7 @@ impl Engine {
         }
     }
 
+    /// Delivers the queued events in order, including those that their handlers emit.
     #[inline]
     pub(crate) fn deliver_events(&mut self, out: &mut Effects) {
         while let Some(event) = self.local.store.agenda.events.pop_front() {
@@ -172,6 +177,7 @@ impl Engine {
                     self.local.rt.blocked.answer(client, Reply::Refused(Refusal::GoneBeforeReplicated), out)
                 }
                 WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.local, client, out),
+                // The round of requests to the other nodes runs to its end, and replies then.
                 WaitsFor::Nodes => {}
             }
         }
@@ -182,6 +188,7 @@ impl Engine {
         self.broadcast(&Lifecycle::Flushed, out);
     }
 
+    /// Handles an event of the driver about spilled bodies.
     pub(super) fn spill_input(&mut self, input: SpillInput<'_>, out: &mut Effects) {
         let Engine { local, replicator, .. } = self;
         match input {
@@ -254,6 +261,7 @@ impl Engine {
     }
 }
 
+/// Continues a job that is due but enters no queue: checks on a prepared job, or fans out a topic job.
 fn parked_job_due(local: &mut Local, replicator: &mut Replicator, job: &JobId, out: &mut Effects) {
     let Some(index) = local.store.jobs.find(job).filter(|index| local.store.jobs[*index].is_owned()) else {
         return;

@@ -1,5 +1,9 @@
 //! Dispatches the messages from other nodes: checks that the sender is a member, and calls the component that
 //! handles the message.
+//!
+//! `message` handles the most frequent messages. Each function passes those that it does not know to the
+//! next: `feature_message`, `coordination_message` and last `query_message`. A *notice* is a short message
+//! about one job.
 
 use crate::bus::internal::Message;
 use crate::bus::{Header, Matching, Notice};
@@ -57,6 +61,8 @@ impl Engine {
             }
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
             Message::End { job, end } => {
+                // A topic job has fanned out, and the digest shows that the sender holds it. The fan-out
+                // handles such an end.
                 if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
                     return fan_out::take_end(local, replicator, sender, job, end, out);
                 }
@@ -117,12 +123,15 @@ impl Engine {
         }
     }
 
+    /// Dispatches a notice. All but the first three kinds come from legacy nodes (versions before 0.4).
     fn notice(&mut self, sender: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
         match notice {
             Notice::GotJob => self.replicator.got_job(&mut self.local, sender, job, out),
             Notice::GotAck { known } => collect::got_ack(&mut self.local, sender, job, known, out),
             Notice::DelJob => self.replicator.del_job_message(&mut self.local, sender, job, out),
             _ => {
+                // For a topic job, SETACK reports the fan-out. This node creates its replicas of the
+                // resulting jobs before the topic job ends.
                 if let Notice::SetAck { nodes_known, done: true, .. } = notice
                     && legacy::reason_of(&self.local.store, &job, nodes_known > 0, true)
                         == Some(EndReason::Distributed)
@@ -135,6 +144,7 @@ impl Engine {
         }
     }
 
+    /// Handles the messages about retained jobs, policies and bulk commands.
     #[inline(never)]
     fn feature_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, searches, features, .. } = self;

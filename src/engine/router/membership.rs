@@ -22,9 +22,12 @@ impl Engine {
     ) -> T {
         let was_alone = self.local.nodes.is_alone();
         let result = self.local.in_cluster(out, act);
+        // If `act` has made this node join a cluster, it must catch up before it serves clients.
         if was_alone {
             self.features.joining.was_alone(&mut self.local);
         }
+        // First the events that the engine has already queued, and then those of the membership layer.
+        // `Lifecycle` in `runtime/event.rs` describes each of the latter.
         self.deliver_events(out);
         for event in self.local.nodes.take_events() {
             let event = match event {
@@ -91,6 +94,7 @@ impl Engine {
     /// Removes all other nodes and all jobs.
     fn reset(&mut self, hard: bool, out: &mut Effects) {
         self.flush(out);
+        // A hard reset also gives this node a new ID.
         let me = hard.then(|| {
             let mut bytes = [0; 20];
             self.local.rt.ids.fill_bytes(&mut bytes);
@@ -102,11 +106,15 @@ impl Engine {
 
     /// Returns the header for the frames that the driver sends.
     pub fn header(&self) -> Header {
+        // `OURS` is what this version always supports. `ALL` adds that replicas can be confirmed on disk.
         let features = if self.local.store.journal.has_file() { Features::ALL } else { Features::OURS };
+        // `FULL` means that this node accepts no replicas for now.
         let space =
             if has_capacity_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
+        // A node is on probation after repeated crashes, and coordinates no queues meanwhile.
         let stability = if self.local.nodes.is_on_probation() { Features::UNSTABLE } else { Features::NONE };
-        self.local.nodes.header(&self.local.rt.settings, features.and(space).and(stability))
+        let union = features.and(space).and(stability);
+        self.local.nodes.header(&self.local.rt.settings, union)
     }
 
     /// Returns the fields of CLUSTER INFO.

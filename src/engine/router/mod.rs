@@ -1,4 +1,7 @@
 //! [`Engine`], which dispatches each input to the component that handles it, and finishes each step.
+//!
+//! A *step* is the handling of one input. The *driver* (the event loop, a test or the simulator) calls `step`
+//! for each input and `advance` when `next_deadline` has come, and performs the resulting effects.
 
 mod events;
 mod inbox;
@@ -27,9 +30,12 @@ use crate::types::{NodeId, UnixMillis};
 
 /// One node's jobs, queues and knowledge of the cluster.
 pub struct Engine {
+    /// The state that all components share: the store, the node table, the policies and the runtime.
     pub(super) local: Local,
     pub(super) replicator: Replicator,
+    /// Serves waiting workers, and routes jobs between nodes.
     pub(super) delivery: Delivery,
+    /// The running lookups of deduplication keys.
     pub(super) searches: Searches,
     pub(super) features: FeatureSet,
 }
@@ -103,7 +109,8 @@ impl Engine {
     /// Does a bounded amount of due work. If more is due, [`Engine::next_deadline`] says so.
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         self.begin_step(now);
-        let (began, earlier) = (self.local.store.agenda.effort, out.iter().len());
+        let (began, earlier_effects) = (self.local.store.agenda.effort, out.iter().len());
+        // A node that has just started fires no timers, since its jobs may have ended while it was down.
         let timers = if self.features.joining.holds_jobs() { 0 } else { TIMERS_PER_ADVANCE };
         for _ in 0..timers {
             let Some(job) = self.local.store.wheel.pop_due(&mut self.local.store.jobs, self.local.store.now)
@@ -124,7 +131,9 @@ impl Engine {
         self.settle(out);
         self.local.store.reclaim_memory(0);
         self.local.store.retire_idle_queues();
-        self.local.policies.defer_second_save(&mut self.local.store, &out.iter().as_slice()[earlier..]);
+        self.local
+            .policies
+            .defer_second_save(&mut self.local.store, &out.iter().as_slice()[earlier_effects..]);
         self.end_step(out);
     }
 
@@ -195,6 +204,7 @@ impl Engine {
         queued
     }
 
+    /// Handles the inputs for which `step` has no fast path.
     fn dispatch_other_input(&mut self, input: Input<'_>, out: &mut Effects) {
         match input {
             Input::Request { client, request } => self.request(client, request, out),
@@ -251,6 +261,8 @@ impl Engine {
         }
     }
 
+    /// Handles a request that has passed the memory check. An arm that returns early replies by itself, now
+    /// or later.
     fn request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
         let reply = match request {
             Request::GetJob(_) | Request::AckJob { .. } => unreachable!("a step sees to them itself"),
