@@ -33,6 +33,7 @@ pub(crate) enum WaitsFor {
 /// All blocked clients.
 #[derive(Debug)]
 pub(crate) struct Blocked {
+    /// What each client waits for, and its deadline or `NEVER`.
     clients: HashMap<ClientId, (WaitsFor, UnixMillis), FixedState>,
     deadlines: BTreeSet<(UnixMillis, ClientId)>,
 }

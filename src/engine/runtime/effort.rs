@@ -18,10 +18,12 @@ impl Effort {
         self.0 = self.0.wrapping_add(jobs);
     }
 
+    /// Counts the storing of a policy change.
     pub(crate) fn add_save(&mut self) {
         self.add_jobs(Effort::SAVE);
     }
 
+    /// Returns the work done since the total was `earlier`.
     #[inline]
     pub(crate) fn since(self, earlier: Effort) -> usize {
         self.0.wrapping_sub(earlier.0)

@@ -13,10 +13,13 @@ pub(crate) enum Gathered<T> {
     Partial(T, NodeSet),
 }
 
+/// One request, and its replies so far.
 #[derive(Debug)]
 struct Round<T> {
     merged: T,
+    /// The nodes whose replies are awaited.
     outstanding: NodeSet,
+    /// The members that count as missing without being awaited.
     unasked: NodeSet,
     deadline: UnixMillis,
 }

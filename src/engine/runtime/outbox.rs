@@ -1,4 +1,6 @@
 //! Batches the messages of the ownership protocol. The router sends them at the end of the step.
+//!
+//! That protocol decides which node delivers a job (`replication/ownership/`).
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ impl Outbox {
         self.0.is_empty()
     }
 
+    /// Adds this node's view of a job to a STATE message.
     pub(crate) fn report(&mut self, node: NodeIndex, report: JobReport) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
@@ -26,6 +29,7 @@ impl Outbox {
         }
     }
 
+    /// Adds a request for the ownership of a job to a BID message.
     pub(crate) fn bid(&mut self, node: NodeIndex, bid: Bid) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
@@ -34,6 +38,7 @@ impl Outbox {
         }
     }
 
+    /// Adds the approval of the bid `number` to a CONSENT message.
     pub(crate) fn consent(&mut self, node: NodeIndex, job: JobId, number: u32) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {
@@ -42,6 +47,7 @@ impl Outbox {
         }
     }
 
+    /// Adds a job of which this node has no replica to a LACKJOBS message.
     pub(crate) fn report_missing(&mut self, node: NodeIndex, job: JobId) {
         let messages = self.0.entry(node.0).or_default();
         match messages.last_mut() {

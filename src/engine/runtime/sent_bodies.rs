@@ -13,6 +13,7 @@ use crate::types::{JobId, NodeIndex, SpilledBody};
 /// together.
 const MAX_BODIES: usize = 4096;
 
+/// Identifies a body by its address in memory, or by its place on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Location {
     Memory(usize),
