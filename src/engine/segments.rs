@@ -7,6 +7,10 @@
 //!    returns each `Fetch` to the engine.
 //! 2. It reports a segment as written only when it is durable, and the AOF format supports references.
 //! 3. It deletes an unused segment only when the records so far are durable and no read needs it.
+//!
+//! A *spilled* body is one that was moved from memory to a *segment* file, and AOF records refer to it there.
+//! *Compaction* moves the remaining bodies out of segments that are mostly unused. The *driver* is the code
+//! that calls the engine and performs its I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +41,7 @@ impl<'a> Segments<'a> {
     /// segments.
     pub(crate) fn last_bodies(self) -> impl Iterator<Item = SpilledBody> + use<> {
         let mut last = BTreeMap::new();
+        // `take` ends the search once all spilled bodies are found, and at once if there are none.
         for at in self.0.store.spilled_bodies().take(self.0.store.memory.segments.totals().bodies as usize) {
             last.entry((at.segment, at.key)).and_modify(|known| *known = at.max(*known)).or_insert(at);
         }

@@ -1,5 +1,8 @@
 //! The work that an engine step leaves behind: events for the router, queues to serve, and the time at which background
 //! work is next due.
+//!
+//! A *step* is the engine's handling of one input. The router works through the agenda at the end of each
+//! step.
 
 use std::collections::VecDeque;
 
@@ -17,7 +20,9 @@ pub(crate) struct Agenda {
     pub(crate) ready: Vec<QueueId>,
     /// The earliest time at which background work is due.
     pub(crate) work_at: UnixMillis,
+    /// The running total of expensive work, by which loops decide when to stop.
     pub(crate) effort: Effort,
+    /// How much of the job table background scans may still visit in this round.
     pub(crate) scan_slots: ScanSlots,
 }
 

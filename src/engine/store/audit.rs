@@ -19,6 +19,7 @@ impl Store {
         self.wheel.audit(&self.jobs)?;
         self.memory.segments.audit(self.spilled_bodies())?;
         self.tenants.audit(&self.jobs, &self.queues, &self.outcomes)?;
+        // For each queue: the references to its name, and its jobs in flight.
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
         let mut queued_of: BTreeMap<u32, usize> = BTreeMap::new();
         let mut in_phase = [0; Phase::ALL.len()];
@@ -38,6 +39,7 @@ impl Store {
         if in_phase != self.jobs.in_phase {
             return Err(format!("jobs by state: {:?} counted, {in_phase:?} exist", self.jobs.in_phase));
         }
+        // A topic job's placeholder in a group also refers to the name of that group's queue.
         for member in self.jobs.groups().placeholders() {
             jobs_of.entry(member.group.queue.0).or_default().0 += 1;
         }
@@ -54,6 +56,7 @@ impl Store {
         Ok(())
     }
 
+    /// Checks that a job's timer, phase, owner and holders agree with each other.
     fn audit_job(&self, index: JobIndex) -> Result<(), String> {
         let job = &self.jobs[index];
         let must_wake = next_awake(job);
@@ -61,12 +64,13 @@ impl Store {
         if job.awake_at() > must_wake.max(self.now) {
             return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at()));
         }
-        let waits = job.phase == Phase::Replicating;
+        let awaits_replicas = job.phase == Phase::Replicating;
         let is_at_rest = matches!(job.phase, Phase::Standby | Phase::Ended) || job.phase.is_parked();
-        if !job.is_owned() && !is_at_rest && !waits {
+        if !job.is_owned() && !is_at_rest && !awaits_replicas {
             return Err(format!("job {} is {:?} at a node that does not own it", job.id, job.phase));
         }
-        let keeps_nothing = !job.holders().contains(NodeIndex::MYSELF) && !waits && !job.is_ack_placeholder();
+        let keeps_nothing =
+            !job.holders().contains(NodeIndex::MYSELF) && !awaits_replicas && !job.is_ack_placeholder();
         if keeps_nothing {
             return Err(format!("job {} is held here, but not by its own list", job.id));
         }

@@ -4,6 +4,9 @@
 //! All queues share one monotonic clock, which jumps forward to a purge time that is slightly ahead of this node's
 //! time. A time that is far ahead comes from a wrong clock or an earlier release. Such a time affects only the jobs of
 //! its own queue, because deduplication windows and status checks count from a job's creation.
+//!
+//! A `Ctime` counts millionths of a millisecond, so adding 1 gives the next time within the same millisecond.
+//! A *purge* (QPURGE) removes the jobs of a queue that were created up to its time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -29,11 +32,13 @@ pub(crate) struct CreationClock {
     restored: BTreeMap<Box<[u8]>, Ctime>,
 }
 
+/// Returns the earliest creation time that a purge up to `purged_until` does not cover.
 fn first_after(purged_until: UnixMillis) -> Ctime {
     Ctime::at(purged_until + Millis(1))
 }
 
 impl CreationClock {
+    /// Returns the time for a new job, while some queues may run ahead of the shared clock.
     #[cold]
     #[inline(never)]
     fn date_in_queue(&mut self, queues: &QueueTable, queue: QueueId) -> Ctime {
@@ -41,6 +46,8 @@ impl CreationClock {
         self.date_from(earliest, 1)
     }
 
+    /// Reserves `count` times from `earliest` on, and returns the first. Returns the time of the shared clock
+    /// instead if that is later.
     fn date_from(&mut self, earliest: Ctime, count: u64) -> Ctime {
         let ctime = Ctime(earliest.0 + self.dated_ahead);
         if ctime < self.last {
@@ -73,6 +80,7 @@ impl CreationClock {
             self.last = self.last.max(Ctime(first_after(purged_until).0 - 1));
             return;
         }
+        // The shared clock has overtaken all queues that ran ahead, so their state can be dropped.
         if self.horizon < self.last {
             self.dated_ahead = 0;
             self.restored.clear();
@@ -91,6 +99,7 @@ impl CreationClock {
         // ignored, so the job is dated now.
         let ctime = match ctime.millis() < UnixMillis::LIMIT {
             true => ctime,
+            // Keeps the job's sequence number within its millisecond.
             false => Ctime(Ctime::at(now).0 + ctime.0 % 1_000_000),
         };
         let earliest = self.restored.entry(queue.into()).or_default();

@@ -27,6 +27,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
+    /// Whether `take_for_successor` would succeed. Charges nothing.
     pub(crate) fn allows_successor(&self, bytes: usize) -> bool {
         bytes as u64 <= self.budget.left
     }
@@ -42,6 +43,7 @@ impl Disk {
         self.take(bytes, self.budget.for_successors)
     }
 
+    /// Charges `bytes` if at least `floor` remains afterwards. Returns whether it did.
     fn take(&mut self, bytes: usize, floor: u64) -> bool {
         let left = self.budget.left.checked_sub(bytes as u64).filter(|left| *left >= floor);
         self.budget.left = left.unwrap_or(self.budget.left);

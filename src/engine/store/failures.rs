@@ -1,4 +1,5 @@
-//! Records a job's failed deliveries in its extras: their number, the last error, and the history of attempts.
+//! Records a job's failed deliveries in its extras (its optional fields): their number, the last error, and the
+//! history of attempts.
 //!
 //! A failure is a delivery to a worker that ends in a NACK or an expired lease. Timeouts have their own counter,
 //! because `additional_deliveries`, the counter of Disque 1.0 RC1, also grows when a job is requeued without having
@@ -7,6 +8,8 @@
 //! A slow worker can fail twice on one delivery: its lease expires, and then it sends NACK, or renews the lease and
 //! lets it expire again. For a job with a delivery limit, deliveries are therefore counted from the first failure on,
 //! and that count caps the number of failures.
+//!
+//! `types/attempts.rs` applies that cap. This file only advances the count, once the job has one.
 
 use super::Store;
 use super::job_table::JobTable;
@@ -23,8 +26,8 @@ use crate::types::{Extras, JobId};
 /// The extras that change when a job fails. The AOF can hold them in a record of their own.
 pub(super) const FAILURE_TAGS: [Tag; 6] =
     [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY];
-/// A body of at least this length is not logged again with each failure. A shorter one is, because 0.4.0 reads only
-/// that form.
+/// From this body length on, a failure is logged in a record of its own. A job with a shorter body is logged again
+/// in full, because version 0.4.0 ignores the separate record.
 const LARGE_BODY: usize = 4096;
 
 impl JobTable {
@@ -64,6 +67,7 @@ impl Store {
         {
             return job.set_counters(nacks, others);
         }
+        // A 16-bit counter of the job's record would overflow, so further attempts are counted in an extra.
         let more = self.jobs.extras_at(index).number(MORE_ATTEMPTS).unwrap_or(0).saturating_add(1);
         self.record_failure(index, MORE_ATTEMPTS, &more.to_le_bytes());
     }
@@ -78,10 +82,9 @@ impl Store {
     /// are.
     #[inline(never)]
     pub(super) fn count_delivery(&mut self, index: JobIndex) -> bool {
-        let before = self.jobs.extras_at(index).number(DELIVERIES);
-        before
-            .inspect(|before| self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes()))
-            .is_some()
+        let Some(before) = self.jobs.extras_at(index).number(DELIVERIES) else { return false };
+        self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes());
+        true
     }
 
     /// Reverts [`Store::count_delivery`] for a job that did not reach its worker.
@@ -91,6 +94,7 @@ impl Store {
         }
     }
 
+    /// Adds the attempts in another replica's history to this node's.
     fn merge_history(&mut self, index: JobIndex, other: &[u8]) {
         let own = self.jobs.extras_at(index).get(HISTORY).unwrap_or_default();
         if own != other {
@@ -101,8 +105,8 @@ impl Store {
         }
     }
 
-    /// Stores a failure counter or text in the job's extras. A text that does not fit is shortened, and dropped if it
-    /// still does not fit.
+    /// Stores one of the `FAILURE_TAGS`, which also count deliveries and postponements, in the job's extras. A text
+    /// that does not fit is shortened, and dropped if it still does not fit.
     pub(crate) fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
         if ERROR_TAGS.contains(&tag) {
             self.reclaim_memory(value.len());
@@ -117,15 +121,18 @@ impl Store {
     /// Stores `value`. Returns false if it is a text that exceeds the memory limit, the disk budget or a tenant's
     /// quota.
     fn try_to_record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) -> bool {
-        let unlogged = self.jobs[index].body().bytes().map_or(0, <[u8]>::len);
+        let body_len = self.jobs[index].body().bytes().map_or(0, <[u8]>::len);
+        // `Change::Failures` logs the failure data without the body, and `Change::New` the whole job again.
         let (change, unlogged) =
-            if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
+            if body_len >= LARGE_BODY { (Change::Failures, body_len) } else { (Change::New, 0) };
         // The value is charged twice: for this record and for the next AOF base.
         let is_logged = self.disk.take_for_text(self.record_len(index) - unlogged + 2 * value.len());
         if ERROR_TAGS.contains(&tag) && !(is_logged && self.has_memory_for_text(index, tag, value)) {
             return false;
         }
         self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
+        // A counter that exceeds the disk budget is still kept in memory. `Change::Standing` logs only the
+        // job's due time, flags and fixed counters, and none of its extras.
         self.journal.mark_changed(index, if is_logged { change } else { Change::Standing });
         true
     }
@@ -169,6 +176,7 @@ impl Store {
         }
         for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR] {
             let own = self.jobs.extras_at(index);
+            // Counters only grow, so the higher one wins. An error text is taken only if this node has none.
             let is_newer =
                 if tag != LAST_ERROR { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };
             if let Some(value) =

@@ -2,6 +2,9 @@
 //!
 //! Bodies are counted exactly. The rest of each record is estimated from a sample, which avoids updating a counter for
 //! every job.
+//!
+//! The AOF's *base* is the snapshot that a rewrite produces. An *outcome* records how a job ended, and
+//! *options* are a job's optional fields (its extras).
 
 use super::Store;
 use super::job::Job;
@@ -46,6 +49,7 @@ pub(crate) struct Footprint {
 }
 
 impl Store {
+    /// Estimates the footprint of all jobs and outcomes.
     pub(crate) fn footprint(&self) -> Footprint {
         let (mut sum, mut sampled) = (Footprint::default(), 0);
         let slots = self.jobs.slot_count() as u64;
@@ -54,6 +58,7 @@ impl Store {
                 let one = footprint_without_body(self, job);
                 sum = Footprint { base: sum.base + one.base, to_drain: sum.to_drain + one.to_drain };
                 sampled += 1;
+                // Stop at the first job.
                 false
             });
         }
@@ -80,12 +85,14 @@ impl Store {
         fixed + job.body().bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len()
     }
 
+    /// Whether the AOF should store equal bodies only once.
     pub(crate) fn are_bodies_worth_sharing(&self) -> bool {
         self.memory.repeated_body_bytes() >= SHARING_FROM
             || self.queues.policies.bound_queues().nth(SHARING_FROM_BINDINGS - 1).is_some()
     }
 }
 
+/// Estimates one job's footprint. `base` omits the body, but `to_drain` includes the bodies of a fan-out.
 fn footprint_without_body(store: &Store, job: &Job) -> Footprint {
     let holders = job.holders().len() as u64 * HOLDER_BYTES;
     let has_owner_record = job.is_shared() && (job.term(), job.step()) != (0, 0);
@@ -99,6 +106,6 @@ fn footprint_without_body(store: &Store, job: &Job) -> Footprint {
     let targets = store.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
     let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
     // The job for each bound queue is written twice: to the log, and later to a base.
-    let copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
-    Footprint { base, to_drain: end + copies * copy }
+    let bytes_per_copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
+    Footprint { base, to_drain: end + copies * bytes_per_copy }
 }

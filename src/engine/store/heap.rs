@@ -13,6 +13,7 @@ const NODE_ENTRIES: usize = 11;
 pub(crate) const fn block_bytes(len: usize) -> usize {
     match len {
         0 => 0,
+        // glibc adds a header of 8 bytes, rounds up to 16, and allocates at least 32.
         1..=24 => 32,
         _ => (len + 8).next_multiple_of(16),
     }
@@ -25,6 +26,7 @@ pub(crate) const fn tree_entry_bytes<T>() -> usize {
 
 /// Returns the cost of a B-tree with `len` entries. A tree that has had entries keeps its root node when it is empty.
 pub(crate) const fn tree_bytes<T>(len: usize) -> usize {
+    // The 12 bytes are the node's parent pointer, its index in the parent and its length.
     let root = block_bytes(NODE_ENTRIES * size_of::<T>() + 12);
     if len <= NODE_ENTRIES { root } else { root + len * tree_entry_bytes::<T>() }
 }
@@ -61,6 +63,7 @@ impl SharedBlocks {
         entry.owners += 1;
     }
 
+    /// Removes an owner of `block`. The block stops counting when it has none left.
     pub(crate) fn release<T>(&mut self, block: &T) {
         let Entry::Occupied(mut entry) = self.by_address.entry(std::ptr::from_ref(block).addr()) else {
             unreachable!("a block is retained before it is released")

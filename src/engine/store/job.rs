@@ -6,6 +6,9 @@
 //!
 //! A job's holders are the nodes that may have a replica, and its owner is the holder that may deliver it. RC1 is
 //! Disque 1.0 RC1, with which this server is compatible.
+//!
+//! A *profile* holds the fields that similar jobs share (`profile.rs`). A *legacy* node runs a version before
+//! 0.4, and a *term* is the period of one owner.
 
 use super::heap::block_bytes;
 use super::job_content::Content;
@@ -145,6 +148,7 @@ impl Job {
             false if self.has_announcing_owner() => JobFlags::FOLLOWS_IN_FILES,
             _ => 0,
         };
+        // The low byte, in which the three bits that only the AOF uses are replaced.
         flags.0 as u8 & !JobFlags::IN_FILES
             | role
             | if self.phase.is_held() { JobFlags::HELD_IN_FILES } else { 0 }

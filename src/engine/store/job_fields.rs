@@ -6,6 +6,9 @@
 //! * its two times, as offsets of up to 24 days from bases in the profile;
 //! * the confirmations of the first seven nodes;
 //! * the lowest bit of the owner's step, which is enough for one delivery and for the end reason "acknowledged".
+//!
+//! A *step* counts the changes that a job's owner has made in its *term*, the period in which it owns the
+//! job.
 
 use std::ops::{Deref, DerefMut};
 
@@ -36,9 +39,11 @@ impl Offset {
     /// can share it.
     #[inline(always)]
     fn base_for(at: UnixMillis) -> u64 {
+        // Rounds down to a multiple of 2^28 ms, which is about three days.
         at.0 >> 28 << 28
     }
 
+    /// Returns `None` if `at` is before `base`, or too far after it.
     #[inline(always)]
     fn new(base: u64, at: UnixMillis) -> Option<Offset> {
         if at.is_never() {
@@ -198,6 +203,7 @@ impl Job {
         Offset(i32::from_ne_bytes(self.content.inline().awake))
     }
 
+    /// Converts an offset from `base`, or a sentinel, to a time.
     #[inline(always)]
     fn time(&self, base: u64, offset: Offset) -> UnixMillis {
         if offset.0 >= 0 {
@@ -299,11 +305,13 @@ impl JobMut<'_> {
         let (low, high) = split_rows(confirmed);
         let bits = &mut self.content.inline_mut().low_bits;
         *bits = *bits & !LOW_ROWS | low;
+        // The braces copy the field, because a field of a packed struct cannot be borrowed.
         if high != { self.profile.confirmed } {
             self.change(move |profile| profile.confirmed = high);
         }
     }
 
+    /// Sets the term and the step. The step's lowest bit goes into the record, and the rest into the profile.
     #[inline(always)]
     pub(super) fn set_version(&mut self, term: u32, step: u16) {
         let bits = &mut self.content.inline_mut().low_bits;
@@ -330,6 +338,7 @@ impl JobMut<'_> {
         self.job.content = Content::new(*self.content.inline(), body);
     }
 
+    /// Gives the job a changed copy of its profile.
     #[inline(always)]
     fn change(&mut self, change: impl FnOnce(&mut Profile)) {
         self.profiles.change(&mut self.job.profile, change);
@@ -374,6 +383,7 @@ impl Marks<'_> {
         &mut self.0.flags
     }
 
+    /// Sets or clears a pending action. Returns whether it was set before.
     #[inline(always)]
     pub(crate) fn set_todo(&mut self, todo: Todo, is_set: bool) -> bool {
         self.0.set_todo(todo, is_set)

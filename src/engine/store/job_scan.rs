@@ -92,6 +92,7 @@ impl JobScan {
 
     /// Calls `visit` for each job in the next `slots` slots, until it returns false.
     pub(crate) fn visit(&mut self, jobs: &JobTable, slots: usize, visit: impl FnMut(JobIndex, &Job) -> bool) {
+        // `JobTable::scan` returns 0 at the end of the table.
         self.cursor = self.cursor.map(|cursor| jobs.scan(cursor, slots, visit)).filter(|next| *next != 0);
     }
 }

@@ -7,6 +7,9 @@
 //! `audit` checks these invariants:
 //! * every record is found by its ID, and the index holds exactly the records whose ID does not encode their slot;
 //! * the slab's bookkeeping of free slots and pages agrees with the slots.
+//!
+//! A job's *extras* are its optional fields, and its *profile* holds the fields that it shares with similar
+//! jobs. The slot that an ID encodes is called the *named* slot.
 
 mod common_lists;
 pub(crate) mod extras;
@@ -162,6 +165,8 @@ impl JobTable {
         } else {
             self.slab.insert(job)
         };
+        // The job needs no index entry. But a job with its ID may be in another slot, which only the index
+        // knows.
         if named == slot {
             if self.index.is_empty() {
                 return Ok(JobIndex(slot));
@@ -177,6 +182,7 @@ impl JobTable {
         }
     }
 
+    /// Takes a job out of the slab and releases its profile. Does not update the index.
     #[inline(always)]
     fn vacate(&mut self, slot: u32) -> Job {
         let job = self.slab.remove(slot);
@@ -209,6 +215,7 @@ impl JobTable {
         self.removed += 1;
         if self.removed >= REMOVALS_PER_CONSOLIDATION {
             self.removed = 0;
+            // This allocation makes glibc merge its free blocks.
             drop(std::hint::black_box(Vec::<u8>::with_capacity(CONSOLIDATION_TRIGGER_BYTES)));
         }
         if self.code.slot(&self[job].id) != job.0 {

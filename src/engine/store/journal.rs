@@ -7,6 +7,10 @@
 //! A job is first logged when its replication completes. Its expiry needs no record, because the first record contains
 //! the expiry time. The records of a step with several new jobs form an atomic group, so that a crash never leaves part
 //! of a batch.
+//!
+//! A *step* is the engine's handling of one input. A `Hold` says what its replies wait for: nothing (`No`),
+//! the durability that `appendfsync` configures (`Policy`), or a sync (`Disk`). An *outcome* records how a
+//! job ended, and is called a `Trace` in the AOF. A job's *standing* is its due time, counters and flags.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -34,7 +38,9 @@ pub(crate) struct Journal {
     is_permanent: bool,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
+    /// The jobs to log at the end of the step.
     changed: Vec<(JobIndex, Change)>,
+    /// The records of the step so far.
     log: Appended,
     /// A scratch buffer, kept to reuse its allocation.
     nodes: Vec<NodeId>,
@@ -116,6 +122,7 @@ impl Journal {
         let (is_permanent, wall_ahead) = (persistence == Persistence::On, self.wall_ahead);
         *self = Journal { on, is_permanent, wall_ahead, ..Journal::default() };
         if on {
+            // The key that maps job IDs to slots, so that jobs return to their slots after a restart.
             self.log.add(&Record::Slots { key: jobs.key() }, Hold::No);
         }
     }
@@ -181,6 +188,7 @@ impl Store {
         }
     }
 
+    /// Logs the marked jobs, as an atomic group if at least two of them are logged in full.
     #[inline(never)]
     fn append_changes(&mut self, rows: &impl NodeRows, out: &mut Effects) {
         let mut changed = std::mem::take(&mut self.journal.changed);
@@ -197,6 +205,8 @@ impl Store {
         out.append(&mut self.journal.log);
     }
 
+    /// Logs the part of a job that `change` names. A new or ended job gets its complete record. Does nothing
+    /// for a job that is gone or still waits for its replicas.
     fn log_job(&mut self, rows: &impl NodeRows, index: JobIndex, change: Change) {
         let mut nodes = std::mem::take(&mut self.journal.nodes);
         let mut log = std::mem::take(&mut self.journal.log);
@@ -222,6 +232,7 @@ impl Store {
                 }
             } else {
                 self.with_record(rows, job, &mut nodes, |mut record| match (&mut record, job.body()) {
+                    // A shared body is passed on by reference, instead of being copied into the record.
                     (Record::Job(JobRecord { image, .. }), BodyView::Shared(body)) => {
                         image.body = BodyArg::Borrowed(b"");
                         log.add(&record, Hold::Policy);
@@ -230,6 +241,8 @@ impl Store {
                     _ => log.add(&record, Hold::Policy),
                 });
             }
+            // The ownership record follows, unless only the standing has changed or no other node is
+            // involved.
             if (change != Change::Standing || !is_update) && (job.is_shared() || job.is_ack_placeholder()) {
                 self.owner_record(rows, job, is_update)
                     .iter()
@@ -262,6 +275,7 @@ impl Store {
             }));
         }
         let mut extras = self.jobs.extras(job).without(PROGRESS);
+        // A body that was spilled to a segment file is logged as a reference to it.
         let body = job.body().bytes().unwrap_or_else(|at| {
             extras.append(SPILLED, &[&at.to_bytes()]);
             b""
@@ -317,7 +331,8 @@ impl Store {
                     }
                     emitted_bytes < WALK_BYTES
                 });
-                if next == 0 || (1..=next).contains(&end) {
+                // `next` is 0 at the end of the table, and `end` is 0 if the walk has no limit.
+                if next == 0 || (end != 0 && next >= end) {
                     Walk::Traces(0)
                 } else {
                     Walk::Jobs(end << 32 | next)

@@ -1,5 +1,8 @@
 //! The index of the deduplication keys (ADDJOB … DEDUP) that ended jobs still hold. The job table indexes the keys of
 //! unfinished jobs.
+//!
+//! The *extras* here are the fields of a job's outcome, which is the record of how the job ended
+//! (`outcomes.rs`).
 
 use std::collections::BTreeSet;
 
@@ -28,6 +31,7 @@ impl KeyIndex {
         }
     }
 
+    /// Returns the ended jobs that have this key.
     pub(crate) fn jobs(&self, key: KeyMark) -> impl Iterator<Item = JobId> {
         let (first, last) = (JobId::from_bytes([0; 24]), JobId::from_bytes([0xff; 24]));
         self.0.range((key, first)..=(key, last)).map(|(_, job)| *job)

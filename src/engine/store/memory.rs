@@ -4,6 +4,9 @@
 //! reproducible in a simulation. The I/O layer (the "shell") adds the buffers of the cluster links. Unread replies and
 //! partial requests of clients have their own limits and are not counted, because they must not make a node refuse
 //! jobs.
+//!
+//! An *outcome* records how a job ended, and a *tombstone* briefly remembers a removed job. A *tenant* is a
+//! set of queues with a memory quota of its own.
 
 pub(crate) mod bodies;
 pub(crate) mod meter;
@@ -128,6 +131,7 @@ impl Memory {
         self.shared_lengths.saturating_sub(self.shared_bodies.bytes())
     }
 
+    /// Resets the counts of jobs and of blocked requests, after all jobs were removed.
     pub(super) fn forget_jobs(&mut self) {
         self.shared_lengths = 0;
         (self.jobs, self.waiters, self.shared_bodies) = (0, 0, SharedBlocks::default());
@@ -231,7 +235,7 @@ impl Store {
     #[inline]
     fn job_bytes(&self) -> usize {
         let (max, free) = (self.memory.limit, self.jobs.free_slot_bytes());
-        let counted = match free as u64 > MIN_HEADROOM && max > 0 {
+        let counted_free = match free as u64 > MIN_HEADROOM && max > 0 {
             true => free.saturating_sub((max / 8).max(MIN_HEADROOM) as usize),
             false => 0,
         };
@@ -241,7 +245,7 @@ impl Store {
             self.jobs.profile_bytes(),
             self.memory.shared_bodies.bytes(),
             cached,
-            counted,
+            counted_free,
         ])
     }
 
@@ -316,6 +320,7 @@ impl Store {
                 break;
             }
         }
+        // Without a pending idle check there is no queue to remove, whatever the memory level.
         let level =
             if self.queues.next_idle_check().is_some() { self.memory_level() } else { MemoryLevel::Normal };
         let idle = match level {

@@ -92,14 +92,21 @@ pub(crate) struct Store {
     pub(crate) agenda: Agenda,
     pub(crate) jobs: JobTable,
     pub(crate) queues: QueueTable,
+    /// The timers of the jobs.
     pub(crate) wheel: TimerWheel,
+    /// How jobs ended, and their results.
     pub(crate) outcomes: Outcomes,
+    /// The IDs of recently removed jobs.
     pub(crate) tombstones: Tombstones,
     pub(crate) memory: Memory,
+    /// The usage of the sets of queues that have quotas.
     pub(crate) tenants: Tenants,
+    /// The AOF records of the current step.
     pub(crate) journal: Journal,
     pub(crate) disk: Disk,
+    /// The state of moving bodies from memory to disk.
     pub(crate) spill: Spill,
+    /// The source of the sequence numbers in ordered groups.
     pub(crate) group_clock: LogicalClock,
     pub(crate) creation: CreationClock,
     pub(crate) statistics: Statistics,

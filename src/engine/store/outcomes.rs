@@ -3,6 +3,10 @@
 //! The job's own record is removed as usual. Its outcome is stored on every node that held the job, and in the AOF. A
 //! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
 //! with a result, or if a client is waiting for its end.
+//!
+//! An outcome's contents are *extras*, which are tagged optional fields. An outcome with `KEPT` *retains* the
+//! job with its body, which may be *spilled* to a file. `WINDOW` says how long the deduplication key stays
+//! reserved.
 
 mod eviction;
 mod expiry;
@@ -163,6 +167,7 @@ impl Outcomes {
         Some(outcome)
     }
 
+    /// Applies `change`, which adds or subtracts, to each byte counter that includes the outcome.
     fn count(&mut self, outcome: &Outcome, change: impl Fn(&mut usize, usize)) {
         change(&mut self.bytes, outcome.memory_bytes());
         for (tag, value) in outcome.extras.iter() {
@@ -204,11 +209,11 @@ impl Outcomes {
 
     /// Finds the ended job whose deduplication window still reserves `key`.
     pub(crate) fn with_key(&self, key: KeyMark, now: UnixMillis) -> Option<JobId> {
-        let taken = |id: &JobId| {
+        let reserved_until = |id: &JobId| {
             let extras = &self.get(id)?.extras;
             Some(UnixMillis(extras.number(ENDED_AT)?) + Millis(extras.number(WINDOW)?))
         };
-        self.keys.jobs(key).find(|id| taken(id).is_some_and(|until| until > now))
+        self.keys.jobs(key).find(|id| reserved_until(id).is_some_and(|until| until > now))
     }
 
     pub(crate) fn clear(&mut self) {
@@ -306,6 +311,7 @@ impl JobTable {
 }
 
 impl Store {
+    /// Replaces the end reason in a job's outcome, if there is one.
     pub(super) fn revise_outcome(&mut self, id: JobId, why: EndReason) {
         if let Some(known) = self.outcomes.get(&id).filter(|known| known.is_of_job()) {
             self.put_outcome(id, known.until, known.extras.with(ENDED, why.word().as_bytes()));
@@ -326,6 +332,7 @@ impl Store {
         self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty()
     }
 
+    /// Records the outcome if the job's options, its result or a waiting client call for one.
     #[inline(never)]
     fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
         let job = &self.jobs[index];
@@ -445,6 +452,7 @@ impl Store {
         }
     }
 
+    /// Stores an outcome without logging it, and counts it for its tenants and its segment file.
     fn insert_outcome(&mut self, id: JobId, outcome: Outcome) {
         self.remove_outcome(&id);
         self.tenants.account_for_outcome(&self.queues.policies, &outcome, Cost::gain);
@@ -470,6 +478,7 @@ impl Store {
             let Some((_, id)) = self.outcomes.expiry.first().filter(|(due, _)| *due <= self.now) else {
                 return;
             };
+            // Only the protection from eviction has ended, so the outcome moves to another list.
             if let Some(outcome) = self.outcomes.rows.get(&id).filter(|outcome| outcome.until > self.now) {
                 self.outcomes.expiry.remove(&id, outcome);
                 self.outcomes.expiry.insert(&id, outcome, self.now);
@@ -504,6 +513,7 @@ pub(crate) fn successor_of(job: &JobId, why: Derivation) -> JobId {
     job.derive(why, b"")
 }
 
+/// Builds the extras of an outcome for a job that ends at `now`.
 pub(crate) fn end_at(now: UnixMillis, why: EndReason, result: Option<&[u8]>) -> Extras<'static> {
     let mut outcome = Extras::of(&[(ENDED, why.word().as_bytes()), (ENDED_AT, &now.0.to_le_bytes())]);
     if let Some(result) = result {

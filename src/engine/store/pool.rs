@@ -37,6 +37,7 @@ impl Hash for Users {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
+/// A value that a pool can intern. Its *users* are whatever the caller counts with `retain` and `release`.
 pub(super) trait Pooled: Eq + Hash + Debug + Sized {
     /// What a value counts against the memory limit while it has a user.
     const BYTES: usize = block_bytes(2 * size_of::<usize>() + size_of::<Self>());
@@ -69,6 +70,8 @@ impl<T: Pooled> Pool<T> {
         self.bytes
     }
 
+    /// Returns the value that is now in the bucket of `hint`. The caller must check that it is the wanted
+    /// one.
     #[inline(always)]
     pub(super) fn at(&self, hint: Hint) -> Option<&Arc<T>> {
         self.cache.get_bucket(hint.0)

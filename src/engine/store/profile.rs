@@ -38,6 +38,7 @@ pub(super) struct Profile {
     pub(super) replicate: u8,
 }
 
+/// A profile, with the number of spans that use it.
 #[derive(Debug)]
 struct CountedProfile {
     profile: Profile,
@@ -67,6 +68,7 @@ impl Pooled for CountedProfile {
     }
 }
 
+/// A pointer to a profile, which is compared by identity instead of by value.
 #[derive(Debug)]
 struct ByAddress(Arc<CountedProfile>);
 
@@ -84,6 +86,7 @@ impl Hash for ByAddress {
     }
 }
 
+/// A job's time to live in milliseconds (`life`) and its delay, with the number of jobs that use them.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Spans {
     life: u64,
@@ -202,6 +205,7 @@ impl Profiles {
         self.replace(of_job, &fields);
     }
 
+    /// Points a job in the table at the spans and profile for `fields`, and updates the user counts.
     fn replace(&mut self, of_job: &mut SharedProfile, fields: &Fields) {
         let next = match self.spans.at(self.last_changed) {
             Some(last) if fields.matches(last) => SharedProfile(last.clone()),
@@ -211,6 +215,7 @@ impl Profiles {
         self.release(&std::mem::replace(of_job, next));
     }
 
+    /// Interns `fields`. `is_new` selects the hint to update: that for new jobs, or that for changed ones.
     #[inline(never)]
     fn share(&mut self, fields: &Fields, is_new: bool) -> SharedProfile {
         self.serial = self.serial.wrapping_add(1);

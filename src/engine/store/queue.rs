@@ -3,6 +3,10 @@
 //! Callers can push a job, take the next deliverable one, remove one, and inspect either end. Only this module decides
 //! which job is next and whether it may be delivered. A plain FIFO queue keeps its jobs in [`Lanes`], and any other
 //! queue in a [`Discipline`].
+//!
+//! The waiting clients are the queue's *line*. The jobs of a *group* are delivered one after another, and in
+//! a cluster the nodes *vote* before one of them is *granted* to a worker (`groups.rs`). A *permit* is the
+//! right to deliver one job under a rate or in-flight limit.
 
 pub(crate) mod allocator;
 pub(crate) mod capacity;
@@ -53,7 +57,9 @@ pub(crate) struct Queue {
     lanes: Lanes,
     /// Holds the jobs instead of `lanes` if some have a priority or a group, or if the policy sets non-default rules.
     discipline: Option<Box<Discipline>>,
+    /// How often a job has entered the queue, for any reason.
     pub(super) jobs_in: u64,
+    /// How often the next job was taken, for a worker or for another node.
     pub(super) jobs_out: u64,
     /// When a job was last queued or fetched, or expired.
     pub(super) last_access: UnixMillis,
@@ -402,6 +408,8 @@ impl Queue {
         false
     }
 
+    /// The slow path of `push`. Creates the discipline if the job needs one, and drops one that is no longer
+    /// needed.
     #[cold]
     #[inline(never)]
     fn push_by_priority(&mut self, jobs: &mut JobTable, job: JobIndex) -> bool {

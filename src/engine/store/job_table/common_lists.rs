@@ -28,6 +28,7 @@ impl ListId {
 struct Row {
     extras: Extras<'static>,
     hash: u64,
+    /// The reference count. A row with 0 is free.
     jobs: usize,
 }
 
@@ -70,6 +71,7 @@ impl CommonLists {
         Ok(id)
     }
 
+    /// Removes a reference, and frees the list if it was the last.
     pub(super) fn release(&mut self, id: ListId) {
         let row = &mut self.rows[id.position()];
         row.jobs -= 1;

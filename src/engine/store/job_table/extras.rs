@@ -29,13 +29,16 @@ use crate::types::{Extras, KeyMark};
 /// The extras of all jobs that have any.
 #[derive(Debug)]
 pub(super) struct ExtrasTable {
+    /// The lists that belong to one job.
     own: SlotMap<Extras<'static>>,
     /// Bytes of the lists in `own`.
     own_bytes: usize,
+    /// For the other jobs, which of the shared `lists` each has.
     common: SlotMap<ListId>,
     lists: CommonLists,
     /// The memory that jobs will additionally need when they fan out or end (`memory/reservations.rs`).
     reservations: SlotMap<NonZeroU32>,
+    /// The sum of `reservations`.
     reserved: usize,
     /// How many of the jobs are dead letters.
     dead_letters: usize,
@@ -121,6 +124,7 @@ impl ExtrasTable {
         } else {
             job.flags.remove(JobFlags::EXTRAS);
             if self.reserved > 0 {
+                // This also updates the total.
                 return self.reserve(index, 0);
             }
         }
@@ -138,6 +142,8 @@ impl ExtrasTable {
         self.update_total_bytes();
     }
 
+    /// Updates the indexes for extras that are about to be replaced by `new`. `before` and `after` are the
+    /// tags of the old and the new extras.
     #[inline(never)]
     fn update_indexes(
         &mut self,
@@ -168,6 +174,7 @@ impl ExtrasTable {
         self.dead_letters -= usize::from(before.has(DEAD_LETTER));
     }
 
+    /// Stores a job's list. It is shared unless `is_individual` is set, or the table of shared lists is full.
     fn insert_list(&mut self, index: JobIndex, extras: Extras<'static>, is_individual: bool) {
         match if is_individual { Err(extras) } else { self.lists.retain(extras) } {
             Ok(id) => _ = self.common.insert(index, id),
@@ -211,7 +218,7 @@ impl ExtrasTable {
         *self = ExtrasTable::new(self.hasher.clone());
     }
 
-    /// Whether any job is a dead letter.
+    /// How many jobs are dead letters.
     pub(super) fn dead_letter_count(&self) -> usize {
         self.dead_letters
     }

@@ -2,6 +2,9 @@
 //!
 //! Each job has a sequence number within its group. The job stays in the index until it ends, whether it is
 //! queued here, leased to a worker, or queued on another node.
+//!
+//! A job names its group in its *extras* (optional fields), where `PLACE` is the sequence number. A job in a
+//! topic *fans out* into one job for each bound queue, and has *placeholders* in their groups until then.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher as _;
@@ -21,6 +24,7 @@ use crate::types::{Extras, JobId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupId {
     pub(crate) queue: QueueId,
+    /// The hash of the group's name.
     name: [u32; 2],
 }
 
@@ -153,6 +157,7 @@ impl GroupIndex {
         match self.groups.find_mut(id.hash(), |group| group.id == id) {
             Some(group) => {
                 self.bytes += MEMBER_BYTES;
+                // `insert` returns whether the member sorts last.
                 if !group.members.insert(new.position()) {
                     self.changed.push_back(id);
                 }
@@ -253,6 +258,7 @@ impl GroupIndex {
     /// The next group that has changed, in the order of the changes.
     pub(crate) fn pop_changed(&mut self) -> Option<GroupId> {
         if self.changed.is_empty() {
+            // Free the memory that a burst of changes has left.
             self.changed.shrink_to(1024);
         }
         self.changed.pop_front()

@@ -105,6 +105,7 @@ impl IdIndex {
         self.directory[directory_bits(hash) & (self.directory.len() - 1)] as usize
     }
 
+    /// Splits a full shard in two by the next directory bit.
     fn split(&mut self, shard: usize, slab: &Slab) {
         let Shard { slots, depth } = std::mem::take(&mut self.shards[shard]);
         // The hashes are computed in a separate loop. Each one waits for a cache miss, and a shorter loop lets the
@@ -117,9 +118,12 @@ impl IdIndex {
             let half = usize::from(directory_bits(*hash) & bit != 0);
             halves[half].insert_unique(*hash, *slot, |slot| hash_of(*slot));
         }
+        // The shard already uses all bits of the directory, so the directory doubles.
         if self.directory.len() == bit {
             self.directory.extend_from_within(..);
         }
+        // All entries agree in the bits below `bit`. The directory entries with those bits and with `bit` set
+        // now point to the new shard.
         let (common, _) = entries.first().expect("only full shards are split");
         let first = directory_bits(*common) & (bit - 1) | bit;
         let number = self.shards.len() as u32;
@@ -184,6 +188,7 @@ fn hash(keys: &[u64; 3], id: &JobId) -> u64 {
     fold(fold(a ^ keys[0], b ^ keys[1]) ^ c, keys[2])
 }
 
+/// Multiplies to 128 bits, and combines the two halves by XOR.
 pub(super) fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
     product as u64 ^ (product >> 64) as u64

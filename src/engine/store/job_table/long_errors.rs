@@ -65,6 +65,7 @@ pub(super) fn long_text_bytes(extras: &Extras<'_>) -> usize {
     extras.iter().filter(|(tag, text)| is_long(*tag, text)).map(|(_, text)| text.len()).sum()
 }
 
+/// Whether `shortened` would shorten the text. A history is long from three entries on.
 fn is_long(tag: Tag, text: &[u8]) -> bool {
     match tag {
         LAST_ERROR => text.len() > MAX_SUMMARY_BYTES + MARKER.len(),

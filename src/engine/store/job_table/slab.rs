@@ -9,6 +9,7 @@ use crate::engine::store::job::Job;
 /// Slots of a page: 80 KiB of records.
 const PAGE_SLOTS: usize = 1024;
 const PAGE_BITS: u32 = PAGE_SLOTS.ilog2();
+/// The length of a page's bitmap, in 64-bit words.
 const WORDS: usize = PAGE_SLOTS / 64;
 /// One page less than slot numbers allow, because other structures use the highest slot number for "none".
 const MAX_PAGES: usize = (1 << (u32::BITS - PAGE_BITS)) - 1;
@@ -131,6 +132,7 @@ impl Slab {
         self.put(page, offset, job);
     }
 
+    /// Stores a job in a slot that `usage` already marks as taken. `slot` counts from the start of the page.
     fn put(&mut self, page: usize, slot: usize, job: Job) {
         if usize::from(self.usage[page].used) == PAGE_SLOTS {
             self.with_free_slot.remove(page);
@@ -157,6 +159,7 @@ impl Slab {
         job
     }
 
+    /// Allocates the lowest page that is not allocated, and returns its number.
     fn add_page(&mut self) -> usize {
         let page = self.absent.first().unwrap_or_else(|| {
             assert!(self.pages.len() < MAX_PAGES, "no slot number is left for another job");
@@ -237,6 +240,7 @@ impl Slab {
 
 /// Which slots of a page are free.
 struct PageUse {
+    /// A bitmap in which the bits of the free slots are set.
     free: [u64; WORDS],
     /// Which words of `free` are not zero.
     words: u16,
@@ -252,6 +256,7 @@ impl PageUse {
     fn take(&mut self) -> usize {
         let word = self.words.trailing_zeros() as usize;
         let bit = self.free[word].trailing_zeros() as usize;
+        // Clears the lowest set bit.
         self.free[word] &= self.free[word] - 1;
         if self.free[word] == 0 {
             self.words &= self.words - 1;

@@ -1,5 +1,9 @@
 //! Creates job records: new jobs from a [`Draft`], replicas from a [`JobImage`], and placeholders for the
 //! acknowledgements of unknown jobs.
+//!
+//! An *image* is a job as a message carries it, and *extras* are a job's optional fields. A job's *holders*
+//! are the nodes that may have a replica. A *derived* job, such as a dead letter, gets its ID from another
+//! job.
 
 use rand::Rng as _;
 
@@ -58,6 +62,7 @@ impl Store {
         let ctime = draft.ctime.unwrap_or_else(|| self.new_ctime(draft.queue));
         let confirmed =
             if draft.is_stored_locally { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
+        // A new ID encodes the job's slot, so the slot is taken first. A derived ID may go into any slot.
         let (slot, id, others) = match draft.id {
             Some(id) => (None, id, draft.holders),
             None => {
@@ -102,12 +107,16 @@ impl Store {
         index
     }
 
+    /// Stores a new job's extras, and sets up what they need: its phase, its place in a group, and reserved
+    /// memory.
     #[inline(never)]
     fn init_extras(&mut self, index: JobIndex, mut extras: Extras<'static>) {
         let tags = TagSet::of(&extras);
         if tags.has_any(&[PREPARED, TARGETS]) {
             self.jobs.job_mut(index).phase = Phase::at_rest(&extras);
         }
+        // A lone node assigns the sequence number at once. In a cluster it first asks the others
+        // (`replication/sequence.rs`).
         if tags.has(GROUP) && !tags.has(PLACE) && self.membership.is_alone {
             extras.append(PLACE, &[&self.next_group_number().to_le_bytes()]);
         }
@@ -150,6 +159,7 @@ impl Store {
         let mut job = NewJob { owner: sender, ..record_of(image, name, holders) };
         job.flags.remove(JobFlags::DELIVERED);
         job.phase = Phase::at_rest(&extras);
+        // The image may name another job with the same body, instead of carrying the body.
         let named = extras.body_reference().and_then(|named| self.referenced_body(named));
         let is_shared = matches!(named, Some(BodyView::Shared(_)));
         if let Some(body) = named {
@@ -201,12 +211,14 @@ impl Store {
         self.memory.add_job(job);
         let (phase, queue) = (job.phase, job.queue);
         self.jobs.in_phase[phase as usize] += 1;
+        // Fast path for a queue that belongs to no tenant.
         if self.tenants.ignore(queue) {
             self.queues.retain(queue);
         } else if queue != QueueId::NONE {
             self.queues.retain(queue);
             self.tenants.gain(&self.jobs, &self.queues, index);
         }
+        // A leaving node must pass the job on, which its background work does.
         if self.membership.is_leaving {
             self.agenda.work_by(self.now);
         }

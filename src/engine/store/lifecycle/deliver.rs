@@ -2,6 +2,10 @@
 //!
 //! A body that is spilled to disk does not block a delivery. The reply or message gets a read request in place of the
 //! body, and waits for the driver to complete the read.
+//!
+//! A *lease* is the time for which a worker has a job, and the job's *holders* are the nodes that may have a
+//! replica. A body is *suspect* if a read from its file has failed. The *driver* is the code that performs
+//! the engine's I/O.
 
 use super::Cause;
 use super::due::Due;
@@ -67,6 +71,7 @@ impl Store {
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+        // Rare states in which a job may have to be skipped, or the queue's cached policy may be outdated.
         if self.disk.fails || self.queues.sweep.is_some() || self.spill.suspects.exist() {
             return self.claim_with_checks(name, taker);
         }
@@ -74,6 +79,7 @@ impl Store {
         if self.set_aside_if_expired(job) { self.claim_with_checks(name, taker) } else { Some(job) }
     }
 
+    /// Like `claim`, but skips the jobs that cannot be delivered now, up to a limit.
     #[cold]
     #[inline(never)]
     fn claim_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
@@ -125,6 +131,7 @@ impl Store {
         waits
     }
 
+    /// Takes the next job out of its queue, without checking whether it can be delivered.
     #[inline(always)]
     fn claim_any(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         let queue = self.queues.queue_mut(name)?;
@@ -180,6 +187,8 @@ impl Store {
         }
     }
 
+    /// Takes back the count of a delivery, and returns its job. Returns `None` if the job has ended or been
+    /// requeued since.
     fn undo_delivery(&mut self, handed: &HandedJob) -> Option<JobIndex> {
         let index = self.jobs.find_in_flight(handed)?;
         if self.jobs[index].is_at_most_once() {
@@ -209,6 +218,7 @@ impl Store {
     pub(crate) fn take_back(&mut self, handed: &HandedJob) {
         let Some(index) = self.undo_delivery(handed) else { return };
         let name = self.jobs[index].queue;
+        // `Moved` counts the job as neither new nor retried.
         if self.enter_queue(index, Cause::Moved) {
             self.agenda.ready.push(name);
         }

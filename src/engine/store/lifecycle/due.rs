@@ -3,6 +3,9 @@
 //! A job has a single due time. On the job's owner, it is the time at which the job is queued or requeued. While the
 //! job waits for its replicas, or for confirmations of its end, it is the time of the next attempt. A replica needs a
 //! timer only for its expiry.
+//!
+//! The *owner* is the node that delivers the job. A *parked* job waits for its commit or its fan-out, and a
+//! *successor* is the dead letter or moved job that replaces a job.
 
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
@@ -66,6 +69,8 @@ impl Store {
         if let Some(phase) = due.phase() {
             let job = self.jobs.job_mut(index);
             job.flags.remove(JobFlags::HANDED_ON);
+            // An at-most-once job enters `Leased` only by its delivery, and no wait takes it out of that
+            // phase.
             let is_fixed = job.is_at_most_once() && (job.phase == Phase::Leased || phase == Phase::Leased);
             if job.phase.precedes_queueing() && !is_fixed {
                 self.set_phase(index, phase);
@@ -76,6 +81,7 @@ impl Store {
             Due::Leased(Some(lease)) | Due::Renewed(Some(lease)) => lease,
             _ => job.retry().millis(),
         };
+        // When the lease or the retry period ends, if it starts now.
         let retry = now + period;
         let at = match due {
             Due::Never => UnixMillis::NEVER,

@@ -6,6 +6,9 @@
 //! already ended.
 //!
 //! Each end is counted once, with its first reason, by the node whose client or timer caused it.
+//!
+//! An *outcome* records how a job ended and its result, and a *tombstone* briefly remembers the ID of a
+//! removed job. *Extras* are a job's optional fields.
 
 use crate::engine::api::{JobBody, JobState};
 use crate::engine::runtime::{JobIndex, QueueId};
@@ -109,6 +112,7 @@ impl Store {
             self.report_resolved(index);
         }
         self.set_state(index, Phase::Ended);
+        // From now on the confirmations are those of the end, and no longer those of the replicas.
         self.jobs.reset_confirmations(index);
         let mut job = self.jobs.edit(index);
         job.flags.set_tries(0);
@@ -122,6 +126,8 @@ impl Store {
         if job.is_shared() {
             let id = job.id;
             self.replace_body(index, JobBody::copied(b""));
+            // If the successor is in a topic, note the jobs that it fans out into. The holders need them
+            // before the end.
             match why {
                 Some(EndReason::Dead) => {
                     self.outcomes.topic_successors.note(&self.jobs, id, Derivation::DeadLetter)
@@ -188,6 +194,7 @@ impl Store {
         self.tombstones.removed.contains(id, self.now)
     }
 
+    /// Leaves a tombstone for a job, with its end reason if that is known.
     #[inline]
     pub(crate) fn note_removed(&mut self, id: JobId, why: Option<EndReason>) {
         self.tombstones.removed.insert_with(id, why, self.now);

@@ -1,5 +1,8 @@
 //! Encodes the time at which a topic job was fanned out in the job's 32-bit ownership term, which an ended job no
 //! longer needs.
+//!
+//! A job in a topic *fans out* into one job for each bound queue, and ends. The times to live of those jobs
+//! count from that moment. While a job is live, its *term* counts the changes of its owner.
 
 use crate::types::UnixMillis;
 
@@ -29,6 +32,7 @@ impl FanOutTime {
     /// back during a restart.
     pub(super) fn age(self, now: UnixMillis) -> u32 {
         let ticks = ((now.0 / TICK_MILLIS) as u32).wrapping_sub(self.0) & !MARK;
+        // A future time wraps around to so many ticks that the product overflows.
         ticks.checked_mul(TICK_MILLIS as u32).unwrap_or(0)
     }
 }

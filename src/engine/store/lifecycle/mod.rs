@@ -12,6 +12,10 @@
 //!
 //! The layers above handle client requests and peer messages, decide what happens to a job, and then call these
 //! methods.
+//!
+//! A job's *owner* is the node that delivers it, and `announce` reports a change to the other *holders* of
+//! its replicas. A *parked* job waits for its commit or its fan-out. `JobFlags::ANNOUNCED` means that the job
+//! has been queued before.
 
 pub(crate) mod create;
 pub(crate) mod deliver;
@@ -56,13 +60,13 @@ impl Store {
         if !may_be_queued(job) {
             return self.report_parked(index);
         }
-        let announced = job.flags.contains(JobFlags::ANNOUNCED);
+        let was_queued_before = job.flags.contains(JobFlags::ANNOUNCED);
         let (name, counts) = (job.queue, self.count_queueing(index, cause));
-        let is_first = !announced && matches!(cause, Cause::Timer | Cause::Released);
+        let is_first = !was_queued_before && matches!(cause, Cause::Timer | Cause::Released);
         if self.enter_queue(index, if is_first { Cause::First } else { cause }) {
             self.agenda.ready.push(name);
         }
-        if announced || cause == Cause::Nack {
+        if was_queued_before || cause == Cause::Nack {
             self.on_requeued(index, cause, counts);
         } else if cause == Cause::Command {
             // The other holders expect the first queueing, so it is announced only if ENQUEUE brings it forward.
@@ -174,6 +178,7 @@ impl Store {
         if phase == Phase::Ended && self.tenants.exist() {
             self.tenants.lose(&self.jobs, &self.queues, index);
         }
+        // A job is not logged while it waits for its replicas, so it now needs its complete record.
         let change =
             if self.jobs[index].phase == Phase::Replicating { Change::New } else { Change::Standing };
         self.set_phase(index, phase);
@@ -205,13 +210,14 @@ impl Store {
     #[inline(never)]
     fn report_parked(&mut self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
-        let is_taken_over = job.phase.is_parked() && job.is_owned();
-        if is_taken_over {
+        let is_reported = job.phase.is_parked() && job.is_owned();
+        if is_reported {
+            // The fan-out will create one job for each target, which counts as work of this step.
             let targets = self.jobs.extras_at(index).get(TARGETS).filter(|_| job.phase != Phase::Prepared);
             self.agenda.effort.add_jobs(Pairs::new(targets.unwrap_or_default()).count());
             self.emit(Event::HeldJobDue(job.id));
         }
-        is_taken_over
+        is_reported
     }
 
     /// Suspends a job that fell due while its queue is paused for input. The attempt is counted now, and the job enters

@@ -4,6 +4,10 @@
 //! A job is queued, leased or timed here only if this node owns it. Otherwise it is a replica: it is in standby or
 //! parked, and its stage and due time mirror what the owner announced. `replication/ownership` decides when a job
 //! changes its owner.
+//!
+//! The *term* grows with each change of owner, and the *step* with each change that the owner makes. The
+//! *stage* says what the job waits for at its owner. A holder *bids* in order to become the owner. A *legacy*
+//! node runs a version before 0.4, which knows no owners.
 
 use super::Cause;
 use super::due::Due;
@@ -75,6 +79,7 @@ impl JobMut<'_> {
         self.ownership.set(ANNOUNCES, announces);
     }
 
+    /// Stores the end reason in the step, which an ended job no longer needs.
     #[inline]
     pub(in crate::engine::store) fn set_end_reason(&mut self, reason: Option<EndReason>) {
         self.set_version(self.term(), EndReason::code(reason).into());
@@ -124,6 +129,8 @@ impl Job {
     /// Returns when a waiting job was transferred to another node's queue, if that node has announced nothing about it
     /// since.
     pub(crate) fn transferred_at(&self) -> Option<UnixMillis> {
+        // A transfer issues a term with step 0. `note_stage` has set the due time to one holder timeout after
+        // it.
         let is_transferred = self.term() > 0 && self.step() == 0 && !self.is_at_most_once();
         (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at() - self.holder_timeout())
     }
@@ -255,6 +262,7 @@ impl Store {
     #[inline]
     pub(crate) fn next_step(&mut self, index: JobIndex) {
         let mut job = self.jobs.edit(index);
+        // `u16::MAX` is reserved for restored records. When the steps run out, the owner begins a new term.
         if job.step() < u16::MAX - 1 {
             job.set_version(job.term(), job.step() + 1);
         } else {
@@ -340,6 +348,7 @@ impl Store {
     fn step_down(&mut self, index: JobIndex, stage: Stage) -> Stage {
         self.take_out_of_queue(index);
         let (job, now) = (&self.jobs[index], self.now);
+        // The lease continues under the new owner, which the queue's in-flight limit must know.
         if job.phase == Phase::Leased
             && stage == Stage::Leased
             && let Some(limiter) = self.queues.queue_mut(job.queue).and_then(Queue::limiter_mut)
@@ -392,6 +401,7 @@ impl Store {
         job.flags.remove(JobFlags::HANDED_ON);
         let (due, is_parked) = (job.requeue_at(), job.phase.is_parked());
         let left = due.since(self.now);
+        // The job's next queueing must not count as a further attempt.
         if is_parked || matches!(stage, Stage::Waiting | Stage::Delayed) {
             job.flags.remove(JobFlags::ANNOUNCED);
         }
@@ -455,11 +465,13 @@ impl Store {
         is_forced: bool,
     ) -> Option<OwnerRecord> {
         let step = job.step();
+        // The term of a job that has fanned out holds a time, which the AOF stores by the wall clock.
         let term = job.fan_out_time().map_or(job.term(), |time| {
             FanOutTime::new(self.journal.wall_time(self.now - Millis(time.age(self.now).into()))).term()
         });
         let owner = job.owner().map_or(Version::UNKNOWN_OWNER, |node| rows.id_of(node));
         let (stage, is_implied) = match job.phase {
+            // For an ended job, the record's stage holds the end reason.
             Phase::Ended => (step as u8, job.end_reason().is_none_or(|why| why == EndReason::Acknowledged)),
             _ if job.is_owned() => (0, term == 0),
             _ => {

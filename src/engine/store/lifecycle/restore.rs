@@ -1,4 +1,7 @@
 //! Restores a job's phase from its AOF records. No job is queued or given a timer until all records are loaded.
+//!
+//! A job's *owner* is the node that delivers it. A *parked* job waits for its commit or its fan-out.
+//! `JobFlags::ANNOUNCED` means that the job has been queued before.
 
 use super::Cause;
 use crate::aof::Standing;
@@ -85,6 +88,7 @@ impl Store {
         // The file may name this node by a former ID.
         self.jobs.restore_role(rows, index, true, false);
         self.jobs.job_mut(index).flags.insert(JobFlags::ANNOUNCED);
+        // `Moved` counts the job as neither new nor retried.
         self.enter_queue(index, Cause::Moved);
     }
 }

@@ -3,6 +3,8 @@
 //! Fan-out jobs, dead letters and moved jobs share the body of their source. The AOF and peer messages may carry a
 //! separate copy for each job, so this module deduplicates equal bodies when such jobs are restored or replicated.
 //! Otherwise a restart could need a hundred times the memory.
+//!
+//! Such jobs are called *derived*, because their IDs derive from the ID of the source.
 
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
@@ -25,6 +27,7 @@ const MAX_RECENT_REPLICAS: usize = 4096;
 
 /// Returns the cost of a shared body: the `Arc` allocation, and the vector's buffer.
 fn shared_bytes(bytes: &[u8]) -> usize {
+    // The `Arc` holds two counts and the vector's three words, which makes a block of 48 bytes.
     48 + block_bytes(bytes.len())
 }
 
@@ -100,9 +103,12 @@ impl Store {
         }
     }
 
+    /// Makes a job share its body with the last job whose body had the same hash, if the two bodies are
+    /// equal.
     #[cold]
     fn share_equal_body(&mut self, index: JobIndex) {
         let Ok(bytes) = self.jobs[index].body().bytes() else { return };
+        // The ID of a job with a deduplication key derives from that key, and not from a source job.
         if self.jobs.extras_at(index).get(KEY).is_some() {
             return;
         }
@@ -127,5 +133,6 @@ impl Store {
 /// longest time to live.
 #[inline]
 pub(super) fn may_be_derived(job: &Job) -> bool {
+    // The lowest bit is ignored, because it says whether the job may be delivered again.
     job.id.ttl_minutes() | 1 == u16::MAX && job.body().len() >= MIN_SHARED_LEN
 }

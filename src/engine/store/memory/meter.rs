@@ -14,6 +14,9 @@
 //!
 //! Jobs, queues and policies are counted by their tables from then on. A blocked request keeps a [`Reservation`] instead.
 //! Connections have their own limit, which bounds each reply (`api/effect/limit.rs`).
+//!
+//! A *tenant* is a set of queues with a memory quota of its own. The *hard limit* is `maxmemory` plus a
+//! *headroom* of a tenth of it.
 
 use std::collections::BTreeMap;
 
@@ -183,6 +186,7 @@ impl Store {
     pub(crate) fn check_node(&self, purpose: Purpose, cost: Cost) -> Result<(), Refusal> {
         let (max, bytes) = (self.memory.limit, cost.bytes());
         let fits = || self.used_memory() + bytes <= max.saturating_add(self.memory.headroom());
+        // Whether this kind of use, which already holds `held` bytes, stays within the size of the headroom.
         let has_headroom = |held: usize| held as u64 + bytes <= self.memory.headroom();
         let has_room = max == 0
             || match purpose {
@@ -224,6 +228,7 @@ impl Store {
         Reservation { bytes: total.waits as usize, shares }
     }
 
+    /// Gives back the memory of a request that no longer blocks.
     #[inline]
     pub(crate) fn release(&mut self, Reservation { bytes, shares }: Reservation) {
         self.memory.waiters -= bytes;

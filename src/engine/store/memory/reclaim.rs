@@ -7,6 +7,8 @@
 //!
 //! Error texts and outcomes each keep a small guaranteed share, so that the latest stack traces stay readable and
 //! request-reply keeps working while a backlog drains.
+//!
+//! An *outcome* records how a job ended, and holds its result.
 
 use super::meter::{Cost, Purpose};
 use crate::engine::store::Store;
@@ -72,6 +74,7 @@ impl Store {
         }
     }
 
+    /// Returns what to free next, or `None` if there is no need or only the guaranteed shares are left.
     #[inline]
     fn next_reclaim_step(&self, more: usize) -> Option<Step> {
         let guaranteed = self.memory.limit / GUARANTEED_FRACTION;

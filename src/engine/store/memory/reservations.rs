@@ -2,6 +2,10 @@
 //!
 //! A node cannot refuse the end of a job or its fan-out. A job whose outcome is retained, or that will become one job
 //! per bound queue, is therefore accounted at its future size, so that producers are refused in time.
+//!
+//! An *outcome* is the record of how a job ended, which may retain the job's body. *Extras* are a job's
+//! optional fields. A job in a topic *fans out* into one job for each queue in its extra `TARGETS`, and those
+//! jobs share one body unless it is short (`bodies.rs`).
 
 use super::bodies::{MIN_SHARED_LEN, may_be_derived};
 use crate::engine::runtime::JobIndex;
@@ -28,6 +32,8 @@ impl Store {
         let (job, extras) = (&self.jobs[index], self.jobs.extras_at(index));
         let (mut has_outcome, mut has_targets) = (false, false);
         for (tag, _) in extras.iter() {
+            // The outcome also reserves the job's deduplication key (`WINDOW`), and recognizes a repeated
+            // `ACKJOB … THEN` (`REPEATABLE`).
             has_outcome |= tag == KEEP || tag == WINDOW || tag == crate::types::extras::REPEATABLE;
             has_targets |= tag == TARGETS;
         }
@@ -35,10 +41,11 @@ impl Store {
         let (mut bytes, body) = (0, job.body().bytes().map_or(0, <[u8]>::len));
         if has_outcome {
             let retains_body = self.queues.policy(job.queue).keep_body;
-            // A retained body is a copy, even if other jobs share the original.
+            // The outcome retains a copy of the body. That takes no more memory if the job's end frees the
+            // original, but a shared original stays. A job with a key has a derived ID, but shares no body.
             let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
-            let copied = if is_shared { body } else { 0 };
-            bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
+            let unfreed = if is_shared { body } else { 0 };
+            bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(unfreed));
         }
         if has_targets && (!job.delay().is_zero() || job.phase == Phase::Prepared) {
             bytes += self.fan_out_bytes(extras, body);
@@ -69,8 +76,9 @@ pub(crate) fn fan_out_bytes(
     body: usize,
     keeps_body: impl Fn(&[u8]) -> Option<bool>,
 ) -> usize {
-    let copied = if body < MIN_SHARED_LEN { block_bytes(body) } else { 0 };
-    let (each, shared) = (Job::FIXED_BYTES + copied + inherited_bytes(extras), body - copied.min(body));
+    // Each job gets its own copy of a short body, and all share a long one.
+    let (copied, shared) = if body < MIN_SHARED_LEN { (block_bytes(body), 0) } else { (0, body) };
+    let each = Job::FIXED_BYTES + copied + inherited_bytes(extras);
     let of_queue = |(queue, _)| {
         each + keeps_body(queue).map_or(0, |keeps| growth_at_end(queue, extras, keeps.then_some(shared)))
     };
@@ -79,13 +87,15 @@ pub(crate) fn fan_out_bytes(
 
 /// Returns the size of the extras that each job of a batch or a fan-out stores separately.
 pub(crate) fn inherited_bytes(extras: &Extras<'_>) -> usize {
+    /// An allowance for the rest of the list, beyond the values that are counted here.
+    const LIST_OVERHEAD_BYTES: usize = 48;
     let texts = [ATTRIBUTES, DEAD_LETTER, LAST_ERROR, HISTORY].into_iter().filter_map(|tag| extras.get(tag));
     let group = extras.get(GROUP).map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
     let values = texts.map(<[u8]>::len).sum::<usize>() + group;
     if values == 0 {
         return 0;
     }
-    size_of::<Extras<'_>>() + block_bytes(values + 48)
+    size_of::<Extras<'_>>() + block_bytes(values + LIST_OVERHEAD_BYTES)
 }
 
 /// Returns how much larger an outcome is than its job. `retained` is the part of a retained body that the job's end

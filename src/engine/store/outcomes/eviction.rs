@@ -2,6 +2,9 @@
 //!
 //! An evicted result leaves a marker in its outcome, so that a client learns why the result is missing. When outcomes
 //! without long results take the larger share of the memory, the oldest of them are evicted entirely.
+//!
+//! An *outcome* records how a job ended, and holds its result. The *headroom* is what may be used above
+//! `maxmemory`.
 
 use super::expiry::Class;
 use super::{Outcome, Outcomes};
@@ -47,6 +50,7 @@ impl Store {
         self.journal.log_outcome_removal(id);
     }
 
+    /// Replaces the result by the marker, and counts the eviction.
     fn mark_evicted(&mut self, outcome: &mut Extras<'static>) {
         self.memory.reclaimed.results += 1;
         outcome.remove(RESULT);

@@ -3,6 +3,8 @@
 //! Each outcome is in one list, chosen by its [`Class`] and roughly by how long it is kept. A list is sorted by expiry
 //! time, which among outcomes with similar lifetimes is also the order of their ages. The oldest outcome of a class is
 //! therefore at the front of one of that class's lists.
+//!
+//! An *outcome* records how a job ended, and holds its result.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -57,6 +59,8 @@ impl Expiry {
 
     pub(super) fn remove(&mut self, id: &JobId, outcome: &Outcome) {
         let traits = ExpiryInfo::of(outcome);
+        // The outcome is in one of two lists, depending on whether it was still protected when it was
+        // inserted.
         for (name, due) in traits.while_protected().into_iter().chain([traits.unprotected()]) {
             if self.list_mut(name).is_some_and(|list| list.remove(&(due, key_of(id)))) {
                 self.bytes[name.0 as usize] -= outcome.memory_bytes();
@@ -133,11 +137,14 @@ impl ExpiryInfo {
         ExpiryInfo { until: *until, ended_at, has_long_result, pinned_until }
     }
 
+    /// Returns the list and due time that apply while the outcome is pinned. An outcome with a long result is
+    /// not listed as pinned, because that result may still be evicted.
     fn while_protected(&self) -> Option<(ListKey, UnixMillis)> {
         let end = self.pinned_until.filter(|_| !self.has_long_result)?;
         Some(((Class::Pinned, 0), end.min(self.until)))
     }
 
+    /// Returns the list and due time that apply when the outcome is not pinned.
     fn unprotected(&self) -> (ListKey, UnixMillis) {
         let class = if self.has_long_result { Class::LongResult } else { Class::Plain };
         ((class, u64::BITS - self.until.since(self.ended_at).0.leading_zeros()), self.until)

@@ -3,6 +3,9 @@
 //! Each node scans its own outcomes when it learns of a purge, and again after a restart. A deduplication key stays
 //! reserved until its window ends, because producers rely on that. Only retained jobs have attributes, so a purge with
 //! a filter leaves other outcomes alone.
+//!
+//! An *outcome* records how a job ended. A *retained* job is one whose outcome also keeps its body and
+//! attributes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -68,6 +71,7 @@ impl Store {
         }
     }
 
+    /// Scans the next batch, if a scan is running.
     pub(crate) fn continue_purging_outcomes(&mut self) {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
         let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
@@ -81,6 +85,7 @@ impl Store {
                 purged.push(id);
             }
         }
+        // A batch that is not full was the last.
         let next = ends.get(count - 1).copied().map(Bound::Excluded);
         let purging = &mut self.outcomes.purging;
         purging.cursor =
@@ -99,6 +104,8 @@ impl Store {
         }
     }
 
+    /// Removes an outcome. If it still reserves a key, it stays until the window ends, without its result and
+    /// its retained job.
     fn purge_outcome(&mut self, id: JobId) {
         let Some(Outcome { until, mut extras }) = self.remove_outcome(&id) else { return };
         let window = extras.number(ENDED_AT).zip(extras.number(WINDOW));
@@ -138,6 +145,8 @@ fn queue_of<'a>(outcome: &'a Extras<'_>) -> Option<&'a [u8]> {
     outcome.get(ENDED_IN).or_else(retained)
 }
 
+/// Whether a purge covers an outcome. A retained job is judged by its creation time, and any other by its
+/// end.
 fn is_purged(outcome: &Extras<'_>, policy: &Policy) -> bool {
     if let Some(job) = outcome.get(KEPT).and_then(RetainedJob::read) {
         return policy.has_purged(job.created, |filter| job.passes(Some(filter)));

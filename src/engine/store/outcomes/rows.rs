@@ -20,6 +20,7 @@ impl Hashed for Row {
 
 /// Returns the position of a job's outcome in a scan.
 pub(super) fn position_of(id: &JobId) -> u64 {
+    // The first four bytes identify the node that created the job.
     let [_, _, _, _, random @ ..] = id.bytes();
     u64::from_be_bytes(*random.first_chunk().expect("20 bytes are left"))
 }
@@ -79,6 +80,8 @@ impl Rows {
         let shards = iter::from_fn(move || {
             let from = next?;
             let (depth, rows) = self.0.shard_with(hash_of(from))?;
+            // The shard has all positions that share their highest `depth` bits with `from`. The next shard
+            // begins after them.
             next = (from | u64::MAX >> depth).checked_add(1);
             let mut rows: Vec<_> =
                 rows.map(|row| (position_of(&row.0), row)).filter(|(place, _)| *place >= from).collect();

@@ -4,6 +4,10 @@
 //! Of two values for the same name and field, the one with the later stamp wins, wherever it was set. Nodes that have
 //! exchanged all rows therefore have the same map. Deleting a value leaves a tombstone, which overrides the value on a
 //! node that was unreachable at the time.
+//!
+//! A *row* is one register with its name and field, as it is sent and stored. Its *stamp* is a hybrid clock
+//! time, with the milliseconds above the lowest 16 bits, and the node that set it. A *binding* subscribes a
+//! queue to a topic. A *local pause* applies only to this node, and is not replicated.
 
 pub(crate) mod bindings;
 mod entry;
@@ -79,6 +83,7 @@ impl PolicyMap {
 
     /// Merges a row into the map. Returns false if nothing changed, because the row is not newer or the map is full.
     pub(crate) fn insert(&mut self, row: &PolicyRow) -> bool {
+        // A row without a stamp is a local pause.
         let Some(stamp) = row.stamp else {
             let word = row.value.as_deref().unwrap_or_default();
             let mut policy = Policy::DEFAULT;
@@ -104,6 +109,7 @@ impl PolicyMap {
         true
     }
 
+    /// Stores a register, and updates the sizes, digests, indexes and cached policies that depend on it.
     fn set_register(&mut self, row: &PolicyRow, register: Register) {
         let PolicyRow { queue: name, field, .. } = row;
         let (stamp, new_digest) = (register.stamp, digest_of(name, field, &register));
@@ -191,6 +197,7 @@ impl PolicyMap {
     /// Whether a schedule still exists, and its run at `time` has been neither started nor skipped.
     pub(crate) fn schedule_awaits(&self, name: &[u8], time: UnixMillis) -> bool {
         let [definition, _, run] = SCHEDULE_FIELDS.map(|field| self.schedule(name, field));
+        // The value starts with the time of the last run. `None` compares less than any time.
         let done_until =
             run.and_then(|(run, _)| std::str::from_utf8(run).ok()?.split(' ').next()?.parse().ok());
         definition.is_some() && done_until.map(UnixMillis) < Some(time)
@@ -206,6 +213,7 @@ impl PolicyMap {
     /// Applies PAUSE on this node only. Returns false if that changes nothing.
     pub(crate) fn set_local_pause(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.replace_local_pause(name, None);
+        // A local pause is stored only if it differs from what applies without it.
         let new = (self.untimed_pause(name) != state).then_some(state);
         if new.is_some() {
             self.replace_local_pause(name, new);
@@ -354,6 +362,7 @@ impl PolicyMap {
 
     /// Removes everything, but keeps the clock.
     pub(crate) fn clear(&mut self) {
+        // If any rows are removed, the whole map must be stored again.
         let unsaved = self.unsaved.take().filter(|_| self.is_empty());
         *self = PolicyMap { clock: self.clock, unsaved, ..PolicyMap::default() };
     }

@@ -2,6 +2,10 @@
 //!
 //! Each queue caches its policy, which is resolved when the queue is created and again when the map changes. The
 //! default policy is a null pointer.
+//!
+//! A *policy* is the set of a queue's settings. A name that ends in `*` stands for all queues with that
+//! prefix, and a *sweep* updates many such queues in the background. A *purge* (QPURGE) is stored as a policy
+//! too, and covers the jobs that were created up to its time.
 
 pub(crate) mod map;
 pub(crate) mod sweep;
@@ -43,6 +47,7 @@ impl QueueTable {
         name.ends_with(b"*") && self.slots() > sweep::SLOTS_WITHOUT_SWEEP
     }
 
+    /// Returns the policy of a queue that may not exist.
     pub(crate) fn policy_named(&self, name: &[u8]) -> QueuePolicy {
         self.policy_by_name(self.find(name), name)
     }
@@ -54,6 +59,7 @@ impl Store {
         self.queues.policies = PolicyMap::new(policies);
         self.queues.policies.keep_tombstones_of_running_pauses(self.now);
         policies.iter().for_each(|row| self.follow_tenant(&row.queue));
+        // New jobs must be dated after every stored purge, or it would cover them.
         self.creation.date_jobs_after(self.queues.policies.last_purge_within(b""), self.now);
         for name in self.queues.policies.paused_queues() {
             let id = self.queues.intern(&name);
@@ -89,6 +95,7 @@ impl Store {
         }
     }
 
+    /// Updates a queue's cached policy, and has its idleness and its waiting clients checked again.
     fn follow_policy(&mut self, id: QueueId) {
         self.take_policy(id);
         self.queues.watch_idle(id, self.now);

@@ -18,9 +18,11 @@ const SLOTS_AT_ONCE: usize = 512;
 pub(crate) struct Sweep {
     /// The common prefix of all changed wildcards.
     prefix: Vec<u8>,
+    /// The next slot to visit.
     next: usize,
     /// How many slots the table had at the last change. Later queues were created with their policy.
     slots: usize,
+    /// How many slots remain to be visited.
     left: usize,
 }
 
@@ -35,6 +37,7 @@ impl QueueTable {
         self.sweep.as_ref().is_some_and(|sweep| self.name(id).starts_with(&sweep.prefix))
     }
 
+    /// Starts a sweep for the queues with `prefix`, or extends the running one by a full round.
     pub(super) fn begin_sweep(&mut self, agenda: &mut Agenda, prefix: &[u8], now: UnixMillis) {
         let slots = self.slots();
         let sweep = self.sweep.get_or_insert(Sweep { prefix: prefix.into(), next: 0, slots, left: 0 });
@@ -45,6 +48,7 @@ impl QueueTable {
 }
 
 impl Store {
+    /// Updates the queues in the next slots, if a sweep is running.
     pub(crate) fn continue_sweep(&mut self) {
         for _ in 0..SLOTS_AT_ONCE {
             let Some(sweep) = &mut self.queues.sweep else { return };

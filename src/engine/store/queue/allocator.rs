@@ -37,6 +37,7 @@ pub(crate) struct Ask {
     pub(crate) wanted: u32,
 }
 
+/// What the coordinator knows about one node.
 #[derive(Debug, Default)]
 struct Account {
     request: Ask,
@@ -46,10 +47,12 @@ struct Account {
 }
 
 impl Account {
+    /// How many permits were granted that the node has not reported as received.
     fn unconfirmed(&self) -> u32 {
         u32::try_from(self.given - self.request.received).unwrap_or(u32::MAX)
     }
 
+    /// Whether the node wants more permits than are on their way to it.
     fn is_open(&self) -> bool {
         self.request.wanted > self.unconfirmed()
     }
@@ -96,6 +99,8 @@ impl Allocator {
         }
         let request = Ask { wanted: request.wanted.min(MAX_WANTED), ..request };
         let account = self.accounts.entry(node).or_default();
+        // In a new round, or if this coordinator has not seen the earlier grants, count on from the node's
+        // total.
         if account.request.round != request.round || account.given < request.received {
             account.given = request.received;
         }
@@ -192,6 +197,7 @@ impl Allocator {
         (self.next_due, self.refunded) = (0, 0);
     }
 
+    /// Returns the next node after `last` that wants a permit, wrapping around.
     fn next_round_robin(&self) -> Option<NodeId> {
         let open = |node: &NodeId| self.accounts[node].is_open();
         let after = self.accounts.keys().filter(|node| Some(**node) > self.last).find(|node| open(node));

@@ -7,6 +7,10 @@
 //!
 //! In a busier cluster, fetches take longer and workers stay away longer between two jobs. The demand of a worker that
 //! has just left is therefore kept for a few fetch times.
+//!
+//! The *coordinator* is the node that matches the queue's offers with its demand. It then *calls* on the
+//! offering node to send jobs. A *fetch* lasts from a request for jobs to their arrival, and a *poll* is a
+//! call on behalf of a non-blocking client.
 
 use std::collections::VecDeque;
 
@@ -267,6 +271,7 @@ impl Demand {
         let still_wanted = self.wanted(self.expected, load, now);
         let message = if wanted > self.asked {
             let more = wanted - self.asked;
+            // Jobs are added here fast enough for the waiting clients, so only check again shortly.
             let is_served = load.waiting > 0 && load.waiting <= self.added.within(LOCAL_SUPPLY_WINDOW, now);
             if is_served {
                 return (None, Some(now + LOCAL_SUPPLY_WINDOW + Millis(1)));
@@ -275,6 +280,8 @@ impl Demand {
             let seek = DemandMessage::Seek { jobs: more, in_all: self.asked == 0 };
             (load.waiting > self.asked || more > wanted / 2).then_some(seek)
         } else if self.asked > 2 * still_wanted {
+            // Demand is withdrawn only when it has fallen below half, and an offer is raised only when it has
+            // doubled.
             Some(DemandMessage::Withdraw(self.asked - still_wanted))
         } else if surplus > 0 && surplus >= 2 * self.offered {
             Some(DemandMessage::Offer(surplus))
@@ -307,6 +314,7 @@ impl Demand {
         (message, next.map(|at| grace_end.map_or(at, |grace_end| grace_end.min(at))))
     }
 
+    /// Returns when the last message is repeated if it has had no effect.
     fn next_repeat(&self) -> UnixMillis {
         self.sent_at + ExpBackoff::new(MIN_REPEAT_DELAY, MAX_REPEAT_DELAY).delay(self.repeats)
     }

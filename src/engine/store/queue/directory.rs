@@ -3,6 +3,9 @@
 //!
 //! Matched nodes leave the lists at once. Both lists therefore have entries only if they are of the same node, or of
 //! nodes that could not reach each other.
+//!
+//! The *coordinator* is the one node that does this matching for a queue. A *poll* is the request of a client
+//! that does not block.
 
 use std::collections::VecDeque;
 
@@ -67,6 +70,7 @@ impl Directory {
         let last = |directory: &Directory| {
             directory.exhausted.filter(|(node, at)| can_give(node) && now.since(*at) < EXHAUSTED_POLL_WINDOW)
         };
+        // Without an offer, try for one job at the node whose offer was used up last.
         self.take(wanted, now, &can_give).or_else(|| Some((last(self)?.0, 1)))
     }
 
@@ -126,6 +130,7 @@ fn jobs_of(list: &VecDeque<Entry>, node: NodeId) -> u32 {
     list.iter().find(|entry| entry.node == node).map_or(0, |entry| entry.jobs)
 }
 
+/// Sets a node's number of jobs and renews its entry, which keeps its position. Zero removes the entry.
 fn set(list: &mut VecDeque<Entry>, node: NodeId, jobs: u32, now: UnixMillis) {
     let until = now + ENTRY_TTL;
     match list.iter().position(|entry| entry.node == node) {

@@ -7,6 +7,9 @@
 //! its lane, whatever its value. Jobs of groups wait outside the lanes (`groups.rs`).
 //!
 //! `audit` checks that no lane is empty, that each has the rank of its first job, and that the length is correct.
+//!
+//! The nodes *vote* before the first job of a group is delivered: it is *ready*, then *asked* about, then
+//! *granted*.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,6 +221,7 @@ impl Discipline {
         self.note_next(jobs);
     }
 
+    /// Updates `is_group_next`, and checks whether a purge covers the next job. Call this after each change.
     pub(super) fn note_next(&mut self, jobs: &JobTable) {
         self.is_group_next = self.groups.first_ready().is_some_and(|(turn, _)| {
             self.first_of_lanes(jobs).is_none_or(|job| turn < self.rules.turn(jobs, job, self.ticket))
@@ -260,6 +264,7 @@ impl Discipline {
     /// Whether the queue would be over its capacity with `len` jobs and `bytes` bytes.
     fn is_excess(&self, len: u64, bytes: u64) -> bool {
         let capacity = self.rules.capacity;
+        // An amount within the tolerated excess counts as 0, so that it exceeds no limit.
         let over = |now: u64, tolerated: u64| if now > tolerated { now } else { 0 };
         capacity.overflow != Overflow::Reject
             && capacity.is_exceeded(over(len, self.tolerated.0), over(bytes, self.tolerated.1))
@@ -319,6 +324,7 @@ impl Discipline {
         let mut misfits: Vec<JobIndex> = arrivals.iter().copied().filter(|job| is_oversized(*job)).collect();
         let mut len = (self.len - misfits.len()) as u64;
         let mut bytes = self.bytes - misfits.iter().map(|job| size(*job)).sum::<u64>();
+        // Simulate the normal drop order, until the queue would fit.
         let others = self.drop_order(jobs).filter(|job| !(is_oversized(*job) && arrivals.contains(job)));
         let mut dropped = Vec::new();
         for job in others.take(MAX_EXAMINED + arrivals.len()) {

@@ -2,6 +2,9 @@
 //!
 //! A binding whose filter requires a specific value of an attribute or a body field is indexed by that value. A job is
 //! therefore tested only against the bindings that it may match, however many subscribers want other values.
+//!
+//! A *binding* subscribes a queue to a topic, so that the queue gets each job of the topic that passes the
+//! binding's filter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +20,7 @@ pub(crate) struct Bindings {
     /// The bindings that cannot be indexed, against which every job is tested.
     general: BTreeMap<Queue, Binding>,
     indexed: BTreeMap<Queue, Binding>,
+    /// The queues in `indexed`, by the hash of each value that their filters accept.
     by_key: BTreeSet<(u64, Queue)>,
     /// The body fields that index keys use, with the number of keys for each.
     keyed_fields: BTreeMap<BodyField, usize>,
@@ -74,6 +78,7 @@ impl Bindings {
         self.general.values().chain(self.indexed.values()).next()
     }
 
+    /// Whether any filter needs the job's body.
     pub(crate) fn read_bodies(&self) -> bool {
         self.body_readers > 0
     }
@@ -95,6 +100,7 @@ impl Bindings {
         queues
     }
 
+    /// Returns the bindings that a job may match, possibly with duplicates.
     fn candidates(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> impl Iterator<Item = &Binding> {
         let with_key = |key| {
             let found =

@@ -1,5 +1,8 @@
 //! The policy map's entry for one name (a queue, a prefix or a schedule): its fields, with its bindings and filtered
 //! purges already parsed.
+//!
+//! A *binding* subscribes a queue to a topic. A *filtered purge* removes the jobs that match its filter and
+//! were created up to its time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -110,6 +113,7 @@ impl Entry {
         self.parsed.iter().flat_map(|parsed| parsed.purges.keys().map(|(_, field)| &**field))
     }
 
+    /// Whether the entry sets a quota, which makes its name a tenant.
     pub(super) fn is_tenant(&self) -> bool {
         PolicyField::OF_TENANTS.iter().any(|field| self.value(field.name().as_bytes()).is_some())
     }

@@ -96,6 +96,7 @@ impl PolicyMap {
         found.entry.resolved.get_or_init(|| self.resolve(queue)).clone()
     }
 
+    /// Computes a queue's policy from all entries that apply to it, bypassing the cache.
     fn resolve(&self, queue: &[u8]) -> QueuePolicy {
         let mut resolved = Resolved { policy: Policy::DEFAULT, is_topic: false, has_own_bindings: false };
         for found in self.matches(queue, false) {
@@ -107,6 +108,7 @@ impl PolicyMap {
         }
         let policy = &mut resolved.policy;
         self.apply_timed_pauses(queue, &mut policy.pause);
+        // Whether the queue's new jobs need extra work at admission.
         policy.says_more = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
     }
@@ -145,6 +147,7 @@ impl PolicyMap {
         less_specific_only: bool,
     ) -> impl DoubleEndedIterator<Item = Match<'a>> {
         let (text, is_prefix) = split(name);
+        // With `less_specific_only`, the entry of `name` itself is left out.
         let end = if is_prefix && less_specific_only { text.len() } else { text.len() + 1 };
         let prefixes = self.prefix_lengths.range(..end).filter_map(move |len| {
             let text = &text[..*len];

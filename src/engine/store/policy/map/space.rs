@@ -1,5 +1,8 @@
 //! The size limits of the policy map. Values, tombstones and purges are counted separately, so that only values can
 //! fill the map.
+//!
+//! A *tombstone* (or deletion) is what a deleted value leaves, so that it overrides the value on other nodes.
+//! A user's *share* is the part of the map that a user who is restricted to some queues may fill.
 
 use std::ops::Bound;
 
@@ -44,6 +47,7 @@ impl Space {
         *self.account(field, register) -= size_of_row(name, field, register.value.as_deref());
     }
 
+    /// Updates the size of the local pauses, after that of `name` was set or cleared.
     pub(super) fn count_pause(&mut self, name: &[u8], was_there: bool, is_there: bool) {
         let size = size_of_row(name, b"", None);
         self.pauses = self.pauses + usize::from(is_there) * size - usize::from(was_there) * size;
@@ -63,6 +67,7 @@ impl Space {
         self.values + self.purges + self.pauses
     }
 
+    /// Returns the counter to which a register belongs.
     fn account(&mut self, field: &[u8], register: &Register) -> &mut usize {
         match register.value {
             None => &mut self.deletions,
@@ -73,7 +78,8 @@ impl Space {
 
     /// Estimates how many of the `tombstones` are in excess of the collection threshold.
     pub(super) fn excess_of(&self, tombstones: usize) -> usize {
-        self.deletions.saturating_sub(TOMBSTONE_GC_THRESHOLD) / (self.deletions / tombstones.max(1)).max(1)
+        let average_size = (self.deletions / tombstones.max(1)).max(1);
+        self.deletions.saturating_sub(TOMBSTONE_GC_THRESHOLD) / average_size
     }
 
     /// Whether the map is so far over its limit that values from other nodes are ignored. Nodes that add values

@@ -9,6 +9,9 @@
 //! that still has the value ends the pause by itself. The exception is a pause that replaced a tombstone or a longer
 //! pause, since a node that was unreachable may still have the older value. Each node then leaves the same tombstone,
 //! whose stamp is derived from that of the value.
+//!
+//! A *register* is a value with the *stamp* of its last change, and the later stamp wins. A *tombstone* is a
+//! register without a value.
 
 use std::collections::BTreeMap;
 
@@ -99,8 +102,11 @@ impl PolicyMap {
         let old = self.register(&row.queue, &row.field).map(|old| old.value.as_deref().map(end_of));
         let new_end = row.value.as_deref().map(end_of);
         let needs_tombstone = match old {
+            // There was no register.
             None => false,
+            // The pause replaces a tombstone.
             Some(None) => true,
+            // It replaces a pause that needed a tombstone itself, or that was longer.
             Some(Some(end)) => self.pause_ends.remove(&key(end)) == Some(true) || Some(end) > new_end,
         };
         if let Some(end) = new_end {

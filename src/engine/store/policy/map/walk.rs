@@ -29,6 +29,8 @@ impl PolicyMap {
                 let last_field = after.as_ref().filter(|(last, _)| last == key).map(|(_, field)| &**field);
                 for row in rows_of_entry(name_of(key), entry, last_field) {
                     let field = row.field;
+                    // A row without a stamp is a local pause. It does not count, so a batch never ends on
+                    // one.
                     visited += usize::from(row.stamp.is_some());
                     visit(row);
                     if visited == BATCH_ROWS {
