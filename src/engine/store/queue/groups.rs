@@ -1,5 +1,8 @@
 //! The jobs of one queue that belong to groups, and which of them is next.
 //!
+//! The jobs of a group are delivered in the order of their sequence numbers. A `Member` is a job with its position in
+//! that order. A `Turn` is the sort key that decides which group's head goes first (`rules.rs`).
+//!
 //! Only the first waiting job of a group, its *head*, can be next. A head passes through the [`Stage`]s: the jobs
 //! before it end, a worker wants it, the nodes vote for it (`delivery/groups/votes.rs`), and the worker gets it.
 //!
@@ -21,7 +24,7 @@ use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::UnixMillis;
 use crate::types::extras::BARRIER;
 
-/// The progress of a group's head towards delivery. The numbers are the tokens of votes.
+/// The progress of a group's head towards delivery. The `u64` in a variant is the token that identifies the vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// Unfinished jobs on this node come first.
@@ -44,6 +47,7 @@ pub(crate) struct Head {
     /// How often the nodes have refused the job.
     pub(crate) refusals: u8,
     pub(crate) is_barrier: bool,
+    /// The head's sort key among the heads of all groups.
     turn: Turn,
 }
 
@@ -87,9 +91,13 @@ impl Hashed for Waiting {
 /// The heads of all groups by their stages.
 #[derive(Default, PartialEq, Eq)]
 struct Stages {
+    /// The `Ready` heads, the next one first.
     ready: BTreeSet<(Turn, JobIndex)>,
+    /// The `Granted` heads, with the times at which their grants expire.
     granted: BTreeMap<(Turn, JobIndex), UnixMillis>,
+    /// How many heads are `Asked`.
     asked: usize,
+    /// How many heads are barriers that no known job blocks.
     due_barriers: usize,
 }
 
@@ -145,6 +153,7 @@ impl Groups {
 
     /// How many jobs could be delivered now, or after a vote that has not started yet.
     pub(super) fn transferable_count(&self, rules: Rules) -> usize {
+        // Without an in-flight limit, a job need not wait for the earlier ones of its group, unless it is a barrier.
         if rules.group_in_flight == 0 {
             self.by_age.len() - self.barriers + self.stages.due_barriers - self.stages.asked
         } else {
@@ -184,6 +193,7 @@ impl Groups {
         self.last_ticket
     }
 
+    /// Adds a queued job to its line, and updates the line's head.
     pub(super) fn push(&mut self, member: Member, rules: Rules, jobs: &mut JobTable) {
         self.by_age.push(jobs, member.job);
         let line = line_of(member, jobs);
@@ -204,6 +214,7 @@ impl Groups {
 
     pub(super) fn remove(&mut self, member: Member, rules: Rules, jobs: &mut JobTable) {
         self.by_age.remove(jobs, member.job);
+        // Without barriers, the lookup in the job's extras (its optional fields) is unnecessary.
         let line = if self.barriers == 0 {
             Line { group: member.group, is_barrier: false }
         } else {
@@ -223,6 +234,8 @@ impl Groups {
         }
     }
 
+    /// Replaces the head of a line if another job is now first, or if the head has become blocked or unblocked.
+    /// Removes the line if it is empty.
     fn follow_line(&mut self, line: Line, rules: Rules, jobs: &JobTable) {
         let Some(waiting) = self.waiting.find_mut(line.hash(), is_of(line)) else { return };
         let Some(member) = waiting.members.first().map(|first| line.group.member_at(first)) else {
@@ -310,6 +323,7 @@ fn line_of(member: Member, jobs: &JobTable) -> Line {
     Line { group: member.group, is_barrier: jobs.extras_at(member.job).get(BARRIER).is_some() }
 }
 
+/// Returns the predicate that finds `line` in the table.
 fn is_of(line: Line) -> impl Fn(&Waiting) -> bool {
     move |waiting| waiting.head.line() == line
 }
@@ -326,6 +340,7 @@ fn new_head(member: Member, line: Line, is_behind: bool, rules: Rules, jobs: &Jo
 /// Whether the unfinished jobs before this one reach the group's in-flight limit. For a barrier, one such job is
 /// enough.
 fn is_behind(member: Member, line: Line, rules: Rules, jobs: &JobTable) -> bool {
+    // The position, counted from 0, of the earlier job that reaches the limit. A limit of 0 means none.
     let last = if line.is_barrier { Some(0) } else { usize::from(rules.group_in_flight).checked_sub(1) };
     last.is_some_and(|last| jobs.groups().before(member).nth(last).is_some())
 }

@@ -1,5 +1,8 @@
 //! The order of the jobs that wait in one queue: by creation time, then by ID.
 //!
+//! A *slot number* is a job's index in the job table. A *ticket* is a number in the job's record that says where in
+//! these lanes the job is.
+//!
 //! Almost every job is the newest when it arrives, but requeued and imported jobs are not. There are therefore two
 //! lanes. A *ring* takes the jobs that are newer than its last one, at a few nanoseconds per append and four bytes per
 //! entry. A B-tree takes the *late* jobs. The front of the queue is the lesser of the two fronts.
@@ -249,6 +252,7 @@ impl Lanes {
         Some(ticket(self.first_number, at, place))
     }
 
+    /// Appends an empty chunk. Returns `None` if chunk numbers have run out.
     fn add_chunk(&mut self) -> Option<()> {
         if self.chunks.len() >= CHUNK_NUMBERS as usize {
             return None;
@@ -274,6 +278,7 @@ impl Lanes {
             self.move_first_chunk_to_tree(jobs);
             return;
         }
+        // Trimming may drop chunks. `at` still names the same chunk only if the first chunk's number is unchanged.
         let number = self.first_number;
         if at == 0 {
             self.trim_front();
@@ -344,15 +349,17 @@ impl Lanes {
     /// Compacts a chunk if it has too many holes.
     fn compact_chunk(&mut self, jobs: &mut JobTable, at: usize) {
         let (number, is_last) = (self.first_number, at + 1 == self.chunks.len());
-        let gone = if at == 0 { self.head as usize } else { 0 };
+        // The places before the ring's head do not count as holes.
+        let skipped = if at == 0 { self.head as usize } else { 0 };
         let chunk = &mut self.chunks[at];
-        if chunk.places.len() - gone <= 2 * chunk.jobs as usize + HOLES_ALLOWED {
+        if chunk.places.len() - skipped <= 2 * chunk.jobs as usize + HOLES_ALLOWED {
             return;
         }
         chunk.places.retain(|slot| *slot != HOLE);
         for (place, slot) in chunk.places.iter().enumerate() {
             jobs.job_mut(JobIndex(*slot)).ticket = ticket(number, at, place);
         }
+        // The last chunk keeps its capacity for further jobs.
         if !is_last {
             chunk.places.shrink_to_fit();
         }
@@ -434,6 +441,7 @@ impl Lanes {
     }
 }
 
+/// Encodes the ticket for `place` in the chunk at index `at`.
 fn ticket(first_number: u32, at: usize, place: usize) -> u32 {
     let number = first_number.wrapping_add(at as u32) % CHUNK_NUMBERS;
     number << PLACE_BITS | (place as u32 + FIRST_PLACE)

@@ -1,5 +1,9 @@
 //! The permits that one node holds for a queue with `rate` or `in-flight`, and its requests for more to the queue's
 //! rate-limit coordinator (`allocator.rs`).
+//!
+//! A *permit* is the right to deliver one job, and a *lease* is a delivered job that its worker still has. Messages
+//! can be lost, so requests and grants carry running totals. The totals count from the start of a *round*, which
+//! begins whenever the coordinator changes or may have lost its state.
 
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
 use crate::engine::api::Policy;
@@ -45,6 +49,7 @@ impl Limits {
 /// One node's state of a limited queue: its permits, and the allocator if the node is the coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Limiter {
+    /// The permits that are granted and not used yet.
     permits: u32,
     coordinator: Option<NodeId>,
     /// The last request sent to the coordinator, and when it was sent.
@@ -54,6 +59,7 @@ pub(crate) struct Limiter {
     repeats: u8,
     /// How many more times the leases are reported even if nothing changes. Such reports are not acknowledged.
     reports_left: u8,
+    /// How many permits this node has received in the current round.
     received: u64,
     /// Until this time workers do not wait for the coordinator, because it has left a request unanswered.
     silent_until: UnixMillis,
@@ -107,6 +113,8 @@ impl Limiter {
         self.permits == 0 && self.rests_until.max(self.exhausted_until) > now
     }
 
+    /// Records that the coordinator had no permit. Workers then skip the queue for a quarter of the time between two
+    /// permits, but for 10 to 250 ms.
     pub(crate) fn note_exhausted(&mut self, now: UnixMillis) {
         self.exhausted_until = now + Millis((self.interval().0 / 4).clamp(10, 250));
     }
@@ -116,6 +124,7 @@ impl Limiter {
         std::mem::take(&mut self.has_unused)
     }
 
+    /// Records that the lease of `job` has gone to another node.
     pub(crate) fn note_transferred_lease(&mut self, job: JobId, now: UnixMillis) {
         self.transferred.push((job, now + REPORT_TIME));
     }
@@ -135,11 +144,13 @@ impl Limiter {
         in_flight: u32,
         now: UnixMillis,
     ) -> Option<Ask> {
-        let is_new = self.coordinator != Some(coordinator);
-        self.has_unused = self.permits > usable && !is_new && self.interval().0 > AHEAD_MILLIS;
+        let is_new_coordinator = self.coordinator != Some(coordinator);
+        // Drop the permits that no worker can use. At a slow rate, the coordinator is notified so that it refunds
+        // one.
+        self.has_unused = self.permits > usable && !is_new_coordinator && self.interval().0 > AHEAD_MILLIS;
         self.permits = self.permits.min(usable);
         let used = in_flight.saturating_add(self.permits);
-        if is_new {
+        if is_new_coordinator {
             let round = now.0.max(self.last_request.round.saturating_add(1));
             (self.coordinator, self.received, self.last_request) =
                 (Some(coordinator), 0, Ask { round, ..Ask::default() });
@@ -149,12 +160,14 @@ impl Limiter {
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
         let ask = Ask { round: self.last_request.round, received, used, wanted };
+        // The permits requested so far, and the permits that are finished. A grant changes neither, so it causes no
+        // new request.
         let totals = |ask: Ask| {
             (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
         };
         let is_repeat_due = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
         // A coordinator that is new, or may have missed a message, needs a request even if nothing has changed.
-        let is_repeated = totals(ask) == totals(self.last_request) && !is_new;
+        let is_repeated = totals(ask) == totals(self.last_request) && !is_new_coordinator;
         if is_repeated && !is_repeat_due {
             return None;
         }
@@ -184,6 +197,7 @@ impl Limiter {
             self.reports_left.max((self.limits_in_flight && self.last_request.used > 0).into());
     }
 
+    /// Takes the new permits of a grant. Ignores a grant of another round, or one that was already received.
     pub(crate) fn take(&mut self, given: Given) {
         if given.round == self.last_request.round && given.total > self.received {
             let new_permits = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
@@ -212,6 +226,7 @@ impl Limiter {
         self.silent_until <= now
     }
 
+    /// Records that the coordinator has left a request unanswered.
     pub(crate) fn note_silence(&mut self, now: UnixMillis) {
         self.silent_until = now + ASK_AGAIN;
     }

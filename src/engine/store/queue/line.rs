@@ -16,6 +16,7 @@ const WATCHED: u32 = 1 << 31;
 /// The clients waiting for one queue, first come, first served.
 #[derive(Debug, Default)]
 pub(crate) struct Line {
+    /// How many clients wait. `places` may have more entries, because stale ones are removed lazily.
     waiting: u32,
     /// How many of the clients are non-blocking and wait only while other nodes are polled, plus the flag [`WATCHED`].
     polling: u32,
@@ -38,12 +39,14 @@ impl Line {
         self.waiting - (self.polling & !WATCHED)
     }
 
+    /// Whether workers fetch by a pattern that matches the queue (`queue_table/prefixes.rs`).
     pub(crate) fn is_watched(&self) -> bool {
         self.polling & WATCHED != 0
     }
 
     pub(crate) fn set_watched(&mut self, is_watched: bool) {
-        self.polling = self.polling & !WATCHED | if is_watched { WATCHED } else { 0 };
+        let flag = if is_watched { WATCHED } else { 0 };
+        self.polling = (self.polling & !WATCHED) | flag;
     }
 
     /// Whether a client waits or the queue is watched, so that a new job must be signalled.
@@ -66,6 +69,7 @@ impl Line {
         }
     }
 
+    /// Appends a client. `is_poll` says that it waits only while other nodes are polled.
     pub(crate) fn join(&mut self, key: WaiterKey, is_poll: bool) {
         self.places.get_or_insert_default().push_back(key);
         self.polling += u32::from(is_poll);

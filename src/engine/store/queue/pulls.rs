@@ -1,5 +1,8 @@
 //! Decides when a node whose workers never wait pulls jobs from nodes that have no workers
 //! (`delivery/routing/pulling.rs`).
+//!
+//! A node normally asks for jobs only when a worker waits. If its workers are always busy, the jobs on other nodes
+//! could starve. A *pull* is a request for such jobs.
 
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, UnixMillis};
@@ -22,7 +25,8 @@ pub(crate) struct Pulls {
 }
 
 impl Pulls {
-    /// Records that a worker has taken a job. Returns true if it is time to pull.
+    /// Records that a worker has taken a job. `is_last` says that the queue is now empty. Returns true if it is time
+    /// to pull.
     #[inline]
     pub(crate) fn job_taken(&mut self, is_last: bool, now: UnixMillis) -> bool {
         (self.taken, self.taken_at) = (self.taken.saturating_add(1), now);
@@ -31,7 +35,7 @@ impl Pulls {
             return false;
         }
         // A pull brings a limited number of jobs, so fast workers pull early.
-        self.is_due(now) || self.unanswered == 0 && self.taken >= 2 * MAX_JOBS
+        self.is_due(now) || (self.unanswered == 0 && self.taken >= 2 * MAX_JOBS)
     }
 
     /// Returns whether it is time to pull, starting the timer if necessary. Call this while a worker of this queue is
@@ -48,6 +52,7 @@ impl Pulls {
         std::mem::take(&mut self.taken)
     }
 
+    /// Resets the backoff, because a job has arrived from another node.
     pub(crate) fn on_job_imported(&mut self) {
         self.unanswered = 0;
     }

@@ -1,5 +1,9 @@
 //! The state of a queue whose purged jobs have not all been removed yet. The queue delivers nothing while its next job
 //! is a purged one.
+//!
+//! A purge is stored in the queue's policy, and a background scan of all jobs then removes the jobs that it covers.
+//! The scans are numbered, and `pass` is such a number. The state lives in the queue's *discipline*, the optional
+//! part of a queue that does everything beyond plain FIFO.
 
 use super::Queue;
 use crate::engine::runtime::JobIndex;
@@ -18,7 +22,8 @@ pub(super) struct Purging {
 }
 
 impl Purging {
-    /// Looks for a purged job among `next`, the candidates for the next delivery.
+    /// Looks for a purged job among `next`, the candidates for the next delivery: the first ungrouped job, and the
+    /// first granted and the first ready job among the groups.
     #[cold]
     pub(super) fn check_next(&mut self, next: [Option<JobIndex>; 3], jobs: &JobTable) {
         self.obstacle = next.into_iter().flatten().find(|index| {

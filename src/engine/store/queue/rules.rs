@@ -1,4 +1,7 @@
 //! The parts of a queue's policy that govern its order and limits, and the sort keys that they give to jobs.
+//!
+//! A *lane* holds the ungrouped jobs of one priority. A `Rank` orders the lanes. A `Turn` adds a tie-breaker, so that
+//! the first jobs of lanes and of groups can be compared.
 
 use std::cmp::Reverse;
 
@@ -24,6 +27,7 @@ pub(super) struct Rules {
     /// How many jobs of a group workers may have at a time. Zero: any number.
     pub(super) group_in_flight: u16,
     group_order: GroupOrder,
+    /// Whether groups of equal priority are served round-robin instead of by age.
     is_fair: bool,
     /// Whether the queue must notice that workers ask for its jobs.
     watches_workers: bool,
@@ -53,6 +57,7 @@ impl Rules {
 
     /// Whether both rules put jobs and groups in the same order.
     pub(super) fn orders_like(self, other: Rules) -> bool {
+        // Compare all fields except these, which do not affect the order.
         let Rules { pause, capacity, limits, watches_workers, .. } = self;
         self == Rules { pause, capacity, limits, watches_workers, ..other }
     }
@@ -64,6 +69,7 @@ impl Rules {
         match self.order {
             _ if self.is_fair => ((0, Reverse(priority)), ticket),
             QueueOrder::Fifo => (self.rank(priority, job), job.ctime.0),
+            // Inverting the bits makes the newest job sort first.
             QueueOrder::Lifo => (self.rank(priority, job), !job.ctime.0),
         }
     }

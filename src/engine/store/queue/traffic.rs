@@ -1,5 +1,8 @@
 //! The per-queue state for routing jobs between nodes: requests for jobs, the nodes that supply them, and the import
 //! rate.
+//!
+//! A job is *imported* when another node sends it to this one, and a *provider* is a node that has recently sent or
+//! offered jobs.
 
 use super::demand::Demand;
 use super::pulls::Pulls;
@@ -12,9 +15,10 @@ const MIN_WANTED: u64 = 5;
 /// How long a node counts as a provider after its last job, in whole seconds.
 const PROVIDER_SECS: u64 = 5;
 
-/// Imports are counted in two buckets of this length, and forgotten after this time.
+/// Imports are counted in two buckets of this length.
 const BUCKET: Millis = Millis(1000);
 
+/// The import rate is 0 once the current bucket is older than this.
 const RATE_WINDOW: Millis = Millis(5000);
 
 /// The minimum period over which an import rate is measured.
@@ -49,8 +53,10 @@ struct Bucket {
 /// One queue's state for routing jobs between nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
+    /// The requests that were broadcast.
     pub(crate) all: Asked,
     pub(crate) pulls: Pulls,
+    /// The requests that were sent to the providers only.
     pub(crate) providers_asked: Asked,
     /// Nodes that sent or offered jobs, and when they last did.
     pub(crate) providers: Vec<(NodeIndex, UnixMillis)>,
@@ -89,6 +95,7 @@ impl Traffic {
         ((self.previous.count + self.current.count) * 1000).div_ceil(span.0)
     }
 
+    /// Counts an imported job, and resets the backoff of the requests to providers.
     pub(crate) fn count_import(&mut self, now: UnixMillis) {
         if now.since(self.current.since) > BUCKET {
             self.previous = self.current;
@@ -98,6 +105,7 @@ impl Traffic {
         self.providers_asked.attempt = 0;
     }
 
+    /// Records that `node` has jobs. A new provider resets the backoff of the broadcasts.
     pub(crate) fn add_provider(&mut self, node: NodeIndex, now: UnixMillis) {
         match self.providers.iter_mut().find(|(provider, _)| *provider == node) {
             Some((_, last)) => *last = now,
