@@ -1,5 +1,9 @@
 //! Finds the bodies for the next segment file, in bounded batches. The owner of a body is the job or the outcome that
 //! has it.
+//!
+//! An *outcome* is the record that remains of an ended job, and may retain its body. A search visits the jobs and
+//! then the outcomes. It looks either for bodies in memory, to spill them, or for bodies in sparse segments, to
+//! compact those. `Spiller` calls `Collector::begin`, then `search_batch` until that returns true, and then `build`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +18,8 @@ use crate::types::{Ctime, JobId, SpilledBody};
 const MAX_BODIES: u64 = 8192;
 /// The maximum number of owners of a segment's bodies. It is higher because jobs can share a body.
 const MAX_OWNERS: usize = 4 * MAX_BODIES as usize;
+/// A segment that has grown beyond this size takes no further bodies.
+const MAX_SEGMENT_BYTES: u64 = 1 << 30;
 /// How many slots, and how many outcomes, one batch visits.
 const BATCH_SLOTS: u64 = 4096;
 const BATCH_OUTCOMES: usize = 1024;
@@ -22,7 +28,8 @@ const RANGE_SLOTS: u64 = 1024;
 /// If more outcomes than this are new, the next search visits all of them instead.
 const MAX_NEW_OUTCOMES: usize = 1 << 16;
 
-/// Returns how much a body counts towards filling a segment.
+/// Returns how much a body counts towards filling a segment. Small bodies are rounded up, so that a full segment has
+/// at most about `MAX_BODIES`.
 fn weight(len: usize, limits: &SpillLimits) -> u64 {
     ((SpilledBody::CHECKSUMS + len) as u64).max(limits.segment_bytes / MAX_BODIES)
 }
@@ -30,6 +37,7 @@ fn weight(len: usize, limits: &SpillLimits) -> u64 {
 /// The slots and outcomes where bodies have entered memory since a search last visited them.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
+    /// The numbers of the ranges of `RANGE_SLOTS` job slots that have new bodies.
     ranges: BTreeSet<u64>,
     /// `None` if there are too many to list.
     outcomes: Option<Vec<JobId>>,
@@ -57,6 +65,7 @@ impl Arrivals {
     }
 }
 
+/// Whether a body is in memory and long enough to be spilled.
 fn is_resident(source: BodySource<'_>, limits: &SpillLimits) -> bool {
     !matches!(source, BodySource::Spilled(_)) && source.len() >= limits.shortest
 }
@@ -79,6 +88,7 @@ enum Stage {
     Jobs(u64),
     /// Scanning outcomes from this position on.
     AllOutcomes(u64),
+    /// Visiting the outcomes that `Arrivals` has listed.
     ListedOutcomes(Vec<JobId>),
     #[default]
     Idle,
@@ -94,7 +104,8 @@ pub(super) struct Collector {
     found: Vec<((u32, Ctime), Owner)>,
     weight: u64,
     /// The found bodies of derived jobs. Other jobs may share them, and a body's memory is freed only when all its
-    /// owners have spilled.
+    /// owners have spilled. A derived job is one that the server has made from another, for example by a topic's
+    /// fan-out.
     shared: BTreeSet<Identity>,
     /// Once the segment is full, the slot from which to look for further jobs that share a found body.
     sharers_from: Option<u64>,
@@ -140,6 +151,7 @@ impl Collector {
         if let Some(source) = source.filter(|source| self.wants(*source, search.limits))
             && search.taken.insert(owner)
         {
+            // A shared body is stored once, so only its first owner adds its length.
             let is_repeated = owner.id(search.store).may_be_derived()
                 && identity(source).is_some_and(|identity| !self.shared.insert(identity));
             self.weight += weight(if is_repeated { 0 } else { source.len() }, search.limits);
@@ -178,14 +190,17 @@ impl Collector {
             }
             true
         });
-        self.sharers_from =
-            (next != 0 && (before + 1..MAX_OWNERS).contains(&self.found.len())).then_some(next);
+        // The scan returns the cursor 0 at the end of the table.
+        let goes_on = next != 0 && self.found.len() > before && self.found.len() < MAX_OWNERS;
+        self.sharers_from = goes_on.then_some(next);
         self.sharers_from.is_none()
     }
 
+    /// Visits one batch of job slots, and returns the stage from which to continue.
     fn visit_jobs(&mut self, mut cursor: u64, search: &mut Search<'_>) -> Stage {
         let jobs = &search.store.jobs;
         for _ in 0..BATCH_SLOTS / RANGE_SLOTS {
+            // At the start of a range, skip to the next one that has new bodies.
             if let Some(arrivals) = search.arrivals.as_mut().filter(|_| cursor.is_multiple_of(RANGE_SLOTS)) {
                 let Some(range) = arrivals.ranges.range(cursor / RANGE_SLOTS..).next().copied() else {
                     return first_stage_of_outcomes(search);
@@ -200,6 +215,7 @@ impl Collector {
                         self.offer(Owner::Job(slot), (job.queue.0, job.ctime), body_of_job(job), search);
                     has_space
                 });
+            // The scan has reached the end of the table.
             if cursor == 0 {
                 return first_stage_of_outcomes(search);
             } else if !has_space {
@@ -212,9 +228,11 @@ impl Collector {
     fn visit_outcomes(&mut self, from: u64, search: &mut Search<'_>) -> Stage {
         let mut has_space = true;
         for (seen, (place, id, outcome)) in search.store.outcomes.from(from).enumerate() {
+            // Stop only beyond `from`, so that every batch makes progress.
             if (seen >= BATCH_OUTCOMES || !has_space) && place > from {
                 return Stage::AllOutcomes(place);
             }
+            // In place of a queue ID, `u32::MAX` sorts outcomes after all jobs.
             let order = (u32::MAX, Ctime::at(outcome.until));
             has_space = self.offer(Owner::Outcome(id), order, body_of_outcome(&outcome.extras), search);
         }
@@ -249,6 +267,7 @@ impl Collector {
         }
         let total: u64 = bodies.iter().map(|(.., source)| weight(source.len(), limits)).sum();
         let is_worth_it = !self.sparse.is_empty() || total >= limits.trigger_bytes / 4;
+        // The lengths of the bodies that the segment copies into its own buffer.
         let copied = bodies
             .iter()
             .map(|(.., source)| if let BodySource::Bytes(bytes) = source { bytes.len() } else { 0 });
@@ -259,7 +278,7 @@ impl Collector {
         self.weight = 0;
         for (order, owner, source) in bodies {
             // A slot may have been reused for a longer body since it was found.
-            if !is_worth_it || segment.size() > 1 << 30 {
+            if !is_worth_it || segment.size() > MAX_SEGMENT_BYTES {
                 self.weight += weight(source.len(), limits);
                 self.found.push((order, owner));
                 continue;
@@ -274,6 +293,7 @@ impl Collector {
     }
 }
 
+/// Returns the stage that follows the jobs, and starts a new list of arrived outcomes.
 fn first_stage_of_outcomes(search: &mut Search<'_>) -> Stage {
     match search.arrivals.as_mut().and_then(|arrivals| arrivals.outcomes.replace(Vec::new())) {
         Some(ids) => Stage::ListedOutcomes(ids),

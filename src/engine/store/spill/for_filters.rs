@@ -1,6 +1,9 @@
 //! Supplies job bodies to filters with BODY: limits how much one step parses, and keeps a small cache of spilled
 //! bodies.
 //!
+//! A *spilled* body is in a file instead of in memory. A *fetch* asks the I/O layer to read several such bodies. A
+//! *step* is one call of the engine, which must be short.
+//!
 //! JSCAN, MOVE, admission and fan-out cannot wait for the disk, but all of them retry. An operation that meets a
 //! spilled body requests it along with those that it will need next, and finds them in the cache when it retries. The
 //! cache counts against `maxmemory`.
@@ -40,12 +43,15 @@ pub(crate) struct FilterBodies {
     bytes: usize,
     /// How many bodies the last fetch returned. They are not evicted, or their scan would never advance.
     last_fetched: usize,
+    /// The jobs whose bodies the next fetch reads.
     wanted: Vec<JobId>,
     is_fetching: bool,
+    /// When the cache is dropped.
     expires_at: Option<UnixMillis>,
 }
 
 impl FilterBodies {
+    /// Returns when `Store::fetch_bodies_for_filters` must next run. Time 0 means at once.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         if self.wanted.is_empty() || self.is_fetching { self.expires_at } else { Some(UnixMillis(0)) }
     }
@@ -60,6 +66,7 @@ impl FilterBodies {
         self.evict(0, self.last_fetched);
     }
 
+    /// Evicts the oldest bodies until at most `max_bytes` or only `min_bodies` remain.
     fn evict(&mut self, max_bytes: usize, min_bodies: usize) {
         while self.bytes > max_bytes
             && self.order.len() > min_bodies
@@ -69,6 +76,7 @@ impl FilterBodies {
         }
     }
 
+    /// Returns the cached read of a job's body, unless the body has since moved away from `at`.
     fn get(&self, job: &JobId, at: SpilledBody) -> Option<&PendingBody> {
         self.cached.get(job).filter(|read| read.at() == at)
     }
@@ -77,6 +85,7 @@ impl FilterBodies {
     pub(crate) fn body_of<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
         let bytes = match job.body().bytes() {
             Ok(bytes) => bytes,
+            // Filters do not parse a body this long, so it need not be read.
             Err(_) if job.body().len() > JsonBody::MAX_LEN => b"",
             Err(at) => {
                 let read = self.get(&job.id, at)?;
@@ -166,6 +175,7 @@ impl Store {
         self.want_bodies(wanted);
     }
 
+    /// Lists jobs for the next fetch. Does nothing while a fetch is running, because callers ask again.
     fn want_bodies(&mut self, jobs: Vec<JobIndex>) {
         let bodies = &mut self.spill.for_filters;
         if !bodies.is_fetching && !jobs.is_empty() {
@@ -175,6 +185,7 @@ impl Store {
         }
     }
 
+    /// Starts one fetch of the wanted bodies that are not cached, and drops the cache if it has expired.
     pub(crate) fn fetch_bodies_for_filters(&mut self, out: &mut Effects) {
         let fetch_size = self.memory.fetch_size_for_filters();
         let bodies = &mut self.spill.for_filters;

@@ -3,6 +3,11 @@
 //! A search finds the bodies, and the driver (the I/O layer) writes them. When the segment is durable, each owner (a
 //! job or an outcome) whose body is unchanged gets a reference to it and a new AOF record. The driver triggers each
 //! batch of this work, because the pace depends on the disk.
+//!
+//! An *outcome* is the record that remains of an ended job, and may retain its body. Bytes in a segment are *dead*
+//! when no owner refers to them. *Arrivals* are the bodies that have entered memory since the last search. The driver
+//! calls `Spiller::spill_some` when `next_work` is due, writes the segment that it returns, and reports the result to
+//! `segment_was_written`.
 
 mod collect;
 pub(crate) mod for_filters;
@@ -59,6 +64,7 @@ pub(crate) struct Spill {
 pub(crate) struct Spiller {
     spilling: Collector,
     compacting: Collector,
+    /// The owners whose bodies a search has found or a pending segment contains. No other search takes them.
     taken: BTreeSet<Owner>,
     pending: Vec<PendingSegment>,
     /// When to retry. Set after a failure, until the next success.
@@ -90,6 +96,7 @@ impl Spill {
         }
     }
 
+    /// Records that the body which an outcome retains may be spilled.
     pub(super) fn note_retained_body(&mut self, id: JobId, extras: &Extras<'_>) {
         if let (Some(arrivals), Some(limits)) = (&mut self.arrivals, &self.limits)
             && let Some(source) = owner::body_of_outcome(extras)
@@ -136,6 +143,7 @@ impl Spiller {
             && !store.spill.are_segments_full(&store.memory.segments)
     }
 
+    /// Whether memory is low, a search is running or worth starting, and there is space for another segment.
     fn wants_to_spill(&self, store: &Store, limits: &SpillLimits) -> bool {
         let has_arrivals =
             store.spill.arrivals.as_ref().is_none_or(|arrivals| arrivals.weight >= limits.trigger_bytes);
@@ -158,7 +166,7 @@ impl Spiller {
         }
     }
 
-    /// When [`Spiller::spill_some`] has something to do.
+    /// When [`Spiller::spill_some`] has something to do. Time 0 means at once.
     pub(crate) fn next_work(&self, store: &Store) -> Option<UnixMillis> {
         if self.pending.iter().any(|new| new.unmoved.is_some()) || store.spill.suspects.has_probes() {
             return Some(UnixMillis(0));
@@ -203,7 +211,10 @@ impl Spiller {
         None
     }
 
+    /// Runs one batch of the search for spilling, or with `compacts` of that for compaction. Returns a segment once
+    /// one is ready to be written.
     fn search(&mut self, store: &mut Store, limits: &SpillLimits, compacts: bool) -> Option<Arc<NewSegment>> {
+        // Take the arrivals out while the search borrows the store. They are put back below.
         let mut noted = store.spill.arrivals.take();
         let (collector, arrivals) = if compacts {
             if !self.compacting.is_searching() {
@@ -233,7 +244,8 @@ impl Spiller {
         owners.reverse();
         self.pending.push(PendingSegment { segment: Arc::clone(&segment), owners, unmoved: None });
         if !compacts && store.memory.segments.totals().size > limits.max_bytes {
-            // The segment's last body is too long for the remaining space.
+            // The segment's last body is too long for the remaining space. Abandon the segment as if its write had
+            // failed.
             self.segment_was_written(store, store.now, segment.number(), None);
             self.has_hit_limit = true;
             return None;
@@ -260,6 +272,7 @@ impl Spiller {
             pending[at].unmoved = Some(unmoved.into_iter().collect());
             return;
         }
+        // The write has failed. Let a later search find the bodies again.
         for (owner, _) in pending.remove(at).owners {
             self.taken.remove(&owner);
             store.note_arrival(owner);
@@ -275,10 +288,12 @@ impl Spiller {
         for (owner, index) in std::iter::from_fn(|| new.owners.pop()).take(ASSIGNMENT_BATCH) {
             self.taken.remove(&owner);
             let Some(source) = owner.body(store) else { continue };
+            // If the owner has another body by now, leave that to a later search.
             let Some(place) = new.segment.place_of(index, source) else {
                 store.note_arrival(owner);
                 continue;
             };
+            // In a compaction, a body that could not be copied keeps its old location.
             if let BodySource::Spilled(old) = source {
                 match unmoved.get(&old) {
                     Some(ReadFailure::Corrupt) => corrupt.push((owner.id(store), old)),
@@ -311,6 +326,7 @@ impl Store {
         }
     }
 
+    /// Records that the next search must visit this owner.
     #[inline(never)]
     fn note_arrival(&mut self, owner: Owner) {
         let mut arrivals = self.spill.arrivals.take();

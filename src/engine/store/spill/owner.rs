@@ -1,5 +1,8 @@
 //! The owners of spillable bodies: jobs, and outcomes that retain a body. Reads an owner's body, and replaces it by a
 //! reference into a segment file or back.
+//!
+//! An *outcome* is the record that remains of an ended job. It consists of *extras* (tagged optional fields): `KEPT`
+//! holds the retained job, and `SPILLED` the location of its body if that is on disk.
 
 use crate::aof::BodySource;
 use crate::engine::api::reply::JobDetails;
@@ -13,10 +16,11 @@ use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEPT, SPILLED};
 use crate::types::{Extras, JobId, RetainedJob, SpilledBody, spill_retained_body};
 
-/// Identifies the owner of a body. A slot may be reused for another job, which is harmless because a body is compared
-/// before it is replaced by a reference.
+/// Identifies the owner of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
+    /// The job in this slot of the job table. The slot may be reused for another job while a segment is written. That
+    /// is harmless: `Spiller::assign_bodies` replaces only a body that equals the one in the segment.
     Job(u32),
     Outcome(JobId),
 }
@@ -33,6 +37,7 @@ pub(super) fn body_of_job(job: &Job) -> Option<BodySource<'_>> {
     }
 }
 
+/// Returns the body that an outcome retains, if any.
 pub(super) fn body_of_outcome<'a>(extras: &'a Extras<'_>) -> Option<BodySource<'a>> {
     let retained = RetainedJob::read(extras.get(KEPT)?)?;
     Some(SpilledBody::of(extras).map_or(BodySource::Bytes(retained.body), BodySource::Spilled))
@@ -55,7 +60,9 @@ impl Owner {
 }
 
 impl JobTable {
+    /// Asks the driver (the I/O layer) to read the body that `details` lack because it is spilled.
     pub(crate) fn request_body_for_details(&self, details: &JobDetails, out: &mut Effects) {
+        // Details without a queue are those of a placeholder for an acknowledgement, which has no body.
         if details.body.is_none()
             && details.queue.is_some()
             && let Some(at) = self.find(&details.id).and_then(|index| self[index].body().spilled())
@@ -80,16 +87,20 @@ impl Store {
     /// Replaces a job's body by an equal one in memory, if it is spilled.
     pub(crate) fn replace_spilled_body(&mut self, index: JobIndex, body: JobBody) {
         if let Some(at) = self.jobs[index].body().spilled() {
+            // As after a compaction, the job needs the segment until its new AOF record is durable. This mark keeps
+            // the segment from being emptied early (`Segments::finished`).
             self.memory.segments.note_compacted(at.segment);
             self.store_body(index, body);
         }
     }
 
+    /// Sets a job's body, in memory or spilled, and updates the memory accounting.
     fn store_body(&mut self, index: JobIndex, body: JobBody) {
         self.replace_body(index, body);
         if self.jobs[index].has_extras() {
             self.reserve_memory_for(index);
         }
+        // Only a complete record contains the body or its location, so log the job as if it were new.
         self.journal.mark_changed(index, Change::New);
     }
 
@@ -108,7 +119,9 @@ impl Store {
     /// Returns the location of each spilled body, once for each of its owners.
     pub(crate) fn spilled_bodies(&self) -> impl Iterator<Item = SpilledBody> {
         let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body().spilled());
-        of_jobs.chain(self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras)))
+        // Position 0 is the start of the outcome table.
+        let all_outcomes = self.outcomes.from(0);
+        of_jobs.chain(all_outcomes.filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras)))
     }
 }
 

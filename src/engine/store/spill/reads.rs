@@ -2,6 +2,9 @@
 //!
 //! Code that needs the contents of bodies runs without side effects, and sees missing bodies as empty. If any were
 //! missing, it discards its result and fetches them. When they arrive, it runs again from the start.
+//!
+//! A *spilled* body is in a file instead of in memory. An *attempt* is one run of such code: it creates a `BodyReads`
+//! from the bodies fetched so far, reads through it, and ends with `fetch_missing`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,6 +23,7 @@ pub(crate) struct BodyReads {
 }
 
 impl BodyReads {
+    /// Begins an attempt with the bodies that have been fetched for it.
     pub(crate) fn of(fetched: &[PendingBody]) -> BodyReads {
         BodyReads {
             fetched: fetched.iter().map(|read| (read.at(), read.clone())).collect(),
@@ -36,6 +40,7 @@ impl BodyReads {
         }
     }
 
+    /// A job's body. Empty if it is spilled and has not been fetched.
     pub(crate) fn whole<'a>(&'a self, job: &'a Job) -> &'a [u8] {
         job.body().bytes().unwrap_or_else(|at| self.read(at, || PendingBody::whole(job.id, at)))
     }

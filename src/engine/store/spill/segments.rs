@@ -1,4 +1,8 @@
 //! Reference counts and sizes of this node's segment files, which hold spilled bodies.
+//!
+//! A *reference* is a job, or the outcome of an ended job, whose body is in a segment. Bytes with a reference are
+//! *live*, and the others are *dead*. *Compaction* copies the live bodies into a new segment, so that the old file
+//! can be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +70,8 @@ pub(crate) struct Segments {
 }
 
 impl Segments {
+    /// Applies `change` to a segment's row, creating it if necessary, and updates `totals` and `unused`. Removes a
+    /// row that has neither a use nor a file.
     fn change(&mut self, number: u32, change: impl FnOnce(&mut Segment)) {
         self.last_number = self.last_number.max(number);
         let segment = self.rows.entry(number).or_default();
@@ -84,6 +90,7 @@ impl Segments {
         }
     }
 
+    /// Counts a reference to the body at `at`.
     #[cold]
     #[inline(never)]
     pub(crate) fn retain(&mut self, at: SpilledBody) {
@@ -93,6 +100,7 @@ impl Segments {
         });
     }
 
+    /// Uncounts a reference to the body at `at`.
     #[cold]
     #[inline(never)]
     pub(crate) fn release(&mut self, at: SpilledBody) {
@@ -121,6 +129,8 @@ impl Segments {
         self.change(number, |segment| segment.is_new = is_new);
     }
 
+    /// Records that a body has moved out of the segment. If the record of that move is lost in a crash, the body is
+    /// needed here again, so `finished` leaves the segment out.
     pub(super) fn note_compacted(&mut self, number: u32) {
         self.rows.entry(number).and_modify(|segment| segment.was_compacted = true);
     }
@@ -146,6 +156,7 @@ impl Segments {
         self.has_skipped_references = true;
     }
 
+    /// Returns and clears whether `skip` was called. If so, no segment may be deleted before the next AOF rewrite.
     pub(crate) fn take_skipped(&mut self) -> bool {
         std::mem::take(&mut self.has_skipped_references)
     }

@@ -1,5 +1,8 @@
 //! Tracks segment files that had read errors, so that their jobs do not block the jobs behind them.
 //!
+//! A *segment* is a file of job bodies that were moved out of memory. The *driver* is the I/O layer, which does the
+//! reads.
+//!
 //! A reply whose body cannot be read closes its connection. After one read error, the jobs of that segment are
 //! therefore held back until a background read (a probe) shows that their bodies are readable. A segment stops being
 //! suspect when the read that failed last succeeds.
@@ -23,6 +26,7 @@ pub(crate) struct Suspects {
     failed: BTreeMap<u32, SpilledBody>,
     /// The bodies in suspect segments that were read successfully since.
     readable: BTreeSet<SpilledBody>,
+    /// The bodies that wait for a probe, with their jobs.
     to_probe: BTreeMap<SpilledBody, JobId>,
 }
 
@@ -40,6 +44,7 @@ impl Suspects {
         self.failed.contains_key(&segment)
     }
 
+    /// Makes the segment of a failed read suspect, unless the segment is gone.
     pub(crate) fn note_unreadable(&mut self, segments: &Segments, at: SpilledBody) {
         if segments.contains(at.segment) {
             self.failed.insert(at.segment, at);
