@@ -1,5 +1,8 @@
 //! The table of interned queue names, and of the queues that exist under them.
 //!
+//! A `QueueId` is the index of a name's *slot* in the table. Jobs refer to their queue by that ID. Sizes are
+//! *accounted* bytes: what counts against `maxmemory`.
+//!
 //! A name lives as long as a job refers to it or its queue exists. A queue is created when a job is queued in it, a
 //! client waits on it, or it is paused. It is removed after it has been idle for a long time.
 //!
@@ -91,6 +94,7 @@ const RESERVED_NAMES: usize = 1 << 22;
 /// All names and queues of a node.
 pub(crate) struct QueueTable {
     entries: Vec<Option<Entry>>,
+    /// The slots of removed names, for reuse.
     free: Vec<u32>,
     index: ShardedTable<Indexed>,
     hasher: FixedState,
@@ -99,15 +103,20 @@ pub(crate) struct QueueTable {
     bytes: usize,
     /// The queue that was last borrowed mutably. Its size is added to `bytes` when another queue is borrowed.
     changing: QueueId,
+    /// When each queue is next checked for removal.
     idle: BTreeSet<(UnixMillis, QueueId)>,
+    /// The indexes for workers that fetch by pattern.
     prefixes: Prefixes,
+    /// The index for QSCAN GLOBAL.
     scan_order: ScanOrder,
+    /// The memory that each tenant's names take.
     pub(super) ledger: Ledger,
     #[cfg(test)]
     pub(crate) slots_visited: std::cell::Cell<usize>,
     /// The policies of all queues, including queues that do not exist.
     pub(crate) policies: PolicyMap,
-    /// While a sweep runs, some queues have an outdated policy.
+    /// The background pass that applies a changed wildcard policy to the queues. While it runs, some queues have an
+    /// outdated policy.
     pub(super) sweep: Option<Sweep>,
     /// The queues whose index for `overflow drop-expiring` is being built.
     pub(super) indexing_deadlines: BTreeSet<QueueId>,
@@ -194,7 +203,7 @@ impl QueueTable {
         Some((QueueId(slot as u32), queue))
     }
 
-    /// Returns the name in a slot if its queue was retired as idle while workers still have its jobs.
+    /// Returns the name in a slot if its queue was removed as idle ("retired") while workers still have its jobs.
     pub(crate) fn retired_with_jobs_in_flight(&self, slot: usize) -> Option<QueueId> {
         let entry = self.entries.get(slot)?.as_ref()?;
         (entry.queue.is_none() && entry.in_flight > 0).then_some(QueueId(slot as u32))
@@ -319,6 +328,7 @@ impl QueueTable {
     /// Returns the policy for this name, whether or not its queue exists.
     pub(crate) fn policy(&self, id: QueueId) -> QueuePolicy {
         match self.queue(id) {
+            // The queue's own copy is current unless a sweep is running.
             Some(queue) if self.sweep.is_none() => queue.policy.clone(),
             _ => self.policies.policy_of(self.name(id)),
         }
@@ -452,6 +462,7 @@ impl QueueTable {
                 Some(queue) => {
                     queues += 1;
                     bytes += QUEUE_BYTES + queue.heap_bytes();
+                    // A queue is in `idle` exactly if it has a check time, and an unused queue must have one.
                     let watched = self.idle.contains(&(queue.idle_check, id));
                     if watched == queue.idle_check.is_never() || (queue.is_unused() && !watched) {
                         return Err(format!("queue {slot}: removal is not watched"));
@@ -479,7 +490,8 @@ impl QueueTable {
         all.filter(|id| self.name(*id).starts_with(prefix)).collect()
     }
 
-    /// Returns the name of a job's queue. A placeholder for an acknowledgement has none.
+    /// Returns the name of a job's queue. Returns `None` for a placeholder, which records only the acknowledgement of
+    /// a job that this node does not know.
     pub(crate) fn name_of(&self, job: &Job) -> Option<&[u8]> {
         (job.queue != QueueId::NONE).then(|| self.name(job.queue))
     }

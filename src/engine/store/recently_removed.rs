@@ -69,6 +69,7 @@ impl RecentlyRemoved {
             self.unstage();
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
+            // After two lifetimes, the generation that has just become the old one has expired too.
             if now.since(self.since).0 >= 2 * self.lifetime.0 {
                 self.old.clear();
             }
@@ -78,10 +79,12 @@ impl RecentlyRemoved {
         // A small table is in the CPU cache anyway, so batching would gain nothing.
         if self.staged.len() >= BATCH_SIZE || self.young.len() < BATCH_SIZE * BATCH_SIZE {
             self.unstage();
+            // Each bucket has an entry and one control byte.
             self.bytes = (self.young.capacity() + self.old.capacity()) * (size_of::<u64>() + 1);
         }
     }
 
+    /// Moves the staged entries into the young table. An entry with a reason replaces an earlier one for the same ID.
     fn unstage(&mut self) {
         let hash = |entry: &u64| self.hasher.hash_one(entry & !REASON_MASK);
         for new in self.staged.drain(..) {
@@ -97,13 +100,16 @@ impl RecentlyRemoved {
     #[inline]
     fn entries(&self, job: &JobId, now: UnixMillis) -> impl Iterator<Item = u64> {
         let (age, fingerprint) = (now.since(self.since), fingerprint(job));
-        let (is_match, hash) =
-            (move |entry: &u64| entry & !REASON_MASK == fingerprint, self.hasher.hash_one(fingerprint));
+        let is_match = move |entry: &u64| entry & !REASON_MASK == fingerprint;
+        let hash = self.hasher.hash_one(fingerprint);
+        // Generations rotate only on insertion, so expired ones may still be here and must be skipped.
         let is_fresh = age.0 < 2 * self.lifetime.0;
         let staged = self.staged.iter().rev().filter(move |entry| is_fresh && is_match(entry));
         let tables = [(is_fresh, &self.young), (age < self.lifetime, &self.old)].into_iter();
         staged
-            .chain(tables.filter_map(move |(counts, table)| table.find(hash, is_match).filter(|_| counts)))
+            .chain(
+                tables.filter_map(move |(is_valid, table)| table.find(hash, is_match).filter(|_| is_valid)),
+            )
             .copied()
     }
 
@@ -150,6 +156,7 @@ fn fingerprint(job: &JobId) -> u64 {
 
 /// The sets of tombstones for jobs whose records were removed.
 pub(crate) struct Tombstones {
+    /// Jobs whose records were removed.
     pub(crate) removed: RecentlyRemoved,
     /// Jobs that an operator has ended while workers may have had them.
     pub(crate) cancelled: RecentlyRemoved,

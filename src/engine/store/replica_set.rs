@@ -1,5 +1,8 @@
 //! The nodes that hold a job, and which of them have confirmed. Only this file changes either set.
 //!
+//! A *holder* is a node that may have a replica of the job. A job *ends* when it is acknowledged, for example, and
+//! every holder must then confirm that it knows of the end. Nodes are named by their rows in the node table.
+//!
 //! The confirmed set has two meanings in succession. While the job is live, it holds the nodes that confirmed their
 //! replica. After the job has ended, it holds those that confirmed the end. Separate methods keep the two meanings
 //! apart. New holders are also marked for the journal here.
@@ -44,7 +47,7 @@ impl ReplicaSet {
         self.confirmed
     }
 
-    /// All nodes whose rows the job refers to.
+    /// The holders and the confirmed nodes: all rows of the node table to which this set refers.
     pub(crate) fn named(self) -> NodeSet {
         self.holders.union(self.confirmed)
     }
@@ -59,13 +62,13 @@ impl JobTable {
         job.set_confirmed(job.replicas().confirmed.union(nodes));
     }
 
-    /// Discards the confirmations of `nodes`, which stay holders.
+    /// Discards the confirmations of `nodes` only. They stay holders.
     pub(crate) fn reset_confirmation(&mut self, index: JobIndex, nodes: NodeSet) {
         let mut job = self.edit(index);
         job.set_confirmed(job.replicas().confirmed.without(nodes));
     }
 
-    /// Discards the confirmations of all other nodes. Returns the nodes that had confirmed.
+    /// Discards the confirmations of all nodes but this one. Returns the nodes whose confirmations were discarded.
     #[inline]
     pub(crate) fn reset_confirmations(&mut self, index: JobIndex) -> NodeSet {
         let myself = NodeSet::only(NodeIndex::MYSELF);
@@ -75,10 +78,11 @@ impl JobTable {
         before.without(myself)
     }
 
-    /// Handles the return of the holders `back` of an ended job. One that has not confirmed the end may have replicated
-    /// the job to nodes that had, so those must confirm again. Returns them.
-    pub(crate) fn reconfirm_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
-        if self[index].replicas().confirmed.contains_all(back) {
+    /// Handles holders of an ended job that are reachable again. If one of `returned` has not confirmed the end, it
+    /// may meanwhile have sent the job to nodes that had already confirmed. All other nodes must then confirm again.
+    /// Returns the nodes whose confirmations were discarded.
+    pub(crate) fn reconfirm_end(&mut self, index: JobIndex, returned: NodeSet) -> NodeSet {
+        if self[index].replicas().confirmed.contains_all(returned) {
             NodeSet::EMPTY
         } else {
             self.reset_confirmations(index)

@@ -1,5 +1,9 @@
 //! Restores the store from the append-only file (AOF) of an earlier run.
 //!
+//! The *holders* of a job are the nodes that may have a replica. One of them, the *owner*, queues and delivers it. A
+//! holder becomes the owner by winning a *bid*, which begins a new *term*. An *outcome* is what is remembered of an
+//! ended job, and *extras* are the optional fields of a job or an outcome.
+//!
 //! Records are applied one by one. Nothing is queued and no timer is set until all are loaded, because a later record
 //! may supersede an earlier one. Then the jobs that were queued are requeued if no other node can have them:
 //!
@@ -75,6 +79,7 @@ impl Restoring {
                 *self = Restoring::default();
                 store.flush_jobs();
             }
+            // The failures of an unfinished job are logged in the form of an expired outcome, which 0.4.0 ignores.
             Record::Trace { id, until: UnixMillis(0), extras } if !extras.is_empty() => {
                 store.restore_failures(&id, &extras);
             }
@@ -84,15 +89,18 @@ impl Restoring {
         }
     }
 
+    /// Applies a complete record of a job. Drops the job instead if it was purged, or if its spilled body was
+    /// discarded to free disk space.
     fn restore_job(&mut self, store: &mut Store, rows: &mut impl NodeRows, record: JobRecord<'_>) {
         let JobRecord { mut image, requeue_at } = record;
+        // The record has the location of a spilled body among its extras, but a job in memory has it as its body.
         let spilled = SpilledBody::of(&image.extras);
         if spilled.is_some() {
             image.extras.remove(SPILLED);
         }
-        let name = store.queues.find(&image.queue);
+        let known_queue = store.queues.find(&image.queue);
         // A job that has expired meanwhile is restored too. Its timer then counts and logs it, or dead-letters it.
-        if store.queues.is_image_purged(&image, name)
+        if store.queues.is_image_purged(&image, known_queue)
             || spilled.is_some_and(|at| store.memory.segments.is_emptied(at))
         {
             spilled.into_iter().for_each(|at| store.memory.segments.skip(at));
@@ -121,7 +129,7 @@ impl Restoring {
         }
     }
 
-    /// Completes the setup of a newly inserted job: its extras, accounting and flags. A worker may have the job.
+    /// Completes the setup of a newly inserted job: its extras, accounting and flags.
     fn register_job(
         &mut self,
         store: &mut Store,
@@ -171,6 +179,7 @@ impl Restoring {
         store.queues.release(name);
     }
 
+    /// Interns a queue name, using the cache of the last one.
     fn restored_queue(&mut self, store: &mut Store, name: &[u8]) -> QueueId {
         if let Some(last) = self.last_queue
             && store.queues.name(last) == name
@@ -182,6 +191,7 @@ impl Restoring {
         id
     }
 
+    /// Applies a later record of a job's due time, counters and flags.
     fn restore_standing(&mut self, store: &mut Store, rows: &impl NodeRows, standing: &Standing) {
         let Some(index) = store.jobs.find(&standing.id) else { return };
         if store.jobs[index].phase == Phase::Ended {
@@ -191,6 +201,7 @@ impl Restoring {
         self.set_queued(index, standing.queued);
     }
 
+    /// Applies the record that a job has ended. An unknown job gets a placeholder, unless it has expired.
     fn restore_acked(&mut self, store: &mut Store, rows: &mut impl NodeRows, acked: &Acked<'_>) {
         let index = match store.jobs.find(&acked.id) {
             Some(index) => index,
@@ -241,6 +252,7 @@ impl Restoring {
         let mut ends = 0;
         for index in waiting {
             if store.jobs[index].phase == Phase::Ended {
+                // Stagger the timers, so that the ends are not all resent at once.
                 store.resume(index, store.now + Millis(ends / ENDS_PER_MILLI));
                 ends += 1;
             } else {
@@ -253,7 +265,8 @@ impl Restoring {
             store.queue_again(rows, *index);
             let job = &store.jobs[*index];
             if job.is_shared() && !job.is_at_most_once() {
-                // The file lacks the last step of the term, which the other holders know.
+                // The other holders know how far this node's term had advanced, but the file does not. Begin a new
+                // term, which supersedes the old one.
                 store.reassert(*index, job.term().saturating_add(1));
             }
         }
@@ -284,6 +297,8 @@ pub enum Requeueing {
 /// time may come from another node's clock. Returns `None` for a derived job or one that lives for 45 days or more,
 /// whose ID encodes no time to live.
 fn estimated_creation(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
+    // The ID has the time to live in minutes, but its lowest bit is the at-least-once flag. Setting that bit and
+    // adding a minute gives an upper bound.
     let minutes = Some(id.ttl_minutes() | 1).filter(|minutes| *minutes < u16::MAX)?;
     Some(expires_at - Millis::from_secs(60 * (u64::from(minutes) + 1)))
 }
@@ -299,8 +314,10 @@ fn slot_choice_for(store: &Store, id: JobId) -> SlotChoice {
     if id.is_from(&store.membership.me) { SlotChoice::Named } else { SlotChoice::Any }
 }
 
+/// Whether a job that was queued before the restart is requeued at once. See the module comment.
 fn may_queue_restored(job: &Job, requeueing: Requeueing) -> bool {
-    let is_spent = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED) || job.is_stub();
+    // A stub is the record of an at-most-once job that this node has handed over to another.
+    let is_spent = (job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED)) || job.is_stub();
     // No other node takes over an at-most-once job, whichever node handed it over and whichever ID this node had
     // before.
     let is_alone = job.is_at_most_once() || !job.is_shared();
@@ -319,6 +336,7 @@ fn resume_waiting(
     (reached, requeueing): (UnixMillis, Requeueing),
 ) {
     let job = &store.jobs[index];
+    // Whether the queued state can be trusted. Only the files of RC1 have `DUE_UNKNOWN`.
     let is_known = job.requeue_at() != JobRecord::DUE_UNKNOWN || requeueing == Requeueing::All;
     let needs_bid = job.is_owned() && job.is_shared() && !job.is_at_most_once();
     if was_queued && !job.is_at_most_once() {
@@ -335,6 +353,7 @@ fn resume_waiting(
     }
 }
 
+/// Returns when a restored job that is not requeued at once is next due. `reached` is `Restoring::reached`.
 fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
     let job = &store.jobs[index];
     if job.is_at_most_once() && (was_queued || job.flags.contains(JobFlags::DELIVERED)) {
@@ -349,17 +368,14 @@ fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: Unix
         let created = estimated_creation(job.id, job.expires_at());
         let may_be_set_back = store.now < reached.max(job.ctime.millis());
         let stage = job.stage();
-        let longest = match matches!(stage, Stage::BackingOff | Stage::HandingOff | Stage::Prepared) {
-            true => job.requeue_at().since(created.unwrap_or(reached)),
-            // A worker may have asked for more than the retry time.
-            false
-                if (stage == Stage::Leased || job.flags.contains(JobFlags::DELIVERED))
-                    && !may_be_set_back =>
-            {
-                job.requeue_at().since(store.now)
-            }
-            false if stage == Stage::Delayed && !may_be_set_back => job.requeue_at().since(store.now),
-            false => Millis(job.delay().millis().0 + job.retry().millis().0),
+        let was_delivered = stage == Stage::Leased || job.flags.contains(JobFlags::DELIVERED);
+        let longest = if matches!(stage, Stage::BackingOff | Stage::HandingOff | Stage::Prepared) {
+            job.requeue_at().since(created.unwrap_or(reached))
+        } else if (was_delivered || stage == Stage::Delayed) && !may_be_set_back {
+            // The recorded time is trusted. A worker may have asked for more than the retry time.
+            job.requeue_at().since(store.now)
+        } else {
+            Millis(job.delay().millis().0 + job.retry().millis().0)
         };
         let latest = store.now + longest;
         let due = if job.requeue_at().is_never() { job.requeue_at() } else { job.requeue_at().min(latest) };

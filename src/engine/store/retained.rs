@@ -1,4 +1,7 @@
 //! Retained jobs: the bodies that queues with `keep-body yes` keep in the outcomes of finished jobs.
+//!
+//! An *outcome* is the record that remains of an ended job. It consists of *extras* (tagged optional fields), and the
+//! extra `KEPT` holds the retained job. Retained jobs can be read and replayed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -58,6 +61,7 @@ impl RetainedIndex {
         from.next().is_some_and(|(queue, _)| queue.starts_with(prefix))
     }
 
+    /// Returns the retained jobs of `queue` that were created from `from` to `to`, inclusive, oldest first.
     pub(crate) fn range(&self, queue: &[u8], from: Ctime, to: Ctime) -> impl Iterator<Item = JobId> {
         let first = (from, JobId::from_bytes([0; 24]));
         let jobs = self.0.get(queue).into_iter().flat_map(move |jobs| jobs.range(first..));
@@ -82,11 +86,13 @@ impl Store {
             return;
         };
         let extras = self.jobs.extras_at(index);
+        // The job's unique key, without the marker bytes that precede it.
         let key = || extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
         if key().starts_with(REPLAY_KEY_PREFIX) || self.is_purged(job) {
             return;
         }
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();
+        // Keep the extras that determine the job's position in a queue. `PLACE` is its sequence number in its group.
         let mut ordering = Extras::NONE;
         for (tag, value) in extras.iter().filter(|(tag, _)| [GROUP, PLACE, PRIORITY, BARRIER].contains(tag)) {
             ordering.set(tag, value);
@@ -99,6 +105,7 @@ impl Store {
             ordering: ordering.bytes(),
         };
         outcome.set(KEPT, &retained.write());
+        // A body that is on disk stays there, and the outcome refers to it.
         if let Some(at) = job.body().spilled() {
             outcome.set(SPILLED, &at.to_bytes());
         }

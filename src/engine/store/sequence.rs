@@ -1,4 +1,8 @@
 //! The logical clock that gives grouped jobs their sequence numbers, and their deliveries their fencing tokens.
+//!
+//! The jobs of a group are delivered in the order of their sequence numbers, which they carry in the extra (optional
+//! field) `PLACE`. A group's last delivery is stored in the table of *outcomes*, the expiring records of ended jobs,
+//! under the ID from `group_record_id`.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +27,7 @@ impl LogicalClock {
         self.0
     }
 
+    /// Advances the clock to `clock`, unless it is already further.
     pub(crate) fn observe(&mut self, clock: u64) {
         self.0 = self.0.max(clock.min(LATEST));
     }
@@ -38,6 +43,7 @@ impl JobTable {
 }
 
 impl Outcomes {
+    /// Reads a group's last delivery from its record. All fields are zero if there is none.
     pub(crate) fn last_turn(&self, outcome: &JobId) -> LastTurn {
         self.get(outcome).map_or(LastTurn::default(), |outcome| {
             let number = |tag| outcome.extras.number(tag).unwrap_or(0);
@@ -67,6 +73,7 @@ impl Store {
     pub(super) fn add_group_placeholders(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         let extras = self.jobs.extras_at(index);
+        // Only a job in a topic has `TARGETS`: the bound queues that will each get a job.
         let Some(targets) = extras.get(TARGETS) else { return };
         let (Some(group), Some(sequence_number)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());

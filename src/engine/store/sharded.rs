@@ -112,6 +112,7 @@ impl<T: Hashed> ShardedTable<T> {
 
     #[inline]
     fn shard_of(&self, hash: u32) -> usize {
+        // The directory's length is a power of two. While it is empty, the lookup fails and shard 0 is used.
         let mask = self.directory.len().wrapping_sub(1);
         self.directory.get(hash as usize & mask).map_or(0, |shard| *shard as usize)
     }
@@ -137,10 +138,12 @@ impl<T: Hashed> ShardedTable<T> {
         if self.directory.is_empty() {
             self.directory.push(0);
         }
+        // Double the directory if it does not use the new bit yet.
         if self.directory.len() == bit {
             self.directory.extend_from_within(..);
         }
-        let first = hash as usize & (bit - 1) | bit;
+        // Redirect the entries that agree with `hash` in the old bits and have the new bit set.
+        let first = (hash as usize & (bit - 1)) | bit;
         self.directory.iter_mut().skip(first).step_by(2 * bit).for_each(|shard| *shard = new_number);
     }
 }

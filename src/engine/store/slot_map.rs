@@ -1,4 +1,4 @@
-//! A sparse map from job slots to values.
+//! A sparse map from job slots (indexes in the job table) to values.
 //!
 //! A page is allocated with its first value and freed with its last, so the map grows without moving any value, and a
 //! lookup needs no hash.

@@ -1,4 +1,6 @@
 //! A bit set of the tags in a list of extras. It is built in one pass, and then answers any number of membership tests.
+//!
+//! *Extras* are the optional fields of a job, and a *tag* is the number that identifies such a field.
 
 use crate::types::Extras;
 use crate::types::extras::Tag;
@@ -33,6 +35,7 @@ impl TagSet {
         self.0 & TagSet::new(tags).0 != 0
     }
 
+    /// Whether every tag of this set is in `other`.
     #[inline]
     pub(crate) fn is_within(self, other: TagSet) -> bool {
         self.0 & !other.0 == 0

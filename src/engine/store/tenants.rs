@@ -1,5 +1,8 @@
 //! Tenants: quotas that apply jointly to all queues with a common name prefix.
 //!
+//! An *outcome* is the record that remains of an ended job, and *extras* are the optional fields of a job or an
+//! outcome. *Payload* is bodies, attributes, progress reports and outcomes. The rest of a job counts as its *record*.
+//!
 //! A tenant is a name in the policy map that has a `tenant-…` field. A queue belongs to every tenant whose name matches
 //! it. Each node counts the jobs that it holds, including replicas, and refuses its own clients. It never refuses a
 //! replica, a dead letter or a job that moves between nodes, because those jobs were already accepted.
@@ -65,8 +68,8 @@ fn payload_bytes(extras: &Extras<'_>) -> usize {
     [ATTRIBUTES, PROGRESS].into_iter().filter_map(|tag| extras.get(tag)).map(<[u8]>::len).sum()
 }
 
-/// What a plain record costs a tenant. It assumes unshared spans (`profile.rs`), so that the charge does not depend on
-/// other jobs.
+/// What a plain record costs a tenant. Jobs can share their TTL and delay ("spans", `profile.rs`), but this assumes
+/// that they do not, so that the charge does not depend on other jobs.
 const RECORD_BYTES: usize = Job::FIXED_BYTES + SharedProfile::SPANS_BYTES;
 
 /// Returns the size of a job with these extras, excluding its payload. All extras that are not payload count here.
@@ -97,6 +100,7 @@ struct Tenant {
     /// The quota. Zero means no limit.
     max: Usage,
     rate: Rate,
+    /// `tenant-max-connections`. Zero means no limit.
     connections: u32,
     /// The usage of its jobs and outcomes. The queue table counts its queues, and the policy map its settings.
     usage: Cost,
@@ -141,6 +145,7 @@ impl Tenants {
         queue.0 < self.unwatched_below
     }
 
+    /// Whether there is any tenant.
     #[inline]
     pub(crate) fn exist(&self) -> bool {
         self.unwatched_below == 0
@@ -156,6 +161,7 @@ impl Tenants {
         self.charges = SlotMap::default();
     }
 
+    /// Charges the bytes of a blocked request to a tenant.
     pub(super) fn begin_wait(&mut self, tenant: &[u8], bytes: u64) {
         self.by_name.get_mut(tenant).into_iter().for_each(|tenant| tenant.waits += bytes);
     }
@@ -191,7 +197,8 @@ impl Tenants {
         more: Cost,
     ) -> Result<(), Refusal> {
         let Some(tenant) = self.by_name.get(name) else { return Ok(()) };
-        // Neither an acknowledgement nor a NACK can be refused. The margin lets a tenant with a full backlog finish its jobs.
+        // A result comes with an acknowledgement and an error text with a NACK, and neither command can be refused.
+        // They may use twice the quota, so that a tenant with a full backlog can finish its jobs.
         let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
         let exceeds = |used: u64, more: u64, max: u64| max > 0 && used + more > max.saturating_mul(margin);
         let (used, max) = (tenant.usage, tenant.max);
@@ -201,14 +208,15 @@ impl Tenants {
             return Err(Refusal::TenantFull);
         }
         let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
-        let (policies, queues) = (&queues.policies, queues.ledger.bytes_of(name));
+        let (policies, queue_bytes) = (&queues.policies, queues.ledger.bytes_of(name));
         // An operator who sets `tenant-max-jobs` expects that many plain jobs to fit.
         let with_records = limit.saturating_add(max.jobs * RECORD_BYTES as u64);
         let is_exceeded = (more.records > 0
-            && exceeds(used.records + queues, more.records + more.queues, with_records))
-            || (more.queues > 0 && exceeds(queues, more.queues, limit))
+            && exceeds(used.records + queue_bytes, more.records + more.queues, with_records))
+            || (more.queues > 0 && exceeds(queue_bytes, more.queues, limit))
             || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
             || (more.settings > 0
+                // The size of all policies is an upper bound for the tenant's part.
                 && exceeds(policies.heap_bytes() as u64, more.settings, limit)
                 && exceeds(policies.heap_bytes_of(name) as u64, more.settings, limit));
         if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
@@ -248,6 +256,7 @@ impl Tenants {
         }
     }
 
+    /// Applies `change`, which adds or subtracts, to each tenant of a job whose scan has already passed the job.
     fn account_for_job(
         &mut self,
         jobs: &JobTable,
@@ -280,6 +289,7 @@ impl Tenants {
         }
     }
 
+    /// Applies `change`, which adds or subtracts, to each tenant of an outcome's queue.
     pub(super) fn account_for_outcome(
         &mut self,
         policies: &PolicyMap,
@@ -327,6 +337,7 @@ impl Tenant {
         (self.max.bytes > 0).then(|| self.max.bytes.max(MIN_OVERHEAD_LIMIT))
     }
 
+    /// Refuses a job if the tenant has used up its rate. `now` is in nanoseconds since 1970.
     fn check_rate(&self, now: u64) -> Result<(), Refusal> {
         // Capacity for one job admits a whole batch, which is paid off later. Otherwise a batch larger than the rate
         // would never pass.
@@ -390,6 +401,7 @@ impl Store {
         let mut charges = std::mem::take(&mut self.tenants.charges);
         tenant.scan.visit(&self.jobs, slots, |index, job| {
             if counts_for(&self.queues, &name, job) {
+                // Another tenant of the same job may have fixed its charge already.
                 let charge = charges.get(index).copied().unwrap_or_else(|| charge_for(&self.jobs, index));
                 charges.insert(index, charge);
                 tenant.usage.gain(cost_of_job(&self.jobs, job, charge));
@@ -423,6 +435,7 @@ impl Store {
             .tenants
             .iter()
             .filter(|name| before.as_ref().is_none_or(|before| !before.tenants.contains(name)));
+        // At the time `u64::MAX` every rate is paid off, so the rate check passes.
         let now = if source.is_some() { u64::MAX } else { self.now.0.saturating_mul(1_000_000) };
         // A job whose body fits is admitted, so the attributes of one job may exceed the quota.
         let attributes = more.jobs.saturating_sub(1) * payload_bytes(extras) as u64;
@@ -457,6 +470,7 @@ impl Store {
     }
 }
 
+/// Whether a job is unfinished and in one of the tenant's queues.
 fn counts_for(queues: &QueueTable, tenant: &[u8], job: &Job) -> bool {
     job.phase != Phase::Ended && queues.name_of(job).is_some_and(|queue| tenant_matches(tenant, queue))
 }

@@ -127,6 +127,7 @@ impl TimerWheel {
                 return None;
             };
             self.time = begin;
+            // A slot of level 0 is one millisecond, so its jobs are due. Any other slot must be cascaded first.
             if list_index < SLOTS {
                 return Some(self.take_first(jobs, list_index).0);
             }
@@ -156,11 +157,13 @@ impl TimerWheel {
             if *occupied != 0 {
                 let slot = occupied.trailing_zeros() as usize;
                 let shift = level * DIGIT_BITS;
+                // The digits of the wheel's time above this level.
                 let above = self.time >> (shift + DIGIT_BITS) << (shift + DIGIT_BITS);
                 return Some((above | (slot as u64) << shift, level * SLOTS + slot));
             }
         }
-        // A time that differs above the last level cannot be in the last such span: no overflow.
+        // The overflow list is cascaded when the next span of 2⁴² ms begins. It holds a time in a later span, so the
+        // addition cannot overflow.
         let next_span = || ((self.time >> WHEEL_BITS) + 1) << WHEEL_BITS;
         (!self.lists[FAR].is_empty()).then(|| (next_span(), FAR))
     }
@@ -168,7 +171,7 @@ impl TimerWheel {
     /// Returns the index of the list for `at`, which must not be before the wheel's time.
     fn list_index_of(&self, at: u64) -> usize {
         // With the lowest digit set, times that differ nowhere are on level 0 as well.
-        let differing = at ^ self.time | (SLOTS as u64 - 1);
+        let differing = (at ^ self.time) | (SLOTS as u64 - 1);
         let level = differing.ilog2() as usize / DIGIT_BITS;
         if level >= LEVELS {
             return FAR;
@@ -176,6 +179,7 @@ impl TimerWheel {
         level * SLOTS + (at >> (level * DIGIT_BITS)) as usize % SLOTS
     }
 
+    /// Moves up to `budget` jobs from the unsorted list into their slots, and deducts them from `budget`.
     fn cascade(&mut self, jobs: &mut JobTable, budget: &mut usize) {
         while *budget > 0 && !self.lists[UNSORTED].is_empty() {
             let (job, at) = self.take_first(jobs, UNSORTED);

@@ -2,6 +2,8 @@
 //!
 //! A queue's first deliveries in each second are all timed. Beyond those, one in [`STRIDE`] is timed and counted for all of
 //! them, so that a busy queue pays only a countdown per job.
+//!
+//! A *lease* lasts from a job's delivery until its worker no longer has it. Its duration is the job's running time.
 
 use super::job_table::JobTable;
 use super::queue_table::QueueTable;
@@ -40,6 +42,7 @@ impl Timing {
         let job = &jobs[index];
         let Some(timing) = queues.queue_mut(job.queue).map(|queue| queue.timing_mut()) else { return };
         let Some(weight) = timing.sample(now) else { return };
+        // Only the first delivery has a waiting time. It counts from the end of the job's delay.
         if (job.nacks(), job.additional_deliveries()) == (0, 0) {
             timing.durations.waiting.record(now.since(job.ctime.millis() + jobs.first_delay(index)), weight);
         }
@@ -78,7 +81,9 @@ impl Timing {
 #[derive(Debug, Default)]
 pub(crate) struct QueueTiming {
     second_ends: UnixMillis,
+    /// How many more deliveries are all timed before `second_ends`.
     exact_left: u32,
+    /// How many deliveries were left out since the last sample.
     skipped: u32,
     pub(crate) durations: JobDurations,
 }

@@ -1,5 +1,9 @@
 //! Remembers the bound queues of ended jobs whose successor (a dead letter or a moved job) was added to a topic.
 //!
+//! A job that is added to a topic *fans out*: each queue that is *bound* to the topic gets a job of its own. The IDs
+//! of successors and of fanned-out jobs are computed from the ID of their source. A *holder* is a node with a replica
+//! of the source.
+//!
 //! Such a successor fans out and ends at once. A holder that has missed it keeps the source job until it has the
 //! fanned-out jobs, and only this table maps the source to those jobs. An entry lasts as long as the source's record.
 
@@ -16,6 +20,7 @@ use crate::types::{Derivation, JobId, NodeSet};
 #[derive(Debug)]
 struct Entry {
     successor: JobId,
+    /// The names of the bound queues, encoded as `Pairs`.
     targets: Arc<[u8]>,
     /// The nodes that were sent the bound jobs.
     served: NodeSet,
@@ -40,8 +45,8 @@ impl TopicSuccessors {
         let found = jobs.find(&successor).and_then(|index| jobs.extras_at(index).get(TARGETS));
         let Some(targets) = found else { return };
         // The jobs of one MOVE share their list.
-        let like = self.0.values().next().map(|entry| &entry.targets);
-        let targets = like.filter(|like| like[..] == *targets).cloned().unwrap_or_else(|| targets.into());
+        let existing = self.0.values().next().map(|entry| &entry.targets);
+        let targets = existing.filter(|list| list[..] == *targets).cloned().unwrap_or_else(|| targets.into());
         self.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
     }
 

@@ -1,5 +1,8 @@
 //! Accounts for the memory of each tenant's queue names.
 //!
+//! A *tenant* is a queue, or all queues with a prefix, with a joint quota (`tenants.rs`). A *slot* is a position in
+//! the queue table.
+//!
 //! A new tenant may already have queues, so a background scan counts them in batches. Until the scan ends, the account
 //! tracks changes only in the slots that the scan has passed.
 
@@ -62,11 +65,13 @@ fn account_keys_for<'a>(
     lengths: &'a BTreeSet<usize>,
     queue: &'a [u8],
 ) -> impl Iterator<Item = (TenantKind, &'a [u8])> {
+    // As in `tenant_matches`, a trailing `*` in the queue's name is ignored when matching a prefix.
     let text = queue.strip_suffix(b"*").unwrap_or(queue);
     let prefixes = lengths.range(..=text.len()).map(move |len| (TenantKind::Prefix, &text[..*len]));
     prefixes.chain([(TenantKind::Queue, queue)])
 }
 
+/// Applies `change` to an account, and keeps the count of accounts over half of their quota correct.
 fn update(account: &mut Account, over_half_quota: &mut usize, change: impl FnOnce(&mut Account)) {
     *over_half_quota -= usize::from(account.is_over_half_quota());
     change(account);
@@ -133,13 +138,14 @@ impl QueueTable {
             return false;
         };
         let to = from.saturating_add(BATCH_SLOTS);
-        let (bytes, is_over) = (self.cost_of_names(tenant, from, to), to >= self.entries.len());
+        let (bytes, is_finished) = (self.cost_of_names(tenant, from, to), to >= self.entries.len());
         let account = self.ledger.accounts[kind as usize].get_mut(key).expect("it was found above");
-        account.counted_to = if is_over { usize::MAX } else { to };
+        account.counted_to = if is_finished { usize::MAX } else { to };
         update(account, &mut self.ledger.over_half_quota, |account| account.bytes += bytes);
-        !is_over
+        !is_finished
     }
 
+    /// Sums the cost of the tenant's names in the slots `from..to`.
     fn cost_of_names(&self, tenant: &[u8], from: usize, to: usize) -> u64 {
         let entries = self.entries.get(from..to.min(self.entries.len())).unwrap_or_default();
         let names = entries.iter().flatten().map(|entry| entry.name.bytes());

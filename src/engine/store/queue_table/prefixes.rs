@@ -1,6 +1,9 @@
 //! For each name prefix that workers fetch from, an index of the matching queues, ordered by the age of their oldest
 //! job.
 //!
+//! The *members* of an index are its queues. A queue's *age* is the creation time of its oldest job, so a lower value
+//! is older.
+//!
 //! An index exists only while its prefix is in use, and is built in bounded batches. Its queues are *watched*: each job
 //! that they get schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It
 //! is corrected when a fetch reaches it.
@@ -82,6 +85,7 @@ impl Prefixes {
         is_member
     }
 
+    /// Returns the indexes whose prefixes match `name`.
     fn of<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a Index)> {
         let prefixes = self.lengths.keys().map_while(|len| name.get(..*len));
         prefixes.filter_map(|prefix| Some((prefix, self.indexes.get(prefix)?)))
@@ -110,7 +114,7 @@ impl QueueTable {
         unseen.is_none()
     }
 
-    /// Drops the index of a prefix. Its queues stay watched until their next signal.
+    /// Drops the index of a prefix. Its queues stay watched until `update_prefixes` next runs for them.
     pub(crate) fn forget_prefix(&mut self, prefix: &[u8]) {
         let Some(index) = self.prefixes.indexes.remove(prefix) else { return };
         self.prefixes.bytes -= PREFIX_BYTES + 2 * prefix.len() + index.members.len() * MEMBER_BYTES;
@@ -153,6 +157,7 @@ impl QueueTable {
             if age == age_for(prefix, self.name(id), queue, jobs) {
                 return Some((age, id));
             }
+            // The entry is out of date. Correct it and look again.
             self.update_prefixes(id, jobs);
         }
     }
@@ -185,6 +190,7 @@ impl QueueTable {
             .any(|(prefix, index)| index.wanted_until >= since && !is_hidden_from(prefix, name, queue, jobs))
     }
 
+    /// Checks the invariant in the module comment for every complete index.
     pub(crate) fn audit_prefixes(&self, jobs: &JobTable) -> Result<(), String> {
         for (id, queue) in (0..self.slots()).filter_map(|slot| self.slot(slot)) {
             let name = self.name(id);
@@ -209,8 +215,9 @@ fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime 
     is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| jobs[job].ctime)
 }
 
-/// Whether a queue of dead letters or status checks is hidden from a pattern. It matches only a pattern that reaches
-/// into its suffix. A client may have given an ordinary queue such a name, so the queue's oldest job is checked too.
+/// Whether a queue of dead letters or status checks is hidden from a pattern. Such a queue has a suffix like `.dead`,
+/// and matches only a pattern that reaches into that suffix. A client may have given an ordinary queue such a name,
+/// so the oldest job must also be *derived*: made by the server from another job.
 fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
     derived_suffix(name).is_some_and(|suffix| prefix.len() + suffix.len() <= name.len() + 1)
         && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))

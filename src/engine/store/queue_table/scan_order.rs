@@ -40,6 +40,7 @@ impl ScanOrder {
         }
     }
 
+    /// Whether the queue's slot has been indexed. Later slots are picked up when the build reaches them.
     fn covers(&self, id: QueueId) -> bool {
         self.is_complete || (id.0 as usize) < self.indexed_slots
     }
@@ -66,12 +67,13 @@ impl QueueTable {
 
     /// Returns the queues after scan position `after`. The index must be complete.
     pub(crate) fn in_scan_order(&self, after: u64) -> impl Iterator<Item = QueueId> {
+        // `QueueId::NONE` is the greatest ID, so this excludes every queue at position `after`.
         let behind = (Bound::Excluded((after, QueueId::NONE)), Bound::Unbounded);
         self.scan_order.queues.range(behind).map(|(_, id)| *id)
     }
 }
 
-/// Returns a queue's position in the scan order, which is never 0 or `u64::MAX`.
+/// Returns a queue's position in the scan order: a hash of its name, which is never 0 or `u64::MAX`.
 pub(crate) fn scan_position(name: &[u8]) -> u64 {
     fold(0, name).clamp(1, u64::MAX - 1)
 }
