@@ -1,5 +1,7 @@
 //! A read-only view of the node table, policies and users. It lets the driver keep `nodes.conf` and the ACL
 //! file up to date without its own copy of all policies.
+//!
+//! The *driver* is the I/O layer that runs the engine. A *row* is one stored line of a queue policy or a user.
 
 use super::api::input::UserRules;
 use super::local::Local;
@@ -66,6 +68,7 @@ impl<'a> Stored<'a> {
 pub(crate) struct RowWalk {
     policies: Cursor,
     users: Cursor,
+    /// The cursor for the users as the ACL file last had them.
     users_in_file: Option<Box<[u8]>>,
 }
 
@@ -76,6 +79,7 @@ impl RowWalk {
         Stored(local): Stored<'_>,
         mut visit: impl FnMut(RowRef<'_>),
     ) -> bool {
+        // Each part returns true while it has more, so the next part begins only when the previous one is finished.
         local.store.queues.policies.visit_batch(&mut self.policies, &mut visit)
             || local.policies.users.visit_batch(&mut self.users, &mut visit)
             || local.policies.users.visit_file_batch(&mut self.users_in_file, &mut visit)

@@ -1,5 +1,8 @@
 //! The methods by which the driver accesses the engine between steps, without a request. They inspect queues,
 //! jobs and members, produce snapshots, and restore AOF records.
+//!
+//! The *driver* is the I/O layer that runs the engine, and a *step* is one input that the engine processes. An
+//! *outcome* is the record that remains of an ended job. A *tenant* is a set of queues with a joint quota.
 
 use super::api::Request;
 use super::runtime::QueueId;
@@ -37,10 +40,11 @@ impl Engine {
         (end < self.local.store.queues.slots()).then_some(end)
     }
 
-    /// Returns the queues in these slots that were retired as idle while workers still have their jobs.
+    /// Returns the queues in these slots that were removed as idle ("retired") while workers still have their jobs.
     pub(crate) fn retired_queues(&self, from: usize, slots: usize) -> impl Iterator<Item = QueueFacts> {
         let store = &self.local.store;
         let names = (from..from + slots).filter_map(|slot| store.queues.retired_with_jobs_in_flight(slot));
+        // The queue itself is gone, so an empty one stands in for it. The name still has the count of jobs in flight.
         names.map(|id| facts_of(store, id, &Queue::new(Default::default(), store.now)))
     }
 
@@ -261,6 +265,7 @@ pub struct ScheduleTotals {
 pub(crate) struct PolicyView<'a>(&'a Local);
 
 impl PolicyView<'_> {
+    /// Whether the queue `name` belongs to a tenant.
     pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
         !self.0.store.queues.policies.policy_of(name).tenants.is_empty()
     }
@@ -273,6 +278,7 @@ impl PolicyView<'_> {
         {
             return false;
         }
+        // A request that stores nothing in the policy map always passes.
         qconf::stored_by(self.0, request).is_none_or(|stored| {
             let (local, policies) = (self.0, &self.0.store.queues.policies);
             let fits = |tenant: &[u8]| {

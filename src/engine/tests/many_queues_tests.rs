@@ -1,4 +1,7 @@
 //! Checks that commands over many queues visit a bounded number of them in each step.
+//!
+//! The tests count visits of slots in the queue table. A wildcard or pattern must reach all `QUEUES` queues, but no
+//! *step* (one input to the engine) may visit more than `MAX_VISITS` of them.
 
 use crate::bus::NodesConf;
 use crate::engine::Seed;
@@ -12,6 +15,7 @@ use crate::engine::internal::Engine;
 use crate::types::{Args, BodyArg, Extras, Millis, NodeId, Span, Span32, UnixMillis};
 
 const QUEUES: usize = 10_000;
+const MAX_VISITS: usize = 4096;
 
 struct Node {
     engine: Engine,
@@ -65,10 +69,12 @@ impl Node {
         self.engine.advance(self.now, &mut self.out);
     }
 
+    /// Returns the number of slot visits since the last call, and resets it.
     fn visits(&self) -> usize {
         self.engine.local.store.queues.slots_visited.take()
     }
 
+    /// Runs QCONF SET. Returns the largest number of slots that one step visited.
     fn set(&mut self, queue: &str, values: &[(PolicyField, &str)]) -> usize {
         let parsed =
             |(field, word): &(PolicyField, &str)| (*field, field.parse(word.as_bytes()).expect("a value"));
@@ -112,6 +118,7 @@ impl Node {
     }
 }
 
+/// Builds a request for `count` jobs from the queues `news.*`.
 fn fetch(count: u64, wait: Wait) -> Request<'static> {
     Request::GetByPattern(
         GetByPattern { pattern: b"news.*", count, wait, with: With::default(), lease: None }.into(),
@@ -122,7 +129,7 @@ fn fetch(count: u64, wait: Wait) -> Request<'static> {
 fn a_pattern_is_indexed_in_batches_and_then_needs_no_scan() {
     let mut node = Node::with_queues();
     let unindexed = node.engine.memory_use().queues;
-    assert!(node.ask(fetch(2, Wait::Moment)) <= 4096);
+    assert!(node.ask(fetch(2, Wait::Moment)) <= MAX_VISITS);
     assert_eq!(["news.0", "news.1", "news.2"].map(|name| node.queue_len(name)), [0, 0, 1]);
     assert_eq!(node.ask(fetch(1, Wait::Moment)), 0);
     assert_eq!(["news.2", "news.3"].map(|name| node.queue_len(name)), [0, 1]);
@@ -131,6 +138,7 @@ fn a_pattern_is_indexed_in_batches_and_then_needs_no_scan() {
     assert_eq!(node.ask(fetch(1, Wait::For(Millis(10_000)))), 0, "an idle worker scans nothing");
     assert_eq!(node.engine.audit(), Ok(()));
 
+    // An index is dropped after a minute without use.
     let (indexed, until) = (node.engine.memory_use().queues, node.now + Millis(61_000));
     while node.engine.next_deadline().is_some_and(|at| at <= until) {
         node.advance();
@@ -155,7 +163,7 @@ fn a_global_scan_looks_at_each_queue_once() {
     let (mut cursor, mut names) = (0, Vec::new());
     loop {
         let visits = node.ask(Request::Global(Global::Scan { cursor, count: 1000 }));
-        assert!(visits <= if cursor == 0 { 4096 } else { 0 }, "{visits}");
+        assert!(visits <= if cursor == 0 { MAX_VISITS } else { 0 }, "{visits}");
         let Some(Effect::Reply { reply: Reply::Global(page), .. }) = node.out.iter().last() else {
             panic!("no page")
         };
@@ -178,11 +186,11 @@ fn a_wildcard_policy_applies_at_once_and_reaches_the_queues_in_batches() {
     let mut node = Node::with_queues();
     let pause =
         |node: &Node, name: &str| node.engine.queue_facts(name.as_bytes()).expect("a queue").pause.output;
-    assert!(node.set("news.*", &[(PolicyField::Pause, "out")]) <= 4096);
+    assert!(node.set("news.*", &[(PolicyField::Pause, "out")]) <= MAX_VISITS);
     assert_eq!((pause(&node, "news.9998"), node.take_all("news.9999")), (true, 0));
     node.advance();
     node.set("news.1*", &[(PolicyField::Pause, "none")]);
-    assert!(node.settle() <= 4096);
+    assert!(node.settle() <= MAX_VISITS);
     assert_eq!(["news.0", "news.1", "news.1999", "news.9997"].map(|name| node.take_all(name)), [0, 1, 1, 0]);
 }
 
@@ -202,10 +210,10 @@ fn a_wildcard_purge_holds_at_once_and_spares_later_jobs() {
     let request = Request::QPurge { queue: b"news.*", filter: None };
     node.visits();
     node.engine.step(node.now, Input::Request { client: ClientId(2), request }, &mut node.out);
-    assert!(node.visits() <= 4096 && node.engine.is_blocked(ClientId(2)));
+    assert!(node.visits() <= MAX_VISITS && node.engine.is_blocked(ClientId(2)));
     ["news.9999", "news.9997"].into_iter().for_each(|queue| node.add(queue));
     assert_eq!(["news.9999", "news.9998"].map(|name| node.take_all(name)), [1, 0]);
-    assert!(node.settle() <= 4096 && !node.engine.is_blocked(ClientId(2)));
+    assert!(node.settle() <= MAX_VISITS && !node.engine.is_blocked(ClientId(2)));
     assert_eq!((node.engine.job_count(), node.take_all("news.9997")), (2, 1));
 }
 
@@ -218,7 +226,11 @@ fn a_pattern_finds_a_queue_that_a_wildcard_has_just_resumed() {
         node.ask(fetch(1, wait));
         node.set("news.9999*", &[(PolicyField::Pause, "none")]);
         let visits = node.ask(fetch(1, wait));
-        assert_eq!((node.queue_len("news.9999"), visits <= 4096 || wait == Wait::No), (0, true), "{wait:?}");
+        assert_eq!(
+            (node.queue_len("news.9999"), visits <= MAX_VISITS || wait == Wait::No),
+            (0, true),
+            "{wait:?}"
+        );
     }
 }
 

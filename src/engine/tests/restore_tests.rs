@@ -1,5 +1,8 @@
 //! Checks the state of jobs after AOF records are restored, and the snapshot records that `Engine::walk`
 //! produces.
+//!
+//! A job's *holders* are the nodes that may have a replica of it. A `Standing` record updates the due time, counters
+//! and flags of an earlier job. RC1 is Disque 1.0 RC1, whose files have no due times (`DUE_UNKNOWN`).
 
 use std::borrow::Cow;
 use std::num::NonZeroU16;
@@ -17,6 +20,10 @@ use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 const ME: NodeId = NodeId::from_bytes([1; 20]);
 const OTHER: NodeId = NodeId::from_bytes([2; 20]);
+/// The flag of a job that has been queued before.
+const ANNOUNCED: u8 = 1;
+/// The flag, in the AOF, of a job that is in backoff.
+const HELD: u8 = 1 << 6;
 
 fn engine() -> Engine {
     engine_with(5)
@@ -30,12 +37,13 @@ fn id(number: u8, retry: u64) -> JobId {
     JobId::new([1; 4], [number; 18], Millis(86_400_000), retry > 0)
 }
 
-/// Builds the record of a queued job. `retry` is in seconds, and 0 means at most once.
+/// Builds the record of a queued job. `retry` is in seconds, and 0 means at most once. The job was created `10 *
+/// number` seconds ago, and `nodes` are its holders.
 fn job(number: u8, retry: u64, nodes: &[NodeId]) -> JobRecord<'static> {
     let image = JobImage {
         id: id(number, retry),
         state: JobRecord::QUEUED,
-        flags: 1,
+        flags: ANNOUNCED,
         replicate: 1,
         expires_at: NOW + Millis::from_secs(1000),
         ctime: Ctime::at(NOW - Millis::from_secs(10 * u64::from(number))),
@@ -52,6 +60,7 @@ fn job(number: u8, retry: u64, nodes: &[NodeId]) -> JobRecord<'static> {
     JobRecord { image, requeue_at }
 }
 
+/// Returns a new engine that has loaded `records`.
 fn restored(records: Vec<Record<'_>>, requeueing: Requeueing) -> Engine {
     let mut engine = engine();
     records.into_iter().for_each(|record| engine.restore(record));
@@ -97,13 +106,14 @@ fn add(delay: u64) -> Request<'static> {
     })
 }
 
+/// Builds the record that a worker has the job, with a lease that ends 7 seconds after the restart.
 fn delivered(number: u8, retry: u64) -> Record<'static> {
     Record::Standing(Standing {
         id: id(number, retry),
         requeue_at: NOW + Millis::from_secs(7),
         nacks: 3,
         additional_deliveries: 2,
-        flags: 1 | JobRecord::DELIVERED,
+        flags: ANNOUNCED | JobRecord::DELIVERED,
         queued: false,
     })
 }
@@ -196,7 +206,7 @@ fn a_clock_that_was_set_back_postpones_no_job_in_backoff() {
     let set_back = Millis::from_secs(13 * 3600);
     let mut held = job(1, 100, &[ME, OTHER]);
     held.image.state = JobRecord::ACTIVE;
-    held.image.flags = 1 << 6 | 1 | JobRecord::DELIVERED;
+    held.image.flags = HELD | ANNOUNCED | JobRecord::DELIVERED;
     // The job has a TTL of one day, and was nacked within a minute of its creation.
     held.image.expires_at = NOW + set_back + Millis(86_400_000);
     held.requeue_at = NOW + set_back + Millis::from_secs(55);
@@ -210,7 +220,7 @@ fn a_clock_that_was_set_back_postpones_no_job_in_backoff() {
 fn a_backoff_is_as_long_after_a_restart_as_before() {
     let mut held = job(1, 5, &[ME, OTHER]);
     held.image.state = JobRecord::ACTIVE;
-    held.image.flags = 1 << 6 | 1 | JobRecord::DELIVERED;
+    held.image.flags = HELD | ANNOUNCED | JobRecord::DELIVERED;
     held.requeue_at = NOW + Millis::from_secs(21);
     let engine = restored(vec![Record::Job(held)], Requeueing::Own);
     let index = engine.local.store.jobs.find(&id(1, 5)).expect("it is held back");
@@ -225,7 +235,7 @@ fn the_backoff_of_a_job_whose_id_has_the_maximum_ttl_is_neither_dropped_nor_stre
         other.image.expires_at = NOW + set_back + Millis(day);
         let id = JobId::new([9; 4], [9; 18], Millis(300 * day), true);
         (held.image.id, held.image.expires_at) = (id, NOW + set_back + ttl);
-        (held.image.state, held.image.flags) = (JobRecord::ACTIVE, 1 << 6 | 1 | JobRecord::DELIVERED);
+        (held.image.state, held.image.flags) = (JobRecord::ACTIVE, HELD | ANNOUNCED | JobRecord::DELIVERED);
         held.requeue_at = NOW + set_back + pause;
         let engine = restored(vec![Record::Job(other), Record::Job(held)], Requeueing::Own);
         let left = engine.local.store.jobs[engine.local.store.jobs.find(&id).expect("it is held back")]
@@ -353,11 +363,11 @@ fn a_delivered_at_most_once_job_is_never_requeued() {
         restored(vec![Record::Job(once)], Requeueing::All)
     };
     for queued in [false, true] {
-        let mut engine = engine_of(1 | JobRecord::DELIVERED, queued);
+        let mut engine = engine_of(ANNOUNCED | JobRecord::DELIVERED, queued);
         assert_eq!(queued_after(&mut engine, 900_000), 0);
     }
-    assert_eq!(counts(&engine_of(1, true)), [0, 1, 0]);
-    assert_eq!(queued_after(&mut engine_of(1, false), 1), 1, "its delay goes on");
+    assert_eq!(counts(&engine_of(ANNOUNCED, true)), [0, 1, 0]);
+    assert_eq!(queued_after(&mut engine_of(ANNOUNCED, false), 1), 1, "its delay goes on");
 }
 
 /// The order of jobs must not be reversed because the wall clock was set back.
@@ -435,6 +445,7 @@ fn a_walk_yields_the_whole_state() {
         lines
     };
     let all = shown(&engine, 7);
+    // The additional record holds the key by which IDs encode their slots.
     assert_eq!(all.len(), 99 + 1, "jobs, how IDs name slots");
     assert_eq!(all, shown(&engine, 1000));
     let mut again = self::engine();
@@ -493,6 +504,7 @@ fn jobs_that_were_added_here_are_found_by_their_ids_after_a_restart_too() {
         }
         again.finish_restore(NOW, Requeueing::Own);
         again.audit().expect("the parts agree");
+        // `indexed` counts the jobs that are not in the slot which their ID encodes.
         assert_eq!((again.job_count(), again.local.store.jobs.indexed()), (3000, 0));
     }
 }
