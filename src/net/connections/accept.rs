@@ -1,4 +1,7 @@
 //! Accepts client connections, and refuses those that exceed `maxclients` or violate protected mode.
+//!
+//! A *slot* is the index of a connection in `Connections`. In protected mode, a server without a password serves only
+//! clients on its own machine.
 
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;
@@ -18,6 +21,8 @@ use crate::net::socket::stream::Stream;
 const ACCEPTS_PER_EVENT: usize = 1000;
 
 impl Connections {
+    /// Accepts up to `ACCEPTS_PER_EVENT` connections on the listener at index `offset`. If more may be waiting, the
+    /// next iteration of the event loop continues.
     pub(in crate::net) fn accept(
         &mut self,
         offset: usize,

@@ -1,4 +1,8 @@
 //! The state of one client connection: its socket, its unprocessed input, its pending output and its login.
+//!
+//! The *engine* runs the commands on jobs, and knows each request by a `ClientId`. A client is *blocked* while the
+//! engine has not answered its request. An ADDJOB that waits for replicas is the exception: it moves to `awaiting`,
+//! and further ADDJOBs can run. A `Hold` names the disk writes that must be durable before a reply may be sent.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read as _, Write as _};
@@ -18,6 +22,7 @@ use crate::types::UnixMillis;
 /// A client connection.
 #[derive(Debug)]
 pub(crate) struct Client {
+    /// The ID for the current request. It changes whenever an ADDJOB moves to `awaiting`.
     pub(super) id: ClientId,
     pub(super) stream: Stream,
     pub(super) reader: RequestReader,
@@ -64,6 +69,7 @@ pub(crate) struct Client {
 /// The rarely used state of a client, boxed to keep [`Client`] small.
 #[derive(Debug, Default)]
 pub(crate) struct ClientDetails {
+    /// The number that CLIENT ID shows. Unlike `Client::id`, it never changes.
     pub(super) serial: u64,
     pub(super) peer: String,
     pub(super) created: UnixMillis,
@@ -128,7 +134,8 @@ pub(super) enum InputState {
     Blocked,
     /// The replies to earlier pipelined ADDJOBs.
     BehindReplies,
-    /// The end of CLIENT PAUSE, the start barrier, or bodies that must first move to disk.
+    /// The end of CLIENT PAUSE, the node catching up with its peers after a start, or bodies that must first move to
+    /// disk.
     Paused,
 }
 
@@ -244,6 +251,7 @@ impl Client {
     /// Writes as much output as the socket accepts, and returns the number of bytes.
     pub(in crate::net) fn flush(&mut self) -> io::Result<usize> {
         let mut written = 0;
+        // A TLS stream may still hold encrypted bytes of an earlier write, which must go first.
         if self.stream.has_unsent() {
             match self.stream.flush() {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(0),

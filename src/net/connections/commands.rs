@@ -1,4 +1,6 @@
 //! The commands that concern only connections: CLIENT, PING, SELECT, RESET, QUIT and the reply to HELLO.
+//!
+//! `slot` is always the index of the calling connection in `Connections`.
 
 use super::Connections;
 use super::client::{Client, Closing, ReplyMode};
@@ -74,6 +76,7 @@ impl Connections {
         self.reply(slot, Value::Bulk(lines));
     }
 
+    /// Runs CLIENT KILL. Returns the pending requests of the killed clients, which the engine must cancel.
     fn client_kill(&mut self, slot: u32, args: Args<'_>, users: &Users) -> Vec<ClientId> {
         let kill = match Kill::parse(args.list_from(2)) {
             Ok(kill) => kill,
@@ -162,6 +165,7 @@ impl Connections {
         }
     }
 
+    /// Accepts ON or OFF for a Redis feature that has no effect here.
     fn client_switch(&mut self, slot: u32, word: &[u8]) {
         if word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off") {
             self.reply_ok(slot);
@@ -178,6 +182,7 @@ impl Connections {
         }
     }
 
+    /// Runs SELECT, for Redis clients. Only database 0 exists.
     pub(in crate::net) fn select(&mut self, slot: u32, index: &[u8]) {
         match integer(index) {
             Ok(0) => self.reply_ok(slot),

@@ -1,5 +1,8 @@
 //! Reads client requests within a budget per event-loop iteration, so that one busy client cannot delay the others.
 //!
+//! A *large* argument is one that the parser reads directly into a buffer of its own. A client is *held* when it has
+//! input that may not run now. *Effort* is the engine's measure of the work that requests cause.
+//!
 //! The event loop calls [`Connections::begin_reading`], then [`Connections::next_input`] and [`Connections::keep_rest`] around
 //! each run of requests, and at last [`Connections::end_reading`].
 
@@ -55,7 +58,7 @@ pub(in crate::net) enum RunOutcome {
 /// Where the bytes are that run next.
 #[derive(Clone, Copy)]
 enum Origin {
-    /// In the client's buffer, since an earlier iteration.
+    /// In the client's buffer, where an earlier iteration has left them.
     Backlog,
     /// In the client's buffer or in a large argument, to which the latest read has appended.
     Appended { was_large: bool },
@@ -73,6 +76,7 @@ pub(in crate::net) struct Reading {
     budget: Budget,
     /// Set while there are bytes that have not been run.
     origin: Option<Origin>,
+    /// Whether the client may run no more requests in this iteration.
     is_held: bool,
 }
 
@@ -108,16 +112,19 @@ impl Connections {
         std::mem::take(&mut self.resume)
     }
 
+    /// Clears a client's `resuming` flag, and returns `Action::Serve` if the client still exists.
     pub(in crate::net) fn resume(&mut self, slot: u32) -> Action {
         let Some(client) = self.get_mut(slot) else { return Action::Wait };
         client.resuming = false;
         Action::Serve
     }
 
+    /// Takes the connection's input buffers, and gives it a new budget for this iteration.
     #[inline]
     pub(in crate::net) fn begin_reading(&mut self, slot: u32) -> Reading {
         let scratch = std::mem::take(&mut self.scratch);
         let client = self.client_mut(slot);
+        // Other waits are checked again when the next request is about to run.
         if !client.is_blocked() {
             client.input_state = InputState::Ready;
         }
@@ -159,7 +166,7 @@ impl Connections {
         Some((bytes, &mut reading.reader, &mut reading.budget))
     }
 
-    /// Reads from the socket once.
+    /// Reads from the socket once. Returns where the new bytes are, or `None` if there are none.
     fn read(&mut self, reading: &mut Reading, engine: &Engine, traffic: &mut Traffic) -> Option<Origin> {
         let now = self.now;
         let client = self.client_mut(reading.slot);
@@ -191,6 +198,7 @@ impl Connections {
         if n == 0 {
             return None;
         }
+        // A client that sends more after all replies were written has received the jobs in them (`unconfirmed.rs`).
         if client.output.is_empty() {
             client.delivered.confirm_all(|job| engine.monitoring().is_leased(job));
         }
@@ -261,7 +269,9 @@ impl Connections {
         self.scratch = scratch;
         let client = self.client_mut(slot);
         client.reader = reader;
+        // Free a buffer that has grown large, once it is empty.
         client.input = if input.is_empty() && input.capacity() > READ_BUFFER { Vec::new() } else { input };
+        // Update the memory that counts towards `maxmemory-clients`, unless it was and stays zero.
         if !client.input.is_empty() || client.reader.is_in_large() || client.counted > 0 {
             self.count_held(slot);
         }
@@ -302,6 +312,7 @@ impl Connections {
 /// Whether `bytes` start with a RESP request whose command name is literally ADDJOB. False if they are too short to
 /// tell.
 fn begins_addjob(bytes: &[u8]) -> bool {
+    /// Skips a short line that begins with `sign`, and returns the bytes after it.
     fn line(bytes: &[u8], sign: u8) -> Option<&[u8]> {
         let bytes = bytes.strip_prefix(&[sign])?;
         let end = bytes.iter().take(8).position(|byte| *byte == b'\n')?;

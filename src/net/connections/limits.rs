@@ -1,5 +1,9 @@
 //! The limits that keep one client from harming the others: memory, output and idle limits, and the errors for
 //! protected mode and for other protocols.
+//!
+//! `held` is the memory that all connections use, and `budget` is its limit, `maxmemory-clients`. A client is
+//! *anonymous* until it has logged in, if a login is required. In log lines, `unsaid` is the number of similar lines
+//! that were suppressed.
 
 use std::cmp::Reverse;
 use std::io::Write as _;
@@ -32,6 +36,7 @@ const NO_USERS: &[u8] = b"-DENIED This server takes clients of its own machine o
 
 /// Returns `maxmemory-clients` in bytes, or `u64::MAX` if there is no limit.
 pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
+    // The amount to which a percentage refers.
     let whole = || match config.maxmemory.0 {
         0 => memory_limit(Path::new("/")).map_or(u64::MAX, |limit| limit.bytes),
         maxmemory => maxmemory,
@@ -78,10 +83,10 @@ impl Connections {
             self.count_held(slot);
         }
         let all = self.iter().filter(|(_, client)| client.counted > 0);
-        let mut holders: Vec<(bool, Reverse<usize>, u32)> =
+        let mut ranked: Vec<(bool, Reverse<usize>, u32)> =
             all.map(|(slot, client)| (!self.is_anonymous(slot), Reverse(client.counted), slot)).collect();
-        holders.sort_unstable();
-        holders.into_iter().map(|(.., slot)| slot).collect()
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(.., slot)| slot).collect()
     }
 
     /// Returns [`Action::Close`] for the next slot of [`Connections::eviction_order`] if the limit is still
@@ -152,6 +157,7 @@ impl Connections {
         Action::Wait
     }
 
+    /// Returns when `timed_out` next has work, or `None` if neither `timeout` nor a soft output limit is set.
     pub(super) fn next_idle_check(&self, config: &Configuration) -> Option<UnixMillis> {
         (config.timeout.0 > 0 || config.client_output_buffer_limit.soft.0 > 0).then_some(self.next_idle_check)
     }

@@ -9,6 +9,10 @@
 //!
 //! This module does not run requests. Its methods return the next bytes to run, an [`Action`], or the IDs and jobs
 //! that the caller must pass to the engine.
+//!
+//! An *iteration* is one round of the event loop, and a *step* is one input to the engine. A client is *blocked*
+//! while the engine has not answered its request. A `Hold` names the disk writes that must be durable before a reply
+//! may be sent. A *spilled* body is on disk, and a reply that contains it waits until it has been read.
 
 mod accept;
 mod client;
@@ -74,6 +78,7 @@ pub(crate) struct Connections {
     /// The slots freed in this event-loop iteration. They are not reused before the next one, since pending
     /// readiness events may still refer to the closed connections.
     freed: Vec<u32>,
+    /// The counter for the numbers that CLIENT ID shows.
     last_serial: u64,
     /// The counter for [`Connections::new_id`].
     last_id: u64,
@@ -129,6 +134,7 @@ pub(in crate::net) enum Action {
     Close,
 }
 
+/// How many low bits of a `ClientId` hold the slot.
 const SLOT_BITS: u32 = 24;
 const READ_BUFFER: usize = 64 * 1024;
 
@@ -164,6 +170,7 @@ impl Connections {
         !self.resume.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unread())
     }
 
+    /// Returns when the connections next need attention, even without I/O. Time 0 means at once.
     pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
         let over_budget = (self.held > self.budget).then_some(UnixMillis(0));
         [over_budget, self.paused_until, self.next_idle_check(config), self.next_renewal()]
@@ -232,9 +239,9 @@ impl Connections {
     /// Recounts the memory use of one connection.
     fn count_held(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot) {
-            let now = client.held_bytes();
-            let before = std::mem::replace(&mut client.counted, now);
-            self.held = self.held + now as u64 - before as u64;
+            let bytes = client.held_bytes();
+            let before = std::mem::replace(&mut client.counted, bytes);
+            self.held = self.held + bytes as u64 - before as u64;
         }
     }
 
@@ -390,7 +397,8 @@ impl Connections {
         self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text));
     }
 
-    /// Writes the reply to request `id` in request order, and resumes the client if it was waiting for it.
+    /// Writes the reply to request `id` in request order, and resumes the client if it was waiting for it. `writer`
+    /// looks at the client, and returns the function that encodes the reply.
     #[inline]
     fn answer<W: FnOnce(&mut Output)>(
         &mut self,
@@ -402,6 +410,7 @@ impl Connections {
         let Some(client) = self.get_mut(slot) else { return };
         client.output_state.wait_for(cause.hold);
         let write = writer(client);
+        // Another ID belongs to a pipelined ADDJOB, or to an earlier connection in this slot.
         if client.id != id {
             if client.answer_awaited(id, write) {
                 let should_resume =
@@ -417,6 +426,7 @@ impl Connections {
         if client.replies == ReplyMode::On {
             client.answer_in_order(write);
         }
+        // The requester is still running, so it needs no resuming, and `end_command` calls `end_skip` for it.
         if was_blocked && Some(slot) != cause.requester {
             client.end_skip();
             self.mark_resume(slot);

@@ -30,6 +30,7 @@ impl Connections {
         now_us: u64,
     ) {
         let client = self.client_mut(slot);
+        // The address of a Unix socket client is its path followed by `:0`.
         let peer = match client.details.peer.strip_suffix(":0") {
             Some(path) if client.stream.is_unix() => format!("unix:{path}"),
             _ => client.details.peer.clone(),

@@ -1,4 +1,8 @@
 //! Writes replies to their sockets, and keeps those that wait for the AOF or for a spilled body.
+//!
+//! A `Hold` names the disk writes that must be durable before a reply may be sent, and output that waits for one is
+//! *held*. A *spilled* body is on disk, and must be read before its reply can be written. At the end of each
+//! iteration, the event loop calls `take_dirty`, and then `flush` for each slot.
 
 use super::client::{Closing, OutputState};
 use super::{Action, Connections};
@@ -34,6 +38,7 @@ impl Connections {
         }
         let client = self.client_mut(slot);
         let result = if client.closing == Closing::Now { Ok(0) } else { client.flush() };
+        // Update the memory that counts towards `maxmemory-clients`.
         if !client.output.is_empty() || client.counted > 0 {
             self.count_held(slot);
         }
@@ -52,6 +57,7 @@ impl Connections {
             }
         }
         let done = client.output.is_empty() && !client.stream.has_unsent();
+        // The next spilled body in the output. If reading it has failed, the reply cannot be completed.
         let unread = client.output.next_spilled();
         if client.closing == Closing::Now || unread.is_some_and(|body| body.failure().is_some()) {
             Action::Close
@@ -79,6 +85,7 @@ impl Connections {
             client.output_state = OutputState::Open;
             return false;
         }
+        // A client that was already `Held` is already in the list.
         if std::mem::replace(&mut client.output_state, OutputState::Held(hold)) != OutputState::Held(hold) {
             self.awaiting_aof.push(slot);
         }
@@ -119,6 +126,7 @@ impl Connections {
         }
     }
 
+    /// Lists a client whose output waits for a spilled body, and starts the timer for renewing leases.
     fn await_body(&mut self, slot: u32) {
         if self.awaiting_bodies.is_empty() && self.renew_at <= self.now {
             self.renew_at = self.now + RENEWAL_PERIOD;
@@ -137,7 +145,9 @@ impl Connections {
 
     /// Returns the jobs whose replies wait for a spilled body, if their leases are due for renewal.
     pub(in crate::net) fn leases_to_renew(&mut self) -> Option<Vec<HandedJob>> {
-        self.next_renewal().filter(|at| *at <= self.now)?;
+        if self.next_renewal().is_none_or(|at| at > self.now) {
+            return None;
+        }
         self.renew_at = self.now + RENEWAL_PERIOD;
         self.awaiting_bodies.retain(|slot| self.slots[*slot as usize].is_some());
         let clients = self.awaiting_bodies.iter().filter_map(|slot| self.get(*slot));

@@ -29,6 +29,7 @@ impl Connections {
             return false;
         }
         if !is_closed {
+            // The node has caught up, so its users are current and no login is provisional any more.
             self.slots.iter_mut().flatten().for_each(|client| client.set_login_provisional(false));
             self.resume_held_clients();
         }

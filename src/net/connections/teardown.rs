@@ -1,4 +1,7 @@
 //! Closes client connections, and determines which delivered jobs never reached the worker and must be requeued.
+//!
+//! A delivery is *unconfirmed* until the worker is known to have received the reply (`unconfirmed.rs`). A *spilled*
+//! body is on disk, and is read only when its reply is written.
 
 use std::net::Shutdown;
 
@@ -30,6 +33,7 @@ impl Connections {
         if client.delivered.is_empty() || !client.read_closed || !client.stream.is_connected() {
             return Action::Close;
         }
+        // Shut down the sending side on the first call only.
         if std::mem::replace(&mut client.output_state, OutputState::Draining) != OutputState::Draining
             && let Err(error) = client.stream.shutdown(Shutdown::Write)
         {
@@ -52,6 +56,7 @@ impl Connections {
             return Some(closed);
         }
         let error = client.stream.take_error();
+        // If no read or write has failed, the socket's pending error may still show how the client left.
         let disconnect = match client.disconnect {
             Disconnect::Normal => Disconnect::of(error.as_ref(), client.is_draining()),
             known => known,

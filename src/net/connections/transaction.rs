@@ -1,4 +1,7 @@
 //! MULTI and EXEC. A transaction runs whole, or not at all if one of its commands is rejected.
+//!
+//! To run EXEC, the event loop calls `take_transaction` and `begin_exec`, then `next_of_exec` until that returns
+//! `None`, and then `pause_exec`. If a command blocks, the last two are repeated once it is answered.
 
 use super::Connections;
 use super::client::{Closing, ReplyMode, Transaction};
@@ -95,12 +98,13 @@ impl Connections {
         if client.details.has_lost_replies {
             client.replies = ReplyMode::Off;
         }
-        // A reply with jobs counts as a delivery only if GETJOB has asked for it.
-        let exec = client.last_command;
+        // A reply with jobs is recorded as a delivery only if `last_command` is GETJOB, so set that for the duration
+        // of the command.
+        let previous = client.last_command;
         if spec.fetches_jobs() {
             client.last_command = Some(spec);
         }
-        Some(((spec, args), exec))
+        Some(((spec, args), previous))
     }
 
     /// Call this when [`Connections::next_of_exec`] returns `None`. Returns false if commands of the EXEC remain.
@@ -112,6 +116,7 @@ impl Connections {
             return client.details.executing.is_empty();
         }
         if client.details.has_lost_replies {
+            // The reply to EXEC is incomplete, so the connection cannot continue.
             self.log_eviction(slot);
             self.close(slot, Closing::Now);
         }
@@ -140,6 +145,7 @@ impl Transaction {
         }
         self.bytes += args.iter().map(|arg| arg.len() + size_of::<Vec<u8>>()).sum::<usize>();
         if self.commands.len() >= TRANSACTION_COMMANDS || self.bytes > TRANSACTION_BYTES {
+            // The transaction will fail, so free its memory now.
             self.commands = Vec::new();
             return Err(CommandError::TransactionTooLarge);
         }

@@ -113,6 +113,7 @@ impl RecentDeliveries {
         self.confirmed = self.jobs.len();
     }
 
+    /// Drops the confirmed deliveries whose leases have ended, except the latest `MIN_REMEMBERED`.
     #[inline(never)]
     fn forget_ended(&mut self, is_leased: impl Fn(&HandedJob) -> bool) {
         let old = self.confirmed - MIN_REMEMBERED;
@@ -136,8 +137,9 @@ impl RecentDeliveries {
         let soon = now.since(self.last_delivery_at) <= TOO_SOON_TO_READ;
         let lost = self.jobs.into_iter().skip(self.confirmed).filter_map(|Delivery { job, end, .. }| {
             let certain = end > self.written || disconnect == Disconnect::Closed;
+            // Requeueing on a guess may deliver a job twice, which an at-most-once job does not allow.
             let likely = disconnect == Disconnect::Reset && soon;
-            (certain || likely && job.id.is_at_least_once()).then_some(job)
+            (certain || (likely && job.id.is_at_least_once())).then_some(job)
         });
         lost.collect()
     }

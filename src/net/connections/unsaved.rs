@@ -1,5 +1,8 @@
 //! Replies that wait for a disk write. They are replaced by errors if saving the node table fails or the AOF
 //! stalls.
+//!
+//! The *node table* is `nodes.conf`, which also stores policies and users. A `Hold` names the disk writes that must
+//! be durable before a reply may be sent.
 
 use std::ops::Range;
 
@@ -9,6 +12,7 @@ use crate::engine::ClientId;
 use crate::net::storage::{Hold, Storage};
 use crate::resp::write;
 
+/// Appended to the error for a change that stays in effect although it was not saved.
 const CHANGE_HOLDS: &str =
     ". The change holds, but this node forgets it if it restarts before the file is saved";
 
@@ -16,6 +20,7 @@ const CHANGE_HOLDS: &str =
 #[derive(Debug)]
 pub(super) struct UnsavedReply {
     slot: u32,
+    /// Identifies the connection, because its slot may be reused.
     serial: u64,
     hold: Hold,
     /// The reply's position in the client's output. It stays valid because held output is not sent.
@@ -48,6 +53,7 @@ impl Connections {
         let start = self.get(slot).map_or(0, |client| client.output.len());
         reply(self);
         self.hold_output(slot, hold);
+        // There is nothing to replace if no reply was written (CLIENT REPLY OFF), or if it waits for nothing.
         if let Some(client) = self.get(slot).filter(|client| client.output.len() > start && !hold.is_none()) {
             let (serial, bytes) = (client.details.serial, start..client.output.len());
             let is_cluster_command = client.last_command.is_some_and(|spec| spec.name.starts_with("cluster"));
@@ -69,6 +75,7 @@ impl Connections {
             let Some(client) = self.get_mut(slot).filter(|client| client.details.serial == serial) else {
                 continue;
             };
+            // Unconfirmed deliveries are tracked by their offsets in the output, which a replacement would shift.
             if !client.delivered.is_empty() || !client.output.replace(bytes, &error) {
                 self.close(slot, Closing::Now);
             }
