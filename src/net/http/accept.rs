@@ -31,6 +31,7 @@ const TOO_MANY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text
 /// cannot be raised that far, HTTP competes with RESP clients for part of theirs.
 pub(super) fn reserve_descriptors(maxclients: u32) -> usize {
     let granted = process::reserve_descriptors(maxclients.saturating_mul(3)).unwrap_or(maxclients);
+    // Each request takes two of the spare descriptors. With too few of those, allow a quarter of all that were granted.
     let spare = granted.saturating_sub(maxclients);
     (spare / 2).max(granted / 4).min(maxclients).max(1) as usize
 }
@@ -39,9 +40,11 @@ pub(super) fn reserve_descriptors(maxclients: u32) -> usize {
 #[derive(Default)]
 pub(super) struct Connections {
     open: Cell<usize>,
+    /// How many requests are running commands.
     commands: Cell<usize>,
     /// Connections that wait for their client, the longest wait first.
     idle: RefCell<BTreeMap<u64, AbortHandle>>,
+    /// The counter from which `idle` gets its keys, so that they are in the order of waiting.
     last_ticket: Cell<u64>,
 }
 
@@ -54,9 +57,12 @@ impl Connections {
         })
     }
 
+    /// Closes the connection that has waited longest for its client. Returns false if none is waiting.
     fn evict_idle(&self) -> bool {
         let oldest = self.idle.borrow_mut().pop_first();
-        oldest.map(|(_, task)| task.abort()).is_some()
+        let Some((_, task)) = oldest else { return false };
+        task.abort();
+        true
     }
 }
 
@@ -79,6 +85,7 @@ pub(super) struct Slot {
 impl Slot {
     /// Marks the connection as waiting for its client, so that it may be evicted.
     pub(super) fn set_idle(&self) {
+        // Remove the earlier entry, if there is one.
         self.set_busy();
         let connections = &self.app.connections;
         connections.last_ticket.update(|ticket| ticket + 1);
@@ -97,11 +104,13 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
+        // Remove the connection from the idle list.
         self.set_busy();
         self.app.connections.open.update(|count| count - 1);
     }
 }
 
+/// Accepts connections for ever, and serves each in a task of its own.
 pub(super) async fn run(listener: TcpListener, app: Rc<App>) {
     loop {
         let (stream, peer) = match listener.accept().await {

@@ -29,6 +29,7 @@ pub(super) fn check_host(request: &Request, password: Option<&[u8]>) -> Result<(
     Err(Response::text(403, "ask for an IP address or localhost, or set a password (requirepass)\n"))
 }
 
+/// Whether a `Host` value, without its port, is `localhost` or an IP address.
 fn is_own_name(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
@@ -48,6 +49,7 @@ pub(super) fn check_same_origin(request: &Request) -> Result<(), Response> {
             let host = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
             (host.is_some() && host == request.header("host")) || has_token(request)
         }
+        // Browsers send `Origin` with cross-site POST requests, so this is not one.
         (None, None) => true,
     };
     if is_same_origin && request.header(ACTION_HEADER).is_some() && request.is_json() {
@@ -59,6 +61,7 @@ pub(super) fn check_same_origin(request: &Request) -> Result<(), Response> {
     ))
 }
 
+/// Whether the action header has the same token as the dashboard's cookie.
 fn has_token(request: &Request) -> bool {
     let Some(token) = request.header(ACTION_HEADER).filter(|token| token.len() >= MIN_TOKEN_LEN) else {
         return false;
@@ -87,6 +90,8 @@ pub(super) fn check_program(
     }
 }
 
+/// Accepts a request without a password only from a program on this machine: not through a proxy, and not from a
+/// browser.
 fn check_local_program(request: &Request, peer: SocketAddr) -> Result<(), (u16, &'static str)> {
     let has = |name: &str| request.header(name).is_some();
     if !peer.ip().to_canonical().is_loopback() || has("forwarded") || has("x-forwarded-for") {

@@ -29,7 +29,9 @@ impl Budget {
 pub(super) struct Buffer {
     bytes: Vec<u8>,
     max_len: usize,
+    /// What this buffer has added to `used`.
     charged: usize,
+    /// The bytes charged by all buffers, which may not exceed `limit`.
     used: Arc<AtomicUsize>,
     limit: usize,
 }
@@ -50,10 +52,11 @@ impl Buffer {
 
     /// Charges `len` more bytes to the budget, and returns the vector. The caller may append at most `len` bytes.
     pub(super) fn reserve(&mut self, len: usize) -> io::Result<&mut Vec<u8>> {
-        let len = self.bytes.len() + len;
-        let missing = len.saturating_sub(FREE_BYTES + self.charged);
+        let new_len = self.bytes.len() + len;
+        let missing = new_len.saturating_sub(FREE_BYTES + self.charged);
+        // Charge in steps of at least `FREE_BYTES`, so that most small writes need no new charge.
         let more = if missing > 0 { missing.max(FREE_BYTES) } else { 0 };
-        if len > self.max_len || (more > 0 && self.used.load(Ordering::Relaxed) + more > self.limit) {
+        if new_len > self.max_len || (more > 0 && self.used.load(Ordering::Relaxed) + more > self.limit) {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         if more > 0 {
@@ -87,6 +90,7 @@ impl io::Write for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
+        // Return the charge to the budget.
         self.take();
     }
 }

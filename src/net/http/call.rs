@@ -1,4 +1,7 @@
 //! The calls that the HTTP thread can send to the event loop.
+//!
+//! The event loop owns the engine and all other server state. It answers calls between two engine steps
+//! (`mailbox.rs`).
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -27,7 +30,9 @@ pub(super) type Pages = Vec<(NodeId, Piece<'static>)>;
 pub(in crate::net) enum Call {
     /// Checks that the event loop is running.
     Ping(Responder<()>),
+    /// Runs a function that reads the engine.
     Engine(ReadEngine),
+    /// Reads the rows of policies or bindings.
     Table(Table, Responder<Vec<Row>>),
     /// Asks each node for one page of queues or jobs, from its cursor on.
     Pages {

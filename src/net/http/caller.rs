@@ -1,4 +1,7 @@
 //! Authenticates a request by its `Authorization` header, and checks the user's permissions.
+//!
+//! A *completion record* is what remains of an ended job. In permission checks, the queue name `*` stands for all
+//! queues.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -106,13 +109,15 @@ impl Caller {
         }
     }
 
-    /// Whether the user may see a job or a completion record.
+    /// Whether the user may see a job or a completion record. A record that names no queue needs the permission for
+    /// all queues.
     pub(super) fn sees(&self, found: &FoundJob<'_>) -> bool {
         self.user.may_read(queue_of(found).unwrap_or(b"*"))
     }
 
     /// Returns whether the user may run a command that changes a queue or a schedule with this name.
     pub(super) fn may_change(&self, name: &[u8], command: &str) -> bool {
+        // The closure would look up the queue of a job, but this check names no job.
         self.user.may_run_named(command).is_ok()
             && self.user.may(Need::Queue(name, Right::Both), |_| None).is_ok()
     }
@@ -143,5 +148,6 @@ impl Caller {
 /// The queue of a job, or of a completion record that names one.
 pub(super) fn queue_of<'a>(found: &'a FoundJob<'_>) -> Option<&'a [u8]> {
     let extras = &found.job.extras;
+    // Only a completion record has the field `ENDED`.
     if extras.get(ENDED).is_some() { extras.get(ENDED_IN) } else { Some(&found.job.queue) }
 }

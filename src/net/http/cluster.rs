@@ -2,6 +2,10 @@
 //!
 //! Every node reports one page at a time (`engine/features/query/dashboard.rs`), and the pages are merged here. Queue statistics are cached
 //! briefly, so many open dashboards cost no more than one.
+//!
+//! A page is a `Piece`. The cursor of a request selects both the kind of data and the position in it, and a page's
+//! `next` is 0 if it is the last. A node is *silent* if it does not send all its pages. A *completion record* is what
+//! remains of an ended job, and the *holders* of a job are the nodes with a replica.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
@@ -81,6 +85,7 @@ impl Queues {
 fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFigures {
     let mut totals = QueueFigures::default();
     queues.into_iter().for_each(|queue| totals.add(queue));
+    // Dead letters (`letters`) do not count as waiting jobs.
     totals.len = totals.len.saturating_sub(totals.letters);
     totals
 }
@@ -163,6 +168,8 @@ impl Jobs {
 
     /// Merges a page in, and narrows the search to jobs that could still be among the first.
     fn merge(&mut self, page: Piece<'static>, search: &mut JobSearch<'static>) {
+        // A page of completion records lists eight bytes of each match's ID in the name field of its only row. Count
+        // those that no other node has reported.
         self.matches += match page.queues.first() {
             Some(row) => {
                 row.name.as_chunks().0.iter().filter(|record| self.records.insert(**record)).count() as u64
@@ -176,6 +183,7 @@ impl Jobs {
         }
         let mut seen = BTreeSet::new();
         self.jobs.retain(|found| seen.insert(found.job.id));
+        // With a full result, later pages need only contain jobs that come before the last one.
         if self.jobs.len() >= search.most as usize {
             self.jobs.truncate(search.most as usize);
             search.before = self.jobs.last().map(FoundJob::place).or(search.before);
@@ -188,6 +196,8 @@ impl App {
         self.queue_cache.get_or_scan(QUEUE_CACHE_FACTOR, self.scan_queues()).await
     }
 
+    /// Scans every node twice: from cursor 0 for the statistics of its queues, and from `FIRST_ACTIVITY` for their
+    /// failure and duration counters.
     async fn scan_queues(&self) -> Result<(Queues, Sources), Unavailable> {
         let mut queues: BTreeMap<Box<[u8]>, QueueFigures> = BTreeMap::new();
         let (mut counters, mut complete) = (ByNode::new(), BTreeSet::new());
@@ -210,6 +220,7 @@ impl App {
             }
         };
         let (sources, now) = self.scan_passes(&[0, FIRST_ACTIVITY], &mut None, take).await?;
+        // Keep only complete counters, because the traffic is computed from their differences (`traffic.rs`).
         counters.retain(|node, _| complete.contains(node));
         let totals = totals_of(queues.values());
         let rows = queues.into_values().filter(|queue| !holds_only_dead_letters(queue)).collect();
@@ -227,6 +238,7 @@ impl App {
         search: JobSearch<'static>,
         caller: &Caller,
     ) -> Result<Jobs, Response> {
+        // A search names one queue or pattern. For a user who may read only some queues, run one search for each.
         let scopes = if search.queue.is_some() || caller.user.may_read(b"*") {
             vec![search.queue.clone()]
         } else {
@@ -363,6 +375,8 @@ fn counters_of(row: &QueueFigures, pass: u64) -> Counters {
 
 /// Disjoint names and `prefix*` patterns that cover all queues that the user may read.
 fn scopes_of(user: &User, queues: &Queues) -> Vec<Vec<u8>> {
+    // A queue rule has its pattern after `~`. Only patterns with no wildcard before their last byte can be searched
+    // for, so the existing queues are added by name.
     let patterns = user.queue_rules().filter_map(|rule| Some(rule.split_once('~')?.1.as_bytes().to_vec()));
     let plain = patterns.filter(|pattern| !pattern.iter().rev().skip(1).any(|byte| b"*?[\\".contains(byte)));
     let existing = queues.rows.iter().map(|row| row.name.to_vec());

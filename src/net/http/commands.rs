@@ -1,5 +1,8 @@
 //! Commands over HTTP, in the format of Upstash's REST API: a JSON array at `/`, an array of them at `/pipeline` or
 //! `/multi-exec`, or one command as a path.
+//!
+//! The commands run in a *session*: an internal client connection to the event loop, which is kept between the
+//! requests of one HTTP connection (`session.rs`).
 
 use std::borrow::Cow;
 use std::future::poll_fn;
@@ -48,6 +51,7 @@ type Word<'a> = Cow<'a, [u8]>;
 struct Commands {
     encoded: Buffer,
     count: usize,
+    /// Whether some command is GETJOB.
     fetches_jobs: bool,
     /// Whether some command is not allowed with the request's HTTP method.
     is_unsafe: bool,
@@ -56,9 +60,13 @@ struct Commands {
 /// How a request encodes its commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
+    /// One command in the path and the query, such as `/qlen/emails`.
     Path,
+    /// One command as a JSON array.
     Single,
+    /// A JSON array of commands.
     Pipeline,
+    /// A JSON array of commands that run between MULTI and EXEC.
     Transaction,
 }
 
@@ -73,6 +81,7 @@ impl Format {
     }
 }
 
+/// Whether the request carries commands, rather than asking for another route.
 pub(super) fn is_command(request: &Request) -> bool {
     match Format::of(request) {
         Format::Path => {
@@ -129,7 +138,9 @@ pub(super) async fn respond(
             session.run(commands.encoded.as_ref(), commands.count, on_close(&connection.socket), app).await
         }
     };
+    // Free their share of the memory budget before the response is built.
     drop(commands);
+    // Checks, when awaited and without waiting, whether the client has closed its side.
     let has_left = poll_fn(|context| Poll::Ready(connection.socket.poll_closed(context).is_ready()));
     // After a failure the session is dropped, which ends its transaction and returns its jobs.
     let response = match replies.and_then(|replies| results(request, replies)) {
@@ -139,6 +150,7 @@ pub(super) async fn respond(
     };
     let jobs = session.deliveries.take();
     connection.session.set(Some(session));
+    // If the client has left, dropping `jobs` returns them to their queues.
     if jobs.is_some() && has_left.await { None } else { Some(response.with_jobs(jobs)) }
 }
 
@@ -196,6 +208,7 @@ pub(super) fn error(code: u16, why: &str) -> Response {
     Response::json(&json!({ "error": why })).with_code(code)
 }
 
+/// Parses the request's commands, and encodes them as RESP into `encoded`.
 fn parse(request: &Request, body: &[u8], encoded: Buffer) -> Result<Commands, String> {
     let format = Format::of(request);
     let mut commands = Commands { encoded, count: 0, fetches_jobs: false, is_unsafe: false };
@@ -214,7 +227,11 @@ fn parse(request: &Request, body: &[u8], encoded: Buffer) -> Result<Commands, St
         let words: Option<Vec<Word<'_>>> = elements(list).take(MAX_ARGS + 1).map(word).collect();
         commands.push(request.method, &words.ok_or(USAGE)?)
     };
-    if format == Format::Single { push(body) } else { elements(body).try_for_each(push) }?;
+    if format == Format::Single {
+        push(body)?;
+    } else {
+        elements(body).try_for_each(push)?;
+    }
     if commands.count == 0 { Err(USAGE.into()) } else { Ok(commands) }
 }
 
@@ -263,6 +280,7 @@ fn elements(list: &RawValue) -> impl Iterator<Item = &RawValue> {
     })
 }
 
+/// Whether a command changes the state of its connection, and so is refused over HTTP.
 fn needs_connection(words: &[Word<'_>]) -> bool {
     let is = |at: usize, word: &str| {
         words.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()))

@@ -1,4 +1,8 @@
 //! Serves one connection with hyper: timeouts, body limits, and dispatch to commands or routes.
+//!
+//! When connections run out, `accept.rs` closes the one that has been *idle* longest. A connection is idle while it
+//! waits for its client, and *busy* while it waits for the server. Its `Slot` records which. A `Session` is the
+//! internal client connection in which its commands run.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -75,6 +79,7 @@ pub(super) async fn serve(stream: TcpStream, peer: SocketAddr, slot: Rc<Slot>) {
         Some(Err(error)) => return tracing::debug!(%peer, %error, "HTTP connection failed"),
         None => return tracing::debug!(%peer, "HTTP connection timed out"),
     }
+    // Close the session now, so that it does not count as a client while the remaining input is discarded.
     connection.session.take();
     let _ = timeout(LINGER, tokio::io::copy(&mut Io(socket), &mut tokio::io::sink())).await;
 }
@@ -119,27 +124,31 @@ impl Connection {
         let app = &self.slot.app;
         let (head, body) = request.into_parts();
         let mut request = Request::new(head);
+        // While the node starts, its users may be out of date, so only health checks are answered.
         if !health::is_health_check(&request) {
             // The wait cannot fail, because the sender outlives this connection.
             let _ = app.shared.is_starting.subscribe().wait_for(|is_starting| !is_starting).await;
         }
-        let is_secure = app.shared.tls.read().as_ref().is_none_or(|tls| self.socket.satisfies(tls));
+        // True also if TLS is off.
+        let meets_tls_settings = app.shared.tls.read().as_ref().is_none_or(|tls| self.socket.satisfies(tls));
         let settings = app.settings();
         let is_command = settings.commands && commands::is_command(&request);
-        let is_trusted = is_secure
+        let may_send_large_body = meets_tls_settings
             && is_command
             && !body.is_end_stream()
             && commands::authenticate(&request, self.peer, app).is_ok();
-        if is_trusted {
+        // The connection has been idle since it was accepted or since its last response, and stays so until the body
+        // has arrived. Restart that time, so that an authenticated upload is not the next to be evicted.
+        if may_send_large_body {
             self.slot.set_idle();
         }
-        let limit = if is_trusted { MAX_COMMAND_BODY } else { MAX_SMALL_BODY };
+        let limit = if may_send_large_body { MAX_COMMAND_BODY } else { MAX_SMALL_BODY };
         let mut body = match read_body(&request, body, limit, app.buffer()).await {
             Ok(body) => body,
             Err(refusal) => return Some(refusal.with("connection", "close")),
         };
         self.slot.set_busy();
-        let response = if !is_secure && !health::is_health_check(&request) {
+        let response = if !meets_tls_settings && !health::is_health_check(&request) {
             Response::text(403, "this needs TLS, and a certificate if tls-auth-clients says so\n")
         } else if is_command {
             commands::respond(&request, body, self, app).await?
@@ -155,7 +164,8 @@ impl Connection {
 
     fn log_denial(&self, request: &Request, status: u16) {
         let app = &self.slot.app;
-        // Log only the first path segments, because later ones are the arguments of a command.
+        // Log only the first path segments, because later ones are the arguments of a command. The count includes the
+        // empty segment before the leading `/`.
         let segments = if request.path().starts_with("/api/") { 3 } else { 2 };
         let path = request.path().split('/').take(segments).collect::<Vec<_>>().join("/");
         let path = path.chars().take(MAX_LOGGED_PATH).collect();

@@ -1,5 +1,8 @@
 //! The dashboard's files and its JSON API. Each view needs the permission for the command that shows the same data, and
 //! each action runs as a command of the caller.
+//!
+//! A *view* is a GET request for data, and an *action* is a POST request that changes something. The `Caller` is the
+//! authenticated user of the request.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -76,7 +79,8 @@ fn command_of_view(path: &str) -> Option<&'static str> {
     })
 }
 
-/// Serves a dashboard file, view or action. Returns `None` for an unknown path.
+/// Serves a dashboard file, view or action. Returns `None` for an unknown path. An `Err` is the response to a refused
+/// request.
 pub(super) async fn respond(
     request: &Request,
     caller: &Caller,
@@ -194,6 +198,7 @@ fn failing(queues: &[QueueFigures]) -> Value {
     json!({ "total": failing.len(), "queues": shown.collect::<Value>() })
 }
 
+/// Returns the parameter `name`, if the caller may read that queue.
 fn queue_name(request: &Request, caller: &Caller) -> Result<Vec<u8>, Response> {
     let name = request.parameter("name").ok_or_else(|| Response::text(400, "name=… is missing\n"))?;
     caller.check_queue(Some(&name))?;
@@ -251,6 +256,7 @@ async fn act(
     let mut session = Session::open(caller, app).await.map_err(failed)?;
     let reply = timeout(ACTION_TIMEOUT, session.ask(&words, app)).await;
     let reply = reply.map_err(|_| Response::unavailable("it takes longer than a minute, and goes on\n"))?;
+    // The next view must show the effect of the action.
     app.queue_cache.invalidate().await;
     app.failure_cache.invalidate().await;
     match reply.map_err(failed)? {
@@ -260,6 +266,7 @@ async fn act(
         }
         _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
         reply if words[0] == b"ADDJOB" => {
+            // The reply is the job's ID, or a list that begins with it.
             let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(&reply);
             Ok(json!({ "id": id.bytes().map(String::from_utf8_lossy) }))
         }

@@ -11,6 +11,7 @@ const MAX_QUEUES: usize = 100;
 
 /// Formats the histograms of the `limit` queues with the most deliveries, and one sum for all other queues.
 pub(super) fn text(queues: &[(Box<[u8]>, JobDurations)], limit: usize) -> String {
+    // `rest` sums the queues that get no histograms of their own, including those whose names cannot be labels.
     let (mut named, mut rest) = (Vec::new(), None::<JobDurations>);
     for (name, durations) in queues {
         match admin::is_fit_for_label(name) {

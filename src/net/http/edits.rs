@@ -1,4 +1,7 @@
 //! The commands for the dashboard's forms: a new job, a queue's policy, a schedule.
+//!
+//! Each form arrives as a JSON object, and becomes the arguments of one command. `None` means that the form is
+//! malformed. `name` decodes any text field, which may be a string or base64.
 
 use serde_json::Value;
 
@@ -55,6 +58,7 @@ fn options(form: &Value) -> Option<Words> {
 
 /// Returns the CRON SET options that recreate this schedule, except for its time, time zone, queue and body.
 pub(super) fn options_of(schedule: &Schedule) -> String {
+    // The extras are the options that the schedule gives its jobs. `LAST_ERROR` is a status, not an option.
     let of_jobs = schedule.extras().known().filter(|(row, _)| row.tag != LAST_ERROR);
     let mut words = Vec::new();
     for (field, kind, value) in
@@ -64,7 +68,9 @@ pub(super) fn options_of(schedule: &Schedule) -> String {
         let number = || value.try_into().map_or(0, i64::from_le_bytes);
         match (field, kind) {
             ("schedule" | "tz" | "queue" | "body", _) => {}
+            // This is the default.
             ("missed", _) if value == b"one" => {}
+            // The value is itself the option's keyword.
             ("replication", _) => words.push(word(&value.to_ascii_uppercase())),
             ("replace" | "barrier", _) => words.push(option),
             (_, ExtraKind::Pairs) => words.extend(

@@ -1,4 +1,7 @@
 //! The dead letters and retrying jobs of the cluster, grouped by queue and exception, and by schedule.
+//!
+//! A *group* counts the failed jobs whose errors have the same *pattern* (`failure::pattern`). Each node reports its
+//! groups in pages that begin at the cursor `FIRST_FAILURE`, and they are merged here.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,6 +42,7 @@ pub(super) struct Failures {
 }
 
 impl Failures {
+    /// Merges one node's group into the groups of its queue, and of its schedule if it has one.
     fn add(&mut self, key: FailureKey, group: FailureGroup) {
         let scope = (key.is_dead, key.queue);
         if !key.schedule.is_empty() {
@@ -56,6 +60,7 @@ impl Failures {
 
     /// Returns the failed jobs of a schedule that the caller may see, one entry for each queue and state.
     pub(super) fn of_schedule(&self, name: &[u8], caller: &Caller) -> Value {
+        // In reverse order, dead letters come first.
         let scopes = self.schedules.get(name).into_iter().flatten().rev();
         scopes
             .filter(|((_, queue), _)| caller.user.may_read(queue))
@@ -65,6 +70,7 @@ impl Failures {
 }
 
 impl App {
+    /// Returns the failures of all nodes, from the cache if they are recent.
     pub(super) async fn cluster_failures(&self) -> Result<Rc<Failures>, Unavailable> {
         let scan = async {
             let mut failures = Failures::default();

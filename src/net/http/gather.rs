@@ -1,4 +1,8 @@
 //! This node's metrics and overview, read from the event loop in small batches.
+//!
+//! `App` is the HTTP thread's state, and its methods send calls to the event loop. `Overview::new` and
+//! `Mailbox::node_metrics` run on the event loop, to answer such calls. A *retired* queue is one that was removed as
+//! idle while workers still have its jobs.
 
 use std::fs;
 
@@ -30,6 +34,7 @@ const MAX_SCHEDULES: usize = 1000;
 pub(in crate::net) struct Overview {
     pub(super) now: UnixMillis,
     pub(super) started: UnixMillis,
+    /// The number of jobs in each state, in the order of `JobState::ALL`.
     pub(super) jobs: [u64; 4],
     pub(super) queues: u64,
     pub(super) clients: u64,
@@ -112,6 +117,7 @@ impl App {
         let _permit = self.metrics_scans.acquire().await;
         let (mut text, started) = self.event_loop.call(Call::Metrics).await?;
         text.push_str(&admin::process_metrics(&process_stats(started.0)));
+        // While the AOF loads, the other metrics are still served.
         let (queues, now) = match self.local_queues().await {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
             queues => queues?,
@@ -190,6 +196,7 @@ fn process_stats(started_ms: u64) -> ProcessFacts {
 }
 
 impl Mailbox {
+    /// Formats the metrics of the node as a whole.
     pub(in crate::net) fn node_metrics(
         &self,
         mut info: InfoSource<'_>,

@@ -54,7 +54,9 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
     let mut readiness = app.event_loop.call(Call::Readiness).await?;
     readiness.out_of_memory &= is_for_producers;
     readiness.lacks_nodes &= is_for_producers;
-    readiness.aof_failure.take_if(|_| readiness.is_disk_low && !is_for_producers);
+    if readiness.is_disk_low && !is_for_producers {
+        readiness.aof_failure = None;
+    }
     let why = why_not_ready(&readiness);
     if why.is_empty() { Ok(Response::text(200, "ready\n")) } else { Err(Response::unavailable(why)) }
 }
@@ -81,6 +83,7 @@ impl Readiness {
     }
 }
 
+/// Returns one line for each reason why the node is not ready. Empty if it is ready.
 fn why_not_ready(readiness: &Readiness) -> String {
     let mut why = String::new();
     if let Some(loading) = readiness.loading {

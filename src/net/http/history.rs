@@ -98,7 +98,7 @@ pub(super) struct Chart {
     pub(super) points: Vec<Point>,
 }
 
-/// The samples of one queue. The last one belongs to the last of [`Ring::times`].
+/// The samples of one queue. A series may be shorter than `Ring::times`, and is aligned with its end.
 #[derive(Debug, Default)]
 struct Series {
     points: VecDeque<Point>,
@@ -134,9 +134,11 @@ impl Ring {
         Ring { resolution, times: VecDeque::new(), total: Series::default(), queues: BTreeMap::new() }
     }
 
+    /// Adds a sample, which becomes a point if one is due at this resolution. Drops the series of all queues but
+    /// `busiest`.
     fn push(&mut self, sample: &Queues, traffic: &Interval, busiest: &[&QueueFigures]) {
         let Resolution { period, points } = self.resolution;
-        // Samples arrive with some jitter.
+        // Samples arrive with some jitter, so a point is due half a sampling period early.
         let due = (period - FINE.period / 2).as_millis() as u64;
         let is_due = self.times.back().is_none_or(|last| sample.now.0.abs_diff(last.0) >= due);
         if is_due {
@@ -165,6 +167,7 @@ impl Ring {
             .count()
     }
 
+    /// Sums the series `all` point by point, aligned at their latest points.
     fn chart<'a>(&self, range: Option<Duration>, all: impl Iterator<Item = &'a Series>) -> Chart {
         let (most, mut points) = (self.len_within(range), Vec::<Point>::new());
         for series in all {
@@ -258,6 +261,7 @@ impl History {
                 traffic.incoming() as f64 + traffic.delivered as f64;
         }
         let rank = |queue: &QueueFigures| {
+            // Scale to an integer, which can be sorted.
             let recent = self.recent.get(&queue.name).map_or(0, |recent| (recent / NEGLIGIBLE) as u64);
             std::cmp::Reverse((recent, queue.dead + queue.retrying, queue.len, queue.jobs_in))
         };
@@ -273,10 +277,12 @@ impl History {
 pub(super) async fn record(app: Rc<App>) {
     let mut ticks = interval(FINE.period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // The first tick completes at once.
     ticks.tick().await;
     loop {
         ticks.tick().await;
         if !app.settings().dashboard {
+            // Discard the history.
             app.history.take();
         } else if let Ok(sample) = app.cluster_queues().await {
             app.history.borrow_mut().push(sample);

@@ -1,4 +1,8 @@
 //! The dashboard's job search, one job with its dead letter, and the progress of a batch.
+//!
+//! A job continues under a new ID, as its *successor*, when it is dead-lettered or moved. A *redrive* moves a dead
+//! letter back. A *batch* is the set of jobs for which another job waits: either a *barrier*, which waits for the
+//! earlier jobs of its group, or a task's *callback*, whose body lists the jobs.
 
 use serde_json::{Value, json};
 
@@ -33,6 +37,7 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     if queue.is_some() {
         caller.check_queue(queue.as_deref())?;
     }
+    // A search for an ID shows the job's latest successor, unless completed jobs are wanted and this one is known.
     let found = if let Ok(id) = JobId::parse(&request.parameter("find").unwrap_or_default()) {
         let asked = replicas_of(id, caller, app).await?;
         let later = if states.admits_done() && asked.best().is_some() {
@@ -80,8 +85,12 @@ async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Vec
     if criteria.is_extended() && is_mixed {
         return refusal("a node of the cluster is too old for this search; upgrade all nodes first");
     }
-    *(if is_mixed || text.len() > MAX_SEARCH_TEXT { &mut criteria.find } else { &mut criteria.contains }) =
-        &text;
+    // `contains` searches whole bodies. `find` searches only their first 256 bytes, but older nodes support it.
+    if is_mixed || text.len() > MAX_SEARCH_TEXT {
+        criteria.find = &text;
+    } else {
+        criteria.contains = &text;
+    }
     Ok(criteria.encode())
 }
 
@@ -137,12 +146,15 @@ async fn successor(
     // If `id` is itself a dead letter, its first successor results from a redrive.
     let redriven = id.derive(Derivation::Move, b"");
     let mut latest = None;
+    // The IDs of successors are computed from the job's own ID, so try each in order.
     for id in id.later_ids().chain([redriven]).chain(redriven.later_ids().take(2)) {
         let replicas = replicas_of(id, caller, app).await?;
         if !may_have_successor(&replicas) {
             return Ok(Some(replicas));
         }
-        latest = replicas.best().is_some().then_some(replicas).or(latest);
+        if replicas.best().is_some() {
+            latest = Some(replicas);
+        }
     }
     Ok(latest)
 }
@@ -192,6 +204,7 @@ fn members_of(body: &[u8]) -> Option<Vec<JobId>> {
     Some(members)
 }
 
+/// Whether a callback's body, which may be cut off, reaches beyond its list of members.
 fn has_all_members(body: &[u8]) -> bool {
     body.split(|byte| *byte == b'"').any(|text| text == b"$body")
 }

@@ -3,6 +3,9 @@
 //! Names and bodies are arbitrary bytes. They are encoded as strings if they are UTF-8, or else as `{"base64": "…"}`.
 //! The dashboard displays them as text, never as markup. Timestamps (since 1970) and durations are numbers of
 //! milliseconds.
+//!
+//! *Extras* are the optional fields of a job. A `FoundJob` with the extra `ENDED` is a completion record: what
+//! remains of an ended job. `silent` counts the nodes that are missing from a result.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -59,6 +62,7 @@ fn node(line: &NodeLine, now: UnixMillis) -> Value {
         _ if has(NodeFlags::PFAIL) => "suspected",
         _ => "good",
     };
+    // The time since the node's last PONG. The timestamp is 0 if there was none.
     let heard = (line.pong_received.0 > 0).then(|| now.since(line.pong_received).0);
     json!({
         "id": node_id(&line.id),
@@ -149,6 +153,7 @@ pub(super) fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
     if found.job.extras.get(ENDED).is_some() {
         return ("done", 6);
     }
+    // Indexed by the number of the state that the node has reported.
     let words = [
         ("copying", 2),
         ("copy", 1),
@@ -199,6 +204,7 @@ fn failed_attempt(failure: FailedAttempt<'_>) -> Value {
     })
 }
 
+/// Converts the value of an extra according to its kind.
 fn extra(row: &ExtraRow, value: &[u8]) -> Value {
     match row.kind {
         ExtraKind::Pairs => {
@@ -288,6 +294,7 @@ pub(super) fn name(name: &Value) -> Option<Vec<u8>> {
     }
 }
 
+/// Encodes bytes as a string if they are UTF-8, or else as `{"base64": "…"}`.
 pub(super) fn bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
@@ -302,6 +309,7 @@ pub(super) fn start_of(body: &[u8]) -> &[u8] {
     }
     let start = &body[..BODY_SHOWN];
     match std::str::from_utf8(start) {
+        // The text is valid except that its last character is cut off.
         Err(error) if error.error_len().is_none() => &start[..error.valid_up_to()],
         _ => start,
     }

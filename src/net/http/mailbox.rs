@@ -1,4 +1,7 @@
 //! The request mailbox: calls that the HTTP thread sends, and that the event loop answers between two engine steps.
+//!
+//! The HTTP thread has the `EventLoop` end, and the event loop has the `Mailbox` end. When the event loop is woken,
+//! it calls `Mailbox::woken`, and then `next_call` until that returns `None`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,6 +81,7 @@ impl EventLoop {
     pub(super) async fn call<T>(&self, make: impl FnOnce(Responder<T>) -> Call) -> Result<T, Unavailable> {
         let (responder, mut result) = Responder::channel();
         let call = make(responder);
+        // The reason to report if the event loop drops the call without an answer.
         let if_dropped = if call.needs_loaded_aof() { Unavailable::Loading } else { Unavailable::Stalled };
         self.post(call)?;
         loop {
@@ -212,6 +216,7 @@ impl Mailbox {
         while self.is_due {
             let now = Instant::now();
             let mut slice_began = now;
+            // The previous call has finished, since the caller asks for the next.
             if let Some((began, call_began)) = self.running.take() {
                 self.progress.finished.fetch_add(1, Ordering::Relaxed);
                 self.time_spent += now - call_began;
@@ -226,6 +231,7 @@ impl Mailbox {
                 break;
             };
             self.running = Some((slice_began, now));
+            // A call that needs the loaded AOF is dropped during loading, and its sender gets `Unavailable::Loading`.
             if !(is_loading && call.needs_loaded_aof()) {
                 return Some(call);
             }

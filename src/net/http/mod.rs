@@ -146,10 +146,12 @@ impl App {
         self.shared.authenticator.read().caller(request, peer)
     }
 
+    /// Returns an empty buffer that counts against the memory limit for commands.
     fn buffer(&self) -> budget::Buffer {
         self.budget.buffer(self.settings().command_memory)
     }
 
+    /// Like `buffer`, but also limited by `client-output-buffer-limit`.
     fn reply_buffer(&self) -> budget::Buffer {
         self.buffer().at_most(self.settings().max_replies)
     }
@@ -188,6 +190,7 @@ fn spawn(
 ) -> io::Result<()> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let listeners = {
+        // `TcpListener::from_std` must run within a runtime.
         let _context = runtime.enter();
         let listeners = listeners.into_iter().map(|listener| TcpListener::from_std(listener.into()));
         listeners.collect::<io::Result<_>>()?

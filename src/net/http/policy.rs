@@ -1,4 +1,7 @@
 //! Queue policies, topics and bindings, for the dashboard and the metrics.
+//!
+//! A *binding* makes a queue receive the jobs that are added to a *topic*. The data comes from the engine requests
+//! behind QCONF and QBINDINGS, whose replies are rows of three words.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +25,14 @@ const MAX_TOPICS: usize = 1000;
 pub(in crate::net) enum Table {
     /// The fields that apply to a queue.
     Policy(Vec<u8>),
+    /// All fields that are set, for any name.
     Policies,
+    /// All bindings.
     Bindings,
 }
 
+/// Field, value and source for `Table::Policy`; name, field and value for `Table::Policies`; topic, queue and filter
+/// for `Table::Bindings`.
 pub(super) type Row = [Vec<u8>; 3];
 
 impl Table {
@@ -101,6 +108,7 @@ fn unit(field: PolicyField) -> &'static str {
 /// Returns when the timed pause of a queue ends, in Unix milliseconds, if it has one.
 pub(super) async fn end_of_pause(name: &[u8], app: &App) -> Result<Option<u64>, Unavailable> {
     let fields = app.event_loop.call(|to| Call::Table(Table::Policy(name.to_vec()), to)).await?;
+    // The source of a timed pause reads `paused until <time>: <name>`.
     Ok(fields.iter().find_map(|[_, _, source]| {
         let end = source.strip_prefix(b"paused until ")?.split(|byte| *byte == b':').next()?;
         str::from_utf8(end).ok()?.parse().ok()
@@ -140,6 +148,7 @@ pub(super) async fn topics(caller: &Caller, app: &App) -> Result<Value, Response
 
 /// Returns the queues whose jobs are published to a topic.
 fn covered_by<'a>(topic: &'a [u8], queues: &'a Queues) -> impl Iterator<Item = &'a QueueFigures> {
+    // The rows are sorted by name, so the matches are adjacent.
     let first = topic.strip_suffix(b"*").unwrap_or(topic);
     let rows = queues.rows[queues.rows.partition_point(|row| *row.name < *first)..].iter();
     rows.take_while(|row| covers(topic, &row.name))

@@ -1,5 +1,7 @@
 //! Scans a session's RESP2 replies and translates them directly to JSON. Parsing them into a tree of values would need
 //! many times more memory.
+//!
+//! A *session* is the internal client connection in which an HTTP request's commands run.
 
 use std::io::{self, Write};
 
@@ -13,14 +15,18 @@ pub(super) struct Scanner {
     scanned: usize,
     /// How many array elements of the current reply have not begun yet.
     missing: usize,
+    /// How many replies have begun. The last one may be incomplete.
     begun: usize,
 }
 
 impl Scanner {
+    /// Returns how many complete replies `bytes` contain. Each call must pass the bytes of the previous one, with any
+    /// new bytes appended.
     pub(super) fn count(&mut self, bytes: &[u8]) -> usize {
         while let Some((kind, line)) = bytes.get(self.scanned..).and_then(first_line) {
             self.begun += usize::from(self.missing == 0);
             self.missing = self.missing.saturating_sub(1);
+            // The type byte and CRLF take three bytes.
             self.scanned += line.len() + 3;
             match kind {
                 b'*' => self.missing += length(line).unwrap_or(0),

@@ -1,5 +1,8 @@
 //! Reports data that only a node's network layer has: its resource use and its connected workers.
 //!
+//! The dashboard gathers data from all nodes in *pages* (`Piece`), each requested by a cursor (`cluster.rs`). A node
+//! is *silent* if it is missing from a result.
+//!
 //! A report is requested like a page of queues, with a reserved cursor. It is sent as JSON in the name field of the
 //! page's only row. A node of an older release answers with an empty page, and is counted as silent.
 
@@ -123,6 +126,7 @@ impl App {
     /// Returns the pages of each node's report, with the node's ID as `id`, and how many nodes have sent none.
     pub(super) async fn reports(&self, report: Report) -> Result<(Vec<Value>, u64), Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
+        // First this node's pages, which come directly from the event loop.
         let (mut pages, mut reporting, mut next) = (Vec::new(), BTreeSet::new(), Some(report));
         while let Some(report) = next {
             let (me, page) = self.event_loop.call(|to| Call::Report(report, to)).await?;
@@ -160,6 +164,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     }
     let (reports, silent) = app.reports(Report::Workers(0)).await?;
     let is_readable = |name: &Value| json::name(name).is_some_and(|name| caller.user.may_read(&name));
+    // A worker's queue may be a pattern.
     let is_wanted = |name: &Value| {
         let (Some(queue), Some(name)) = (queue, json::name(name)) else { return true };
         name.strip_suffix(b"*").map_or(name == queue, |prefix| queue.starts_with(prefix))
@@ -175,6 +180,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
             if queues.iter().any(|name| is_wanted(name)) || (sees_all && queue.is_none()) {
                 let mut worker = worker.clone();
                 (worker["node"], worker["queues"]) = (report["id"].clone(), json!(queues));
+                // Hide a job of a queue that the caller may not read.
                 if !is_readable(&worker["job"]["queue"]) {
                     (worker["job"], worker["jobs"]) = (Value::Null, 0.into());
                 }
@@ -196,11 +202,12 @@ fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
     }
     let deliveries = client.deliveries().take(DELIVERIES_CHECKED);
     let leases: Vec<_> = deliveries.filter(|(handed, _)| engine.monitoring().is_leased(handed)).collect();
+    // Show the job that the worker has had longest.
     let job = leases.iter().rev().find_map(|(handed, at)| {
         let queue = engine.queue_of(&handed.id).filter(|queue| queue.len() <= MAX_NAME_LEN)?;
         Some((handed.id, queue, *at))
     });
-    // GETJOB is only recorded on nodes whose own dashboard is on.
+    // The queues of a GETJOB are recorded only on nodes whose own dashboard is on. Elsewhere, use the job's queue.
     let mut queues: Vec<&[u8]> = client.fetched_queues().iter().map(Vec::as_slice).collect();
     queues.extend(job.as_ref().map(|(_, queue, _)| *queue).filter(|_| client.fetched_queues().is_empty()));
     Some(json!({

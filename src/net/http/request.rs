@@ -11,7 +11,7 @@ use crate::types::{JobId, text};
 pub(super) struct Request {
     head: Parts,
     pub(super) method: Method,
-    /// Empty for commands, whose body counts against the budget.
+    /// Empty for commands, whose body is kept in a buffer that counts against a memory limit (`budget.rs`).
     pub(super) body: Vec<u8>,
 }
 
@@ -106,6 +106,7 @@ impl Request {
 
 /// Converts a body to UTF-8 without a byte order mark. Windows tools often write such a mark, or UTF-16.
 pub(super) fn json_text(body: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    // JSON that begins with two ASCII characters has no mark and is not UTF-16.
     if matches!(body, [b'[' | b'{', 1..=0x7f, ..]) {
         return Ok(body.into());
     }
@@ -118,6 +119,7 @@ fn decode(text: &str) -> Vec<u8> {
 
 /// How many of the first segments form a job ID.
 fn segments_of_job_id(segments: &[Vec<u8>]) -> Option<usize> {
+    // Find the segment with which the joined text reaches the length of an ID. Each segment counts with a `/`.
     let mut len = 0;
     let last = segments.iter().position(|segment| {
         len += segment.len() + 1;

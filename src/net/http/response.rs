@@ -21,7 +21,7 @@ pub(super) struct Response {
     code: u16,
     body: Bytes,
     headers: Vec<(&'static str, &'static str)>,
-    /// The jobs that the body delivers.
+    /// The jobs that the body delivers. They return to their queues if the response is dropped before it is sent.
     jobs: Option<Box<Deliveries>>,
 }
 

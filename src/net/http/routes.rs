@@ -20,6 +20,7 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
     if request.path() == "/metrics" {
         only(Method::Get, request)?;
         caller.check_command("info")?;
+        // The metrics cover all queues.
         caller.check_queue(None)?;
         return Ok(Response::new(200, "text/plain; version=0.0.4; charset=utf-8", app.metrics().await?));
     }
@@ -35,6 +36,7 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
     response.ok_or_else(|| not_found(request, ", and the dashboard at /"))
 }
 
+/// Builds the 404 response. `dashboard` ends its text with a hint about the dashboard.
 fn not_found(request: &Request, dashboard: &str) -> Response {
     let path: String = request.path().chars().take(100).collect();
     let text = format!("there is no {path}. There are /metrics, /health/live and /health/ready{dashboard}\n");

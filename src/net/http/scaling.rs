@@ -39,6 +39,7 @@ pub(super) async fn queue_counts(
             Some((_, Reply::Integer(number))) => *number,
             _ => 0,
         };
+    // `silent` is the number of nodes that have not answered, whose jobs are missing from the counts.
     Ok(Response::json(&json!({
         "name": json::bytes(&name),
         "waiting": number("len"),

@@ -37,6 +37,7 @@ pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> 
         let last =
             schedule.last_job.into_iter().flat_map(with_letter).filter_map(|id| states.get(&id)).last();
         row["outcome"] = last.map_or(Value::Null, |last| match last.job.extras.get(ENDED) {
+            // The other ID is that of the job's dead letter.
             _ if Some(last.job.id) != schedule.last_job => EndReason::Dead.word().into(),
             Some(reason) => shown::bytes(reason),
             None => shown::state(last).0.into(),
@@ -62,8 +63,9 @@ fn allowed_actions(details: &ScheduleDetails, caller: &Caller) -> Value {
     })
 }
 
+/// Describes a schedule. `job` is its last job, if this node knows it.
 fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
-    let told = |name| {
+    let field_of_schedule = |name| {
         let mut fields = details.schedule.fields();
         fields.find(|(field, _, _)| *field == name).map(|(_, _, value)| shown::bytes(value))
     };
@@ -71,10 +73,10 @@ fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
         |tag| job.and_then(|job| job.extras.get(tag)).map(|value| shown::bytes(shown::start_of(value)));
     json!({
         "name": shown::bytes(&details.name),
-        "schedule": told("schedule"),
-        "tz": told("tz"),
-        "queue": told("queue"),
-        "body": told("body"),
+        "schedule": field_of_schedule("schedule"),
+        "tz": field_of_schedule("tz"),
+        "queue": field_of_schedule("queue"),
+        "body": field_of_schedule("body"),
         "options": edits::options_of(&details.schedule),
         "error": details.schedule.extras().get(LAST_ERROR).map(shown::bytes),
         "paused": details.is_paused,

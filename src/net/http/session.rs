@@ -66,6 +66,7 @@ pub(super) struct Session {
     user: Vec<u8>,
     password: Option<Vec<u8>>,
     last_used: Instant,
+    /// Whether the write side is closed, so that no more commands can be sent.
     is_shut_down: bool,
     /// The jobs that the event loop has delivered to the session, until they are attached to a response.
     pub(super) deliveries: Arc<Deliveries>,
@@ -99,6 +100,7 @@ impl Session {
     pub(super) fn is_usable_by(&self, caller: &Caller, client_timeout: Duration) -> bool {
         let is_expiring =
             !client_timeout.is_zero() && self.last_used.elapsed() + TIMEOUT_MARGIN > client_timeout;
+        // An open session has nothing to read between requests. A closed one would report its end.
         let is_open = || {
             let peeked = SockRef::from(&self.stream).peek(&mut [MaybeUninit::uninit()]);
             peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -122,6 +124,7 @@ impl Session {
         app: &App,
     ) -> Result<Buffer, Failure> {
         let (mut replies, mut scanner) = (app.reply_buffer(), Scanner::default());
+        // The HTTP client's socket, for as long as its closing is of interest.
         let mut watched = match on_close {
             OnClose::Finish => None,
             OnClose::WithdrawSoon(client) | OnClose::WithdrawNow(client) => Some(client),
@@ -133,7 +136,10 @@ impl Session {
             }
             let event = self.next_event(!unsent.is_empty() && !self.is_shut_down, watched);
             let is_in_grace = has_left && !self.is_shut_down;
-            match if is_in_grace { timeout(HALF_CLOSE_GRACE, event).await.ok() } else { Some(event.await) } {
+            let event =
+                if is_in_grace { timeout(HALF_CLOSE_GRACE, event).await.ok() } else { Some(event.await) };
+            match event {
+                // The grace period has passed without progress.
                 None => self.shut_down(),
                 Some(Event::ClientClosed) => (has_left, watched) = (true, None),
                 Some(Event::Writable) => match self.stream.try_write(unsent) {
@@ -158,6 +164,7 @@ impl Session {
         }
     }
 
+    /// Waits until the session can be written (if `wants_write`) or read, or until `client` has closed its side.
     async fn next_event(&self, wants_write: bool, client: Option<&Socket>) -> Event {
         poll_fn(|context| {
             if wants_write && self.stream.poll_write_ready(context).is_ready() {

@@ -42,6 +42,7 @@ impl Transport for TlsStream<TcpStream> {
     }
 }
 
+/// The stage of the current request, which determines the deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     AwaitingRequest,
@@ -58,7 +59,7 @@ pub(super) struct Socket {
     phase: Cell<Phase>,
     /// When the connection is closed unless its phase ends first.
     deadline: Cell<Option<Instant>>,
-    /// Jobs in hyper's write buffer.
+    /// Jobs in hyper's write buffer. They return to their queues if the socket is dropped before a flush.
     unflushed: RefCell<Vec<Deliveries>>,
 }
 
@@ -99,10 +100,12 @@ impl Socket {
         self.deadline.get()
     }
 
+    /// Suspends the deadline while the request is handled, because a long poll may take any time.
     pub(super) fn begin_request(&self) {
         self.enter(Phase::Handling, None);
     }
 
+    /// Starts the deadline for writing the response.
     pub(super) fn begin_response(&self) {
         self.enter(Phase::Responding, Some(WRITE_TIMEOUT));
     }
@@ -142,11 +145,11 @@ impl Socket {
 /// `None` unless `bytes` begin with a request line that has some.
 fn escape_target(bytes: &[u8]) -> Option<Vec<u8>> {
     const UNSAFE: &[u8] = b"\"#<>`";
-    let method = bytes.iter().position(|byte| !byte.is_ascii_uppercase())?;
-    if method == 0 || !bytes[method..].starts_with(b" /") {
+    let method_len = bytes.iter().position(|byte| !byte.is_ascii_uppercase())?;
+    if method_len == 0 || !bytes[method_len..].starts_with(b" /") {
         return None;
     }
-    let (start, rest) = bytes.split_at(method + 1);
+    let (start, rest) = bytes.split_at(method_len + 1);
     let (target, rest) = rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
     if !target.iter().any(|byte| UNSAFE.contains(byte)) {
         return None;

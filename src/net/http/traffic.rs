@@ -14,6 +14,7 @@ pub(super) struct Counters {
     /// Jobs that were added to the queue as a topic.
     pub(super) published: u64,
     pub(super) delivered: u64,
+    /// Failed deliveries, and the waiting and running times.
     pub(super) activity: Activity,
 }
 
@@ -63,6 +64,7 @@ impl Interval {
         let mut queues = ByQueue::new();
         for (earlier, later) in after.iter().filter_map(|(node, later)| Some((before.get(node)?, later))) {
             for (name, counters) in later {
+                // The subtraction saturates, because counters start again from zero when a node restarts.
                 let growth =
                     counters.combine(earlier.get(name).copied().unwrap_or_default(), u64::saturating_sub);
                 if growth != Counters::default() {
