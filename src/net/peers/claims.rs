@@ -14,6 +14,9 @@
 //! An original that only seemed to be gone gets its ID back (`owners.rs`). A refused process stays refused, so that
 //! it cannot take over while the original restarts. This guards against mistakes; `cluster-secret` guards against
 //! attacks.
+//!
+//! A *restored* process is one that was started from a backup, and its instance ID says so. `Side::Own` is an
+//! outgoing link. In log lines, `unsaid` is the number of similar lines that were suppressed.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -77,11 +80,12 @@ pub(super) struct Identity {
     /// How many PINGs and MEETs were sent on an outgoing link, and how many of them were answered.
     pings: u64,
     pongs: u64,
+    /// The undecided claim of an incoming link.
     held: Option<Box<Claim>>,
 }
 
 impl Identity {
-    /// Whether the link's accepted sender is this node, so that its frames need no new claim.
+    /// Whether the link's accepted sender has the ID `node`, so that its frames need no new claim.
     pub(super) fn is(&self, node: &NodeId) -> bool {
         self.sender.as_ref().is_some_and(|sender| sender.node == *node)
     }
@@ -94,6 +98,7 @@ impl Identity {
         self.held.is_some()
     }
 
+    /// Whether the link has a sender: a PONG has arrived, or a claim was accepted.
     pub(super) fn is_known(&self) -> bool {
         self.sender.is_some()
     }
@@ -144,40 +149,53 @@ enum Verdict {
 }
 
 impl Peers {
-    /// Decides a claim according to the table in the module documentation.
+    /// Decides a claim: first by what is remembered about the process, and then by the table in the module
+    /// documentation.
     fn decide_claim(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
+        // This process had taken over the ID, and lost it when the original returned.
         if self.owners.is_evicted(&claim.sender) {
             return Verdict::Refuse;
         }
-        let known = self.members.address(&claim.sender.node);
-        let Some((address, reach)) = known.filter(|_| !self.owners.has_right(&claim.sender)) else {
+        // Without a known address, there is no member to protect.
+        let Some((address, reach)) = self.members.address(&claim.sender.node) else {
             return Verdict::Accept;
         };
-        let own = self
+        // The process owns the ID already, or is the original and gets it back.
+        if self.owners.has_right(&claim.sender) {
+            return Verdict::Accept;
+        }
+        let outgoing = self
             .links
             .iter()
             .filter(|(_, link)| matches!(link.side, Side::Own { .. }) && link.address() == address);
-        let own = own.max_by_key(|(_, link)| (link.identity.is_known(), link.is_up()));
-        let answer = own.and_then(|(_, link)| link.identity.sender);
+        let best_link = outgoing.max_by_key(|(_, link)| (link.identity.is_known(), link.is_up()));
+        // The process that last answered at the known address. First row: it is the one that makes the claim.
+        let answer = best_link.and_then(|(_, link)| link.identity.sender);
         if answer == Some(claim.sender) {
             return Verdict::Accept;
         }
         if self.claims.refused.contains(&claim.sender) {
             return Verdict::Refuse;
         }
-        let own = own.filter(|(_, link)| link.is_up());
+        let connected = best_link.filter(|(_, link)| link.is_up());
         // A connected process that is silent may just be busy.
-        let timeout =
-            if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
+        let timeout = if connected.is_some() {
+            CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2))
+        } else {
+            CONNECT_TIMEOUT
+        };
         // Nodes that are restored together have never been in contact with the originals, and accept each other.
-        let is_peer = self.instance.is_restored() && !self.owners.has_owner(&claim.sender.node);
-        let is_copy = claim.sender.is_restored() && !is_peer;
-        let may_be_alive = is_copy || own.is_some() || reach == Reach::Silent;
+        let is_restored_with_us = self.instance.is_restored() && !self.owners.has_owner(&claim.sender.node);
+        let is_copy = claim.sender.is_restored() && !is_restored_with_us;
+        let may_be_alive = is_copy || connected.is_some() || reach == Reach::Silent;
         let at_timeout = if may_be_alive { Verdict::Unconfirmed } else { Verdict::Accept };
         let wait = |verdict| if now.since(claim.since) < timeout { verdict } else { at_timeout };
-        match (own, answer) {
+        match (connected, answer) {
+            // Second row: nobody is reached.
             (None, _) if reach == Reach::Unreachable && !is_copy => Verdict::Accept,
+            // No connection or no answer yet. At the timeout, this becomes the second or the third row.
             (None, _) | (_, None) => wait(Verdict::Wait),
+            // Second row: another node has the address now.
             (_, Some(answer)) if answer.node != claim.sender.node => {
                 if is_copy {
                     Verdict::Unconfirmed
@@ -185,6 +203,8 @@ impl Peers {
                     Verdict::Accept
                 }
             }
+            // Fourth row: another process with this ID has answered. Only its answer to a new PING shows that it is
+            // still alive.
             (Some((slot, link)), Some(_)) => match claim.probe.filter(|(id, _)| link.own_id() == Some(*id)) {
                 Some((_, number)) if link.identity.pongs >= number => Verdict::Refuse,
                 Some(_) => wait(Verdict::Wait),
@@ -262,15 +282,18 @@ impl Peers {
         None
     }
 
+    /// Accepts a claim. If the ID is a member's, the sender becomes its owner.
     fn admit_sender(&mut self, slot: u32, sender: Sender, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(slot) else { return };
         link.identity.sender = Some(sender);
         if self.members.address(&sender.node).is_some() {
             self.set_owner(sender, cx.registry);
+            // A member has connected. If this node was restored from a backup, its next start is an ordinary one.
             self.owners.end_restore();
         }
     }
 
+    /// Tells the sender that its claim is unconfirmed, and closes the link.
     fn postpone_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(slot) else { return };
         link.output.push_note(&engine.header(), LinkNote::Unconfirmed);
@@ -285,6 +308,7 @@ impl Peers {
         self.drop_link(slot, cx.registry, "claims the ID of a node that may be alive");
     }
 
+    /// Tells the sender that its ID is in use, and closes the link. Remembers the process if it has an instance ID.
     fn refuse_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, cx: LinkContext<'_>) {
         let refused = &mut self.claims.refused;
         if sender.is_unique() && !refused.contains(&sender) {

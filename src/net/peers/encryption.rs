@@ -35,6 +35,7 @@ impl LinkEncryption {
     }
 }
 
+/// Returns the random number that this side contributes to a link's handshake.
 fn nonce() -> LinkNonce {
     let mut nonce = LinkNonce::default();
     SysRng.try_fill_bytes(&mut nonce).expect("the system gave random bytes when the server started");
@@ -91,6 +92,7 @@ impl Peers {
     #[cold]
     #[inline(never)]
     pub(super) fn decrypt(&mut self, slot: u32, frame: &mut [u8]) -> Result<Admitted, BusError> {
+        // `Agreement` stands for a handshake frame, which the caller does not decode. That also suits a closed link.
         let Some(link) = self.links.get_mut(slot) else { return Ok(Admitted::Agreement) };
         let Some(session) = &mut link.session else { return Ok(Admitted::Frame) };
         let admitted = session.admit(frame, &mut link.output)?;

@@ -1,4 +1,6 @@
 //! One bus link to another node: its socket, its input and output buffers, and its TCP options.
+//!
+//! The *bus* carries the messages between nodes, in units called *frames*. `Peers` (`mod.rs`) owns all links.
 
 use std::io::{self, IoSlice, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -22,12 +24,15 @@ use crate::types::UnixMillis;
 pub(super) struct Link {
     pub(super) side: Side,
     pub(super) stream: TcpStream,
+    /// Whether the link uses TLS.
     pub(super) transport: Transport,
     pub(super) reader: FrameReader,
+    /// The offset between the clocks at the two ends.
     pub(super) clock: TransitClock,
     pub(super) output: FrameWriter,
     /// The state of the link's authenticated encryption, if the cluster has a secret.
     pub(super) session: Option<Box<Session>>,
+    /// Which process is at the other end (`claims.rs`).
     pub(super) identity: Identity,
     /// The host name last announced on the link: by the peer on an outgoing link, by this node on an incoming one.
     pub(super) hostname: String,
@@ -165,12 +170,14 @@ impl Link {
                 return Ok((written, true));
             }
             let bytes = self.output.bytes();
+            // Pending output cannot be sent while it waits, for example for the key agreement.
             if bytes.is_empty() {
                 break;
             }
             let taken = match &mut self.transport {
                 Transport::Plain => self.stream.write(bytes),
                 Transport::Tls(tunnel) => tunnel.write(&mut self.stream, &[IoSlice::new(bytes)]),
+                // The peer's first byte has yet to show whether it uses TLS.
                 Transport::Unknown(_) => break,
             };
             match taken {

@@ -15,6 +15,7 @@ pub(super) enum Reach {
     Answering,
     /// Something accepts connections and does not answer, such as a frozen process.
     Silent,
+    /// Connecting has failed, or the link has ended before any node answered.
     Unreachable,
 }
 
@@ -32,8 +33,10 @@ impl Members {
     pub(in crate::net) fn update(&mut self, table: &NodesConf) {
         let earlier = std::mem::take(&mut self.addresses);
         for line in table.nodes.iter().filter(|line| !line.flags.has(NodeFlags::MYSELF)) {
+            // Without an explicit bus port, the bus is at a fixed offset from the client port.
             if let Some((ip, port)) = line.ip.zip(line.bus_port.or(line.port.checked_add(BUS_PORT_OFFSET))) {
                 let address = SocketAddr::new(ip, port);
+                // What is known about an address stays valid while the address is unchanged.
                 let known = earlier.get(&line.id).filter(|(known, _)| *known == address);
                 self.addresses.insert(line.id, known.copied().unwrap_or((address, Reach::Answering)));
             }

@@ -1,5 +1,8 @@
 //! The cluster bus links: an outgoing link to each other node, and the incoming links that other nodes open.
 //!
+//! The *bus* carries the messages between nodes, in units called *frames*. A *slot* is the index of a link in
+//! `Peers::links`, and an *iteration* is one round of the event loop.
+//!
 //! * An outgoing link (`Own` in the code) carries all messages of this node except PONGs, and brings PONGs back. On
 //!   an incoming link (`Peer`) the directions are reversed. Any message is accepted on either kind.
 //! * The engine decides which links exist and what is sent. This module handles sockets, bytes and limits.
@@ -75,6 +78,7 @@ pub(super) struct Peers {
     own: HashMap<LinkId, u32, FixedState>,
     /// The number of incoming links.
     inbound: usize,
+    /// The counter for the high bits of a `PeerLinkId`, so that an ID never names a later link in the same slot.
     last_inbound_serial: u64,
     /// The links to flush at the end of this iteration.
     dirty: Vec<u32>,
@@ -99,6 +103,7 @@ pub(super) struct Peers {
     input_held: usize,
     /// Whether this iteration has already looked for an incoming link to evict.
     has_tried_eviction: bool,
+    /// When links are next checked for having stalled in the middle of a frame.
     next_check: UnixMillis,
     log: LogLimit,
     traffic: BusTraffic,
@@ -109,7 +114,9 @@ pub(super) struct Peers {
     /// Distinguishes this process from others with the same node ID.
     instance: InstanceId,
     members: Members,
+    /// The incoming links that wait for a decision on their sender's node ID.
     claims: Claims,
+    /// Which process owns each node ID.
     owners: Owners,
     /// The TLS settings for links. `None` with `tls-cluster no`.
     tls: Option<LinkTls>,
@@ -184,7 +191,7 @@ impl Peers {
 
     /// Whether work is pending, so that the next poll must not block.
     pub(super) fn has_work(&self) -> bool {
-        !(self.resume.is_empty() && self.unwritten.is_empty() && self.downs.is_empty())
+        !self.resume.is_empty() || !self.unwritten.is_empty() || !self.downs.is_empty()
     }
 
     /// Returns when the links next need attention, even without I/O.
@@ -201,6 +208,7 @@ impl Peers {
     }
 
     pub(super) fn stats(&self) -> BusFacts<'_> {
+        // Incoming links are always up, so this leaves the connected outgoing ones.
         let up = self.links.iter().filter(|(_, link)| link.is_up()).count() - self.inbound;
         BusFacts {
             links_own: up as u64,
@@ -326,6 +334,7 @@ impl Peers {
         self.input_held -= link.reader.pending();
         match link.side {
             Side::Own { id, connect_by, address } => {
+                // Remember whether a node has answered on this link, for deciding claims to its ID.
                 let reach = if link.identity.is_known() { Reach::Answering } else { Reach::Unreachable };
                 self.members.set_reach(address, reach);
                 self.own.remove(&id);
@@ -344,6 +353,7 @@ impl Peers {
         self.end_link(slot, registry, why, false);
     }
 
+    /// Like `drop_link`. `is_refused` tells the engine that the connection was refused.
     fn end_link(&mut self, slot: u32, registry: &Registry, why: &str, is_refused: bool) {
         let Some(link) = self.remove(slot, registry) else { return };
         tracing::debug!(address = %link.address(), why, "a link between nodes ended");
@@ -445,6 +455,7 @@ impl Peers {
         self.accept_again.push(offset);
     }
 
+    /// Admits an accepted connection, or closes it if there are too many incoming links.
     fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr, cx: LinkContext<'_>) {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let silence = Millis(cx.config.cluster_node_timeout.0 * 2);
@@ -499,7 +510,9 @@ impl Peers {
 
     /// Clears a link's `resuming` flag. Returns false if the link no longer exists.
     pub(in crate::net) fn resume(&mut self, slot: u32) -> bool {
-        self.links.get_mut(slot).map(|link| link.resuming = false).is_some()
+        let Some(link) = self.links.get_mut(slot) else { return false };
+        link.resuming = false;
+        true
     }
 
     pub(in crate::net) fn members(&self) -> &Members {
