@@ -32,6 +32,7 @@ const BLOCKS_PER_CLOCK_CHECK: usize = 16;
 pub(crate) struct MemoryTrimmer {
     /// The peak usage since memory was last returned.
     peak: u64,
+    /// Whether the last trim was slow while many jobs remained. See `SLOW_TRIM`.
     is_fragmented: bool,
     /// Whether jobs remained when memory was last given back. A few scattered jobs can pin many pages.
     had_jobs: bool,
@@ -52,10 +53,9 @@ impl MemoryTrimmer {
     #[inline]
     pub(crate) fn used(&mut self, bytes: u64, jobs: usize) {
         self.peak = self.peak.max(bytes);
-        if self.release.is_some()
-            || self.had_jobs && jobs == 0
-            || self.peak - bytes >= TRIM_THRESHOLD && (jobs <= FEW_JOBS || !self.is_fragmented)
-        {
+        let has_emptied = self.had_jobs && jobs == 0;
+        let is_cheap = jobs <= FEW_JOBS || !self.is_fragmented;
+        if self.release.is_some() || has_emptied || (self.peak - bytes >= TRIM_THRESHOLD && is_cheap) {
             self.trim(bytes, jobs);
         }
     }
@@ -74,6 +74,7 @@ impl MemoryTrimmer {
         self.release.is_some().then_some(PAUSE)
     }
 
+    /// Continues or begins an incremental release. Trims the heap once that has finished, or if none is needed.
     #[cold]
     fn trim(&mut self, bytes: u64, jobs: usize) {
         let begin = Instant::now();

@@ -59,6 +59,7 @@ impl ConfigFile {
             self.changed.contains(Setting::RequirePass) && config.requirepass.bytes().is_some();
         let has_secret =
             self.changed.contains(Setting::ClusterSecret) && config.cluster_secret.secrets().next().is_some();
+        // The file is about to get a secret, so other users must not be able to read it.
         if has_password || has_secret {
             durable::make_private(path);
         }

@@ -37,6 +37,7 @@ fn replace_with(
     file
 }
 
+/// Writes `temp_path` and renames it to `path`. The caller removes the temporary file after an error.
 fn replace_by(
     temp_path: &Path,
     path: &Path,
@@ -69,6 +70,7 @@ fn replace_by(
 /// during that write may leave a partial file.
 pub(crate) fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match replace_with(path, |file| file.write_all(bytes), Owner::Kept) {
+        // On a full disk, writing in place could destroy the old contents.
         Err(error) if !is_full(&error) && path.exists() => write_in_place(path, bytes),
         replaced => replaced.map(drop),
     }
@@ -78,6 +80,7 @@ pub(crate) fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// and group can access was already set up for secrets, and is left unchanged.
 pub(crate) fn make_private(path: &Path) {
     let changed = match fs::metadata(path) {
+        // The lowest three bits are the permissions of other users.
         Ok(file) if file.mode() & 0o007 == 0 => Ok(()),
         Ok(file) => fs::set_permissions(path, fs::Permissions::from_mode(file.mode() & 0o700)),
         // Errors are ignored here, because writing the file reports them.
@@ -92,6 +95,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Overwrites a file. If that fails, tries to put the old contents back.
 fn write_in_place(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let old = fs::read(path)?;
     let file = File::options().write(true).open(path)?;

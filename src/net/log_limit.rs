@@ -29,6 +29,7 @@ pub(crate) enum LogTopic {
     Distrusted,
 }
 
+/// The number of topics. `Distrusted` must stay the last variant.
 const KINDS: usize = LogTopic::Distrusted as usize + 1;
 const PERIOD: Millis = Millis(10_000);
 
@@ -41,7 +42,7 @@ pub(crate) struct LogLimit {
 
 impl LogLimit {
     /// Returns `None` if the line must be suppressed. Otherwise returns how often it was suppressed since it was last
-    /// logged.
+    /// logged. Callers log that number in the field `unsaid`.
     pub(crate) fn due(&mut self, kind: LogTopic, now: UnixMillis) -> Option<u64> {
         let kind = kind as usize;
         if self.logged_at[kind].is_some_and(|then| now.since(then) < PERIOD) {

@@ -161,6 +161,7 @@ fn open_log(config: &Configuration) -> Result<LogFile, ServeError> {
     setup(what, LogFile::install(path.as_deref(), config.loglevel, config.log_format))
 }
 
+/// Builds the command table with the configuration's renamed commands.
 fn renamed_commands(loaded: &Startup) -> Result<CommandTable, ServeError> {
     let mut commands = CommandTable::new();
     for renamed in &loaded.renamed_commands {
@@ -194,6 +195,8 @@ fn grant_descriptors(config: &mut Configuration) {
     }
 }
 
+/// Opens the node table (`nodes.conf`), the listeners and the AOF, and builds the engine and the server's other
+/// parts.
 fn assemble(
     config: Configuration,
     commands: CommandTable,
@@ -207,6 +210,7 @@ fn assemble(
     let reactor = Reactor::new(poll, waker, signals);
     let (now, waker) = (reactor.now(), reactor.waker());
     let mut seed = [0; 32];
+    // The first half becomes the ID of a new node, and the second half the run ID of this process.
     let mut identity = [0; 40];
     let random = SysRng.try_fill_bytes(&mut seed).and_then(|()| SysRng.try_fill_bytes(&mut identity));
     setup("the system gives no random bytes", random.map_err(io::Error::other))?;
@@ -321,6 +325,7 @@ fn new_identity(random: &[u8; 40]) -> NodeId {
     NodeId::from_bytes(bytes)
 }
 
+/// Runs the event loop, and then shuts down or restarts.
 fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
     // Resolve the paths now, because `dir` may change while the server runs.
     let pidfile = server.config().pidfile.as_ref().map(|path| server.config().path_of(path));
@@ -330,6 +335,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     {
         tracing::warn!(%error, path = %path.display(), "cannot write the pid file");
     }
+    // The marker records starts and clean stops, so that the next process can detect a crash loop.
     let marker = StartMarker::beside(&server.config().path_of(server.config().cluster_config_file.path()));
     server.check_for_crash_loop(&marker);
     server.announce();
@@ -350,6 +356,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     if server.finish_saving_nodes() {
         marker.record_stop();
     }
+    // Send the replies that were waiting for the disk.
     server.release_held();
     server.flush_dirty();
     if let Some(path) = &pidfile {
