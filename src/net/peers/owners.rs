@@ -1,8 +1,10 @@
-//! Records which process owns each node ID, and which processes owned it before. `claims.rs` decides claims with
-//! this.
+//! Records which process owns each node ID, and which processes owned it before. When a process connects and
+//! claims an ID, `claims.rs` uses this record to accept or refuse it. A `Sender` is a node ID together with
+//! the process that uses it.
 //!
-//! A node that moves is a new process, and the old process is normally gone. If the old one returns, it was only
-//! partitioned away, and its successor is a copy. The original then gets its ID back, and the copy is evicted.
+//! A node that moves is a new process, and the old process is normally gone. If the old one returns, it was
+//! only partitioned away, and its successor is a copy. The original then gets its ID back, and the copy is
+//! evicted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -23,7 +25,9 @@ const MAX_REMEMBERED: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Owners {
     current: BTreeMap<NodeId, Sender>,
+    /// The processes that have lost their ID to a newer one, and get it back if they return.
     replaced: VecDeque<Sender>,
+    /// The copies that had to give an ID back to its original process.
     evicted: VecDeque<Sender>,
     /// The file that marks this node as restored, until a member has connected.
     restored_file: Option<PathBuf>,
@@ -35,6 +39,9 @@ impl Owners {
     }
 
     /// Whether the process owns its ID, or owned it earlier and is entitled to get it back.
+    /// Whether the process owns its ID, or owned it earlier and is entitled to get it back. Only a unique
+    /// sender can have that right: one with an instance ID, which tells it from other processes at its
+    /// address.
     pub(super) fn has_right(&self, sender: &Sender) -> bool {
         sender.is_unique()
             && (self.current.get(&sender.node) == Some(sender) || self.replaced.contains(sender))
@@ -72,6 +79,7 @@ impl Peers {
     pub(super) fn set_owner(&mut self, sender: Sender, registry: &Registry) {
         let owners = &mut self.owners;
         let before = owners.current.insert(sender.node, sender);
+        // Nothing more is to do for a first or unchanged owner, or if the previous one had no instance ID.
         let Some(before) = before.filter(|before| *before != sender && before.is_unique()) else { return };
         if owners.replaced.contains(&sender) {
             tracing::warn!(

@@ -1,5 +1,13 @@
 //! Reads and checks the frames of bus links. Each link has a budget per event-loop iteration, so that one busy node
 //! cannot delay clients or other nodes.
+//!
+//! The event loop (`Server::serve_link`) calls `begin_reading`, then `next_frame`, `admit_frame`,
+//! `decode_frame` and `charge` for each buffered frame, `read_more` when none is left, and finally
+//! `end_reading`.
+//!
+//! A link is identified by its slot. It is incoming (`Via::Peer`) or outgoing (`Via::Own`). An incoming link
+//! is held, and not read, until `claims.rs` has decided whether its sender may use the node ID that it
+//! claims. In log lines, `unsaid` counts the similar lines that were suppressed.
 
 use std::io;
 
@@ -56,6 +64,7 @@ impl Peers {
     /// Begins to read a link, unless it is gone or held. [`Peers::end_reading`] must follow.
     pub(in crate::net) fn begin_reading(&mut self, slot: u32) -> Option<LinkReading> {
         let link = self.links.get_mut(slot).filter(|link| !link.identity.is_held())?;
+        // The link keeps an empty placeholder until `end_reading` returns its reader.
         let reader = std::mem::replace(&mut link.reader, FrameReader::new(0));
         self.input_held -= reader.pending();
         Some(LinkReading {
@@ -108,6 +117,7 @@ impl Peers {
         reading.stop.is_none()
     }
 
+    /// Feeds one socket read into the frame reader, or returns why reading must stop.
     fn read_link(&mut self, reading: &mut LinkReading, cx: LinkContext<'_>) -> Result<(), Stop> {
         let link = self.links.get_mut(reading.slot).ok_or(Stop::Gone)?;
         if !link.readable {
@@ -116,6 +126,7 @@ impl Peers {
         if reading.bytes == 0 {
             return Err(Stop::BudgetSpent);
         }
+        // TLS handshakes are expensive, so all links share a budget of steps per iteration.
         let is_handshake_step = link.is_handshaking();
         if is_handshake_step {
             self.handshake_steps = self.handshake_steps.checked_sub(1).ok_or(Stop::BudgetSpent)?;
@@ -242,12 +253,15 @@ impl Peers {
         self.members.set_reach(address, Reach::Answering);
         self.members.set_hostname(header.sender, &link.hostname);
         self.members.set_tls_port(header.sender, link.tls_port);
+        // A process that answers at the member's known address becomes the owner of that node ID.
         if self.members.address(&header.sender).is_some_and(|(known, _)| known == address) {
             self.set_owner(sender, cx.registry);
         }
         true
     }
 
+    /// Handles a note on an outgoing link: the peer announces how clients reach it, or why it refuses this
+    /// node.
     fn take_note(&mut self, slot: u32, note: LinkNote<'_>, cx: LinkContext<'_>) {
         let Some(link) = self.links.get_mut(slot) else { return };
         match note {
@@ -345,6 +359,7 @@ impl Peers {
         self.drop_link(slot, cx.registry, "of another cluster");
     }
 
+    /// Counts and logs a frame or message that cannot be decoded. The link stays open.
     pub(in crate::net) fn drop_frame(&mut self, slot: u32, error: BusError, cx: LinkContext<'_>) {
         self.traffic.count_dropped(reason(error));
         if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(LogTopic::Dropped, cx.now)) {
@@ -380,6 +395,7 @@ fn read_once(link: &mut Link, scratch: &mut [u8], now: UnixMillis) -> io::Result
     Ok(n)
 }
 
+/// Returns the counter of dropped frames under which an error is reported.
 fn reason(error: BusError) -> Dropped {
     match error {
         BusError::Version(_) => Dropped::Version,

@@ -16,6 +16,7 @@ use crate::types::{Millis, UnixMillis};
 const FIRST_DELAY: Millis = Millis(1_000);
 const MAX_DELAY: Millis = Millis(30_000);
 /// How often to check whether nodes are missing.
+/// How often a node that misses no members checks whether it has to search again.
 const JOINED_DELAY: Millis = Millis(5_000);
 /// The maximum number of addresses used per host name.
 const MAX_ADDRESSES: usize = 64;
@@ -28,7 +29,9 @@ pub(in crate::net) struct Resolver {
     answers: Receiver<Answer>,
     /// Whether a lookup is in progress.
     is_resolving: bool,
+    /// When `look_for_seeds` next considers a lookup.
     next: UnixMillis,
+    /// The current backoff between lookups.
     delay: Millis,
 }
 
@@ -37,6 +40,7 @@ pub(in crate::net) struct Resolver {
 struct Answer {
     addresses: Vec<SocketAddr>,
     unresolved: UnresolvedSeeds,
+    /// Whether this is the answer for the last name, which ends the lookup.
     is_last: bool,
 }
 

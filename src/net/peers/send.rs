@@ -1,4 +1,9 @@
 //! Performs the engine's bus effects: opens and closes links, and buffers and writes messages.
+//!
+//! This node opens an outgoing link (`Own`) to each other node, and accepts incoming links (`Peer`). A
+//! message is only buffered at first. Its link is marked dirty, to be written at the end of the event-loop
+//! iteration, or lazy, if the message can wait a little. In log lines, `unsaid` counts the similar lines that
+//! were suppressed.
 
 use std::net::SocketAddr;
 
@@ -47,6 +52,7 @@ impl Peers {
             if let Some(unsaid) = self.log.due(LogTopic::NoBus, cx.now) {
                 tracing::warn!(%address, unsaid, "cannot connect to a node: without a port there is no cluster");
             }
+            // Report the link to the engine as down. `false` says that the peer has not refused it.
             return self.downs.push_back((id, false));
         }
         let connect_timeout = Millis(cx.config.cluster_node_timeout.0 / 2).max(MIN_CONNECT_TIMEOUT);
@@ -60,6 +66,7 @@ impl Peers {
         if let Some(slot) = self.own_slot(id) {
             // Send as much of the pending output as the socket accepts.
             self.write(slot, cx.registry);
+            // A failed write has just listed the link as down again.
             self.downs.retain(|(down, _)| *down != id);
             if let Some(link) = self.remove(slot, cx.registry).filter(|link| link.is_up()) {
                 self.members.set_reach(link.address(), Reach::Silent);
@@ -107,6 +114,8 @@ impl Peers {
         match message {
             Message::Ping { .. } | Message::Meet { .. } => link.identity.count_ping(),
             Message::Pong { .. } => {
+                // Precede the PONG with this node's host name and TLS port, if they differ from what was last
+                // announced on this link.
                 let hostname = cx.config.cluster_announce_hostname.as_str();
                 if link.hostname != hostname
                     && link.output.push_note(header, LinkNote::Hostname(hostname.as_bytes()))
@@ -162,6 +171,7 @@ impl Peers {
             Ok((written, has_more)) => {
                 self.traffic.count_output(written);
                 if has_more {
+                    // The link has used up its write budget. `check_links` schedules the rest.
                     self.unwritten.push(slot);
                 }
             }
@@ -191,6 +201,7 @@ fn is_urgent(message: &Message<'_>) -> bool {
     !matches!(message, Message::Notice { notice: Notice::GotAck { .. } | Notice::DelJob, .. })
 }
 
+/// Returns how many unsent bytes a link may hold. A configured limit of 0 means no limit.
 fn output_limit(side: &Side, config: &Configuration) -> usize {
     let configured = config.cluster_link_sendbuf_limit.0;
     match side {

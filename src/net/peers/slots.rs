@@ -5,7 +5,9 @@
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     items: Vec<Option<T>>,
+    /// The empty slots that may be reused.
     free: Vec<u32>,
+    /// The slots that were emptied since the last `recycle`.
     freed: Vec<u32>,
 }
 
@@ -14,6 +16,7 @@ impl<T> Slots<T> {
         Slots { items: Vec::new(), free: Vec::new(), freed: Vec::new() }
     }
 
+    /// Stores the item that `make` builds from its slot number, and returns that number.
     pub(super) fn insert(&mut self, make: impl FnOnce(u32) -> T) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.items.push(None);

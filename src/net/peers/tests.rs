@@ -1,4 +1,7 @@
 //! Tests outgoing links against local sockets, without an engine.
+//!
+//! `Peers` lists failed links in `downs`, open outgoing links in `own`, and links with output to flush in
+//! `dirty`.
 
 use std::io::Read as _;
 use std::net::{Ipv4Addr, TcpListener};
@@ -155,6 +158,7 @@ fn a_link_that_the_engine_closes_is_not_reported_as_down() {
     let (mut peer, _) = listener.accept().unwrap();
     let mut received = Vec::new();
     peer.read_to_end(&mut received).unwrap();
+    // 144 bytes are the frame of one PING without gossip.
     assert_eq!(received.len(), 144, "what was said before still arrives");
     // Closing also cancels a failure that has not been reported yet.
     drop(listener);
@@ -183,6 +187,7 @@ fn a_node_that_does_not_read_loses_its_link_at_the_output_limit() {
         }
     }
     assert_eq!(harness.bus.downs[0].0, LinkId(1));
+    // The limit is checked before a message is buffered, so one message with its header can exceed it.
     assert!((LIMIT as u64..LIMIT as u64 + 10_200).contains(&most), "{most} bytes waited");
     assert_eq!(harness.bus.stats().output_bytes, 0);
     assert!(harness.bus.dirty.iter().all(|slot| harness.bus.links.get(*slot).is_none()));

@@ -2,6 +2,9 @@
 //! allows.
 //!
 //! A node never falls back to plain TCP by itself, which rules out downgrade attacks.
+//!
+//! The modes are ordered: `No`; `Accept`, in which incoming links may use TLS; `Connect`, in which outgoing
+//! links also do; and `Yes`, in which all links must.
 
 use std::io;
 use std::net::IpAddr;
@@ -96,6 +99,7 @@ impl Link {
         self.output.pending() > 0 || matches!(&self.transport, Transport::Tls(tunnel) if tunnel.has_unsent())
     }
 
+    /// Whether this link may stay open under `mode`. `Own` is an outgoing link, and `Peer` an incoming one.
     fn is_allowed_by(&self, mode: TlsCluster) -> bool {
         match (&self.side, &self.transport) {
             (Side::Own { .. }, transport) => {
@@ -103,6 +107,8 @@ impl Link {
             }
             (Side::Peer { .. }, Transport::Tls(_)) => mode != TlsCluster::No,
             (Side::Peer { .. }, Transport::Plain) => mode != TlsCluster::Yes,
+            // An undecided link still holds the previous TLS configuration, and would accept either
+            // transport.
             (Side::Peer { .. }, Transport::Unknown(_)) => false,
         }
     }

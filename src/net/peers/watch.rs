@@ -22,9 +22,11 @@ impl Peers {
         for slot in std::mem::take(&mut self.unwritten) {
             self.mark_dirty(slot);
         }
+        // Allow one more search for an incoming link to evict. There is at most one per iteration.
         self.has_tried_eviction = false;
     }
 
+    /// Ends the connection attempts that are past their deadline. `drop_link` removes each from `connecting`.
     fn expire_connect_attempts(&mut self, cx: LinkContext<'_>) {
         while let Some((at, slot)) = self.connecting.first().copied()
             && at <= cx.now
@@ -37,6 +39,7 @@ impl Peers {
     fn close_stalled(&mut self, cx: LinkContext<'_>) {
         let timeout = cx.config.cluster_node_timeout.max(MIN_STALL);
         let (now, links) = (cx.now, &self.links);
+        // A link that is held until its sender is accepted is not read, so its silence means nothing.
         let is_stalled = |slot: &u32| {
             links
                 .get(*slot)
