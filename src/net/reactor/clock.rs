@@ -20,7 +20,9 @@ pub(crate) struct Clock {
     /// This clock's time at uptime `origin`, in microseconds. Slewing adjusts both.
     base_us: u64,
     origin: Duration,
+    /// The uptime at the last tick.
     latest: Duration,
+    /// The uptime from which the next tick slews.
     next_slew: Duration,
     /// How many milliseconds the wall clock was ahead at the last slew.
     wall_ahead: i64,

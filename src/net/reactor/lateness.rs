@@ -16,6 +16,7 @@ const MAX_CATCH_UP: Millis = Millis(1000);
 /// Tracks whether timers are held back, and until when at the latest.
 #[derive(Debug, Default)]
 pub(in crate::net) struct Lateness {
+    /// While timers are held back: the time at which they run even if input is left.
     catching_up: Option<UnixMillis>,
 }
 
@@ -34,6 +35,7 @@ impl Lateness {
         let late =
             timeout.map(|timeout| Millis(now.since(last).0.saturating_sub(timeout.as_millis() as u64)));
         let late = late.filter(|late| *late > STALL_THRESHOLD);
+        // Catching up ends when all input is read or its time is up. It may last as long as the stall did.
         self.catching_up = match self.catching_up {
             _ if is_idle => None,
             Some(until) => Some(until).filter(|until| *until > now),

@@ -25,6 +25,7 @@ pub(in crate::net) struct Reactor {
     /// The time of this iteration.
     now: UnixMillis,
     lateness: Lateness,
+    /// Set once the loop is to stop after the current iteration.
     ending: Option<Ending>,
 }
 
@@ -103,6 +104,7 @@ impl Reactor {
         self.lateness.is_catching_up()
     }
 
+    /// Takes the signal whose token has the index `offset`, if it has arrived.
     pub(in crate::net) fn receive_signal(&mut self, offset: usize) -> Option<Signal> {
         self.signals.receive(offset)
     }

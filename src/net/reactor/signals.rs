@@ -16,6 +16,7 @@ const SIGNALS: [(i32, &str); 3] = [(SIGTERM, "SIGTERM"), (SIGINT, "SIGINT"), (SI
 /// One socket per signal.
 #[derive(Debug)]
 pub(crate) struct Signals {
+    /// The reading end of each socket, with the signal's number and name, in the order of `SIGNALS`.
     receivers: Vec<(UnixStream, i32, &'static str)>,
 }
 
