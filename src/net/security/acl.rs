@@ -1,4 +1,7 @@
 //! The ACL command, which lists, changes, saves and loads the users.
+//!
+//! The engine stores and replicates the users. So a subcommand that changes users only computes the change
+//! here, and the server passes it to the engine before it replies. `slot` identifies the client's connection.
 
 use std::sync::Arc;
 
@@ -51,6 +54,7 @@ impl Security {
                 .change_users(names(), |users| Ok(names().filter(|name| users.remove(name)).count()))
                 .map(|(change, removed)| AclChange { change, reply: Value::Int(removed as i64), user: None }),
             (b"save", 2) => {
+                // The client stays blocked until `saving.rs` has written the file.
                 self.saving.request(connections.client_mut(slot).block());
                 return None;
             }
@@ -104,6 +108,7 @@ impl Security {
         }
     }
 
+    /// Runs `ACL LOG [count | RESET]`, which lists or clears the recent denials.
     fn acl_log(&mut self, slot: u32, args: &Args<'_>, connections: &mut Connections) {
         let count = match args.get(2) {
             Some(word) if word.eq_ignore_ascii_case(b"reset") => {
@@ -139,6 +144,7 @@ impl Security {
             return connections.refuse(slot, &text);
         };
         let mut words: Vec<Vec<u8>> = args.iter().skip(3).map(<[u8]>::to_vec).collect();
+        // Build the arguments of the tested command. `Span::Large(n)` stands for `words[n]`.
         let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
         let command = Args::new(&spans, &[], &mut words);
         let spec = match resolve(&self.commands, &command) {
@@ -146,8 +152,10 @@ impl Security {
             Err(error) => return connections.refuse(slot, &error.text()),
         };
         let outcome = user.may_send(spec, &command).and_then(|()| match spec.runs {
+            // A command that runs outside the engine has no request whose queues could be checked.
             Runs::InShell(_) => Ok(()),
             Runs::InEngine(parse) => {
+                // Invalid arguments are not a denial.
                 parse(command).map_or(Ok(()), |request| self.check_permissions(&user, &request, engine))
             }
         });

@@ -50,6 +50,7 @@ pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
 /// Returns a reply with the rows whose queue the user has `right` to.
 pub(super) fn visible_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> Reply {
     Reply::Words(filtered(rows, |row| {
+        // The closure would look up a job's queue, which a check of a queue does not need.
         row.first().is_some_and(|queue| user.may(Need::Queue(queue, right), |_| None).is_ok())
     }))
 }
@@ -70,6 +71,7 @@ pub(in crate::net) fn may_reveal_queues(reply: &Reply) -> bool {
 /// Returns a copy of the reply with only what the user may see, or `None` if it needs no filtering.
 #[cold]
 pub(in crate::net) fn filter_reply(reply: &Reply, user: &User, engine: &Engine) -> Option<Reply> {
+    // `*` asks for the permission to read all queues.
     if user.may_read(b"*") {
         return None;
     }
@@ -101,6 +103,11 @@ fn filtered<T: Clone>(all: &[T], keeps: impl Fn(&T) -> bool) -> Vec<T> {
 
 /// Filters one WAITJOB outcome. This is checked again in the reply because the completion record may have arrived
 /// from another node after the request was authorized.
+/// Filters one WAITJOB outcome. `record` is the completion record that remains of an ended job: `ENDED` says
+/// why it ended, and `ENDED_IN` in which queue.
+///
+/// The permission is checked again here because the record may have arrived from another node after the
+/// request was authorized.
 fn visible_end(user: &User, end: &JobEnd) -> JobEnd {
     let JobEnd::Ended(record) = end else { return end.clone() };
     match record.get(ENDED_IN) {

@@ -1,4 +1,8 @@
 //! Logins: AUTH, and HELLO with a protocol version.
+//!
+//! A login is provisional while the node loads its AOF and cannot yet have heard of changes to the users from
+//! other nodes. Its connection is closed if the user turns out to have changed. `slot` identifies the
+//! client's connection.
 
 use std::borrow::Cow;
 
@@ -49,17 +53,20 @@ impl Security {
         let expected = config.requirepass.bytes();
         let name = user.unwrap_or(DEFAULT_USER);
         match self.users.verify(name, password, expected) {
+            // `Anybody` means that the default user needs no password.
             Some(Verified::Anybody) if user.is_none() => {
                 connections.refuse(slot, b"ERR Client sent AUTH, but no password is set");
             }
             Some(verified) if is_tenant_full(slot, &verified, connections, engine) => {
                 self.refuse_after_delay(slot, TENANT_FULL.as_bytes().into(), connections)
             }
-            // Libraries send a user and a password whenever the application has them.
+            // This includes `Anybody` with a user name, because client libraries send a name and a password
+            // whenever the application has them.
             Some(verified) => {
                 log_in(connections.client_mut(slot), verified, is_provisional);
                 connections.reply_ok(slot);
             }
+            // Without users or a password there is nothing to guess, so the error is not delayed.
             None if !self.checks_permissions => connections.refuse(slot, WRONG_PASS.as_bytes()),
             None => {
                 self.log_failed_login(slot, b"AUTH", name, connections);
@@ -109,6 +116,8 @@ impl Security {
         }
     }
 
+    /// Parses the options of HELLO and verifies its credentials, without changing the connection. The error
+    /// is the text of the reply.
     fn read_handshake(
         &mut self,
         slot: u32,

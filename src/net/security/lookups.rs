@@ -2,6 +2,9 @@
 //!
 //! Permissions are per queue, and a job ID does not contain its queue. So the command waits while the engine asks
 //! the other nodes, and then runs for the jobs that the user has permission for.
+//!
+//! The server calls `begin_lookup` before such a command, and `queues_found` with the engine's reply. It then
+//! takes the command with `next_looked_up`, runs it, and calls `end_lookup`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,6 +25,7 @@ pub(in crate::net) struct HeldCommand {
     pub(in crate::net) slot: u32,
     pub(in crate::net) spec: &'static CommandSpec,
     pub(in crate::net) words: Vec<Vec<u8>>,
+    /// Whether the command itself may block, which it may not inside EXEC.
     pub(in crate::net) may_wait: bool,
 }
 
@@ -52,6 +56,7 @@ impl Lookups {
         self.findings.queues.remove(id);
     }
 
+    /// Returns time 0, which means at once, if a command is ready to run.
     pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
         (!self.answered.is_empty()).then_some(UnixMillis(0))
     }
@@ -71,6 +76,7 @@ impl Security {
         may_wait: bool,
         engine: &Engine,
     ) -> Option<Input<'static>> {
+        // No lookup is needed for a user who has the command's permission on every queue.
         let may_use_any =
             |user: &User| user.has_all_queues() || (spec.name == "waitjob" && user.may_read(b"*"));
         if !COMMANDS.contains(&spec.name)

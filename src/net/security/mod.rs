@@ -89,6 +89,7 @@ impl Security {
     /// `requirepass` change.
     pub(in crate::net) fn configure(&mut self, config: &Configuration, connections: &mut Connections) {
         let password = config.requirepass.bytes();
+        // `are_told` is true once any user was added or changed.
         self.checks_permissions = self.users.are_told() || password.is_some();
         self.is_open = self.users.is_open(password);
         connections.set_demands_login(self.checks_permissions && !self.is_open);
@@ -109,6 +110,7 @@ impl Security {
         &self.users
     }
 
+    /// Returns when the event loop must next call this module. Time 0 means at once.
     pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
         let refusal = self.refusals.front().map(|(at, ..)| *at);
         let saving = self.saving.is_due().then_some(UnixMillis(0));

@@ -2,6 +2,11 @@
 //!
 //! Unrestricted clients, including those that only gave `requirepass`, skip all of this after one check per
 //! command: [`Security::is_restricted`].
+//!
+//! For other clients, `check_command` checks the command's name, `authorize` checks the parsed request, and
+//! `filter_reply` hides other users' queues in the reply. `needs` lists the permissions that a request
+//! requires, each a `Need` for a queue, a job or all queues. A job whose queue is unknown passes these
+//! checks, and is then removed from the request. The queue name `*` stands for all queues.
 
 use std::sync::Arc;
 
@@ -126,10 +131,12 @@ impl Security {
             return Ok(Authorized { request, listing });
         }
         self.restrict(&mut request, &user, engine);
+        // Policies, bindings and schedules share one limited map, of which this user may fill only a part.
         let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
         if !engine.policies().is_within_share(&request, is_own) {
             return Err(Denial::Error(SHARE_IS_FULL.into()));
         }
+        // `Fenced` is an ACKJOB, NACK or WORKING with a fencing token.
         if let Request::Fenced(fenced, ..) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()
         {
@@ -155,12 +162,16 @@ impl Security {
                 restriction.hidden.extend(ids.filter(|id| {
                     self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id)
                 }));
+                // The memory for waiting on jobs of unknown queues is charged to the user's tenant.
                 restriction.payer =
                     user.patterns().find(|name| engine.policies().has_tenant(name)).map(Into::into);
             }
+            // A user who may only add jobs must not make `idle-delete` remove the queue through a binding.
             Request::Topic(TopicRequest::Bind { queue, .. }, binder) if !user.may_read(queue) => {
                 *binder = Binder::Writer;
             }
+            // These run as background tasks, which the engine checks itself. `Order` is ENQUEUE IN or CANCEL
+            // IN.
             Request::Move { restriction, .. }
             | Request::Replay { restriction, .. }
             | Request::Order { restriction, .. } => {
@@ -187,7 +198,9 @@ impl Security {
         let is_task =
             matches!(request, Request::Move { .. } | Request::Replay { .. } | Request::Order { .. });
         acl::internal::needs(request, &mut |need| {
-            has_long_name |= matches!(need, Need::Queue(name, right) if name.len() > MAX_QUEUE_NAME && (is_task || right == Right::Write));
+            if let Need::Queue(name, right) = need {
+                has_long_name |= name.len() > MAX_QUEUE_NAME && (is_task || right == Right::Write);
+            }
         });
         let only_removes =
             matches!(request, Request::Topic(TopicRequest::Unbind { .. }, _) | Request::Key(_));
@@ -218,9 +231,12 @@ impl Security {
         outcome?;
         // Some requests need further permissions that depend on the node's current state.
         match request {
+            // An existing schedule also needs the permission for the queue to which it adds jobs.
             Request::Cron(cron) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
                 .map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None)),
+            // A binding that lets `idle-delete` remove the queue with its jobs needs full access to the
+            // queue.
             Request::Topic(TopicRequest::Bind { topic, queue, .. }, _)
                 if engine.policies().exposes_to_idle_delete(topic, queue) =>
             {
@@ -273,6 +289,7 @@ impl Security {
         if is_enough { Ok(()) } else { Err(denied) }
     }
 
+    /// Records a denial in ACL LOG, and returns the error for the client.
     fn deny_request(
         &mut self,
         client: &Client,
@@ -336,15 +353,16 @@ impl Security {
         for slot in connections.slots() {
             let client = connections.client_mut(slot);
             let earlier = client.user().cloned();
-            let now = earlier.as_ref().map_or(default_user.as_ref(), |user| self.users.get(user.name()));
-            let has_lost =
-                now.is_none_or(|now| !now.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
+            // `earlier` is `None` for a client that has not logged in, and so acts as the default user.
+            let current = earlier.as_ref().map_or(default_user.as_ref(), |user| self.users.get(user.name()));
+            let has_lost = current
+                .is_none_or(|user| !user.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
             let relies_on_old_rights = client.relies_on_earlier_checks();
-            let is_outdated = |earlier| now.is_some_and(|now| !Arc::ptr_eq(now, earlier));
+            let is_outdated = |earlier| current.is_some_and(|user| !Arc::ptr_eq(user, earlier));
             let is_gone = earlier.as_ref().is_some_and(|earlier| {
-                now.is_none() || client.is_login_provisional() && is_outdated(earlier)
+                current.is_none() || (client.is_login_provisional() && is_outdated(earlier))
             });
-            client.set_user(earlier.and(now.cloned()));
+            client.set_user(earlier.and(current.cloned()));
             if is_gone || (has_lost && relies_on_old_rights) {
                 withdrawn.extend(connections.revoke(slot));
             }

@@ -18,6 +18,7 @@ pub(in crate::net) fn with_shown_args<T>(
     let Some(mut words) = is_config.then(|| without_unknown_values(args)).flatten() else {
         return show(args);
     };
+    // `Span::Large(n)` stands for `words[n]`.
     let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
     show(&Args::new(&spans, &[], &mut words))
 }
@@ -30,7 +31,8 @@ fn without_unknown_values(args: &Args<'_>) -> Option<Vec<Vec<u8>>> {
     let is_known =
         |name: &[u8]| Setting::ALL.iter().any(|known| name.eq_ignore_ascii_case(known.name().as_bytes()));
     let unknown = (2..args.len()).step_by(2).find(|at| !is_known(args.at(*at)))?;
-    // The word itself may hold the value, as `requirepass=secret` does.
+    // Show the unknown word only if it looks like a name and a value follows. Otherwise it may itself hold
+    // the secret, as `requirepass=secret` does.
     let is_name = unknown + 1 < args.len()
         && args.at(unknown).iter().all(|byte| byte.is_ascii_alphabetic() || b"-_".contains(byte));
     let shown = unknown + usize::from(is_name);

@@ -1,11 +1,15 @@
 //! ACL SAVE, without stalling the event loop.
 //!
-//! A thread formats and writes a snapshot of the users. The node table then records what the file holds, one batch
-//! per event-loop iteration, so that the next start can distinguish edited lines from saved ones. The clients are
-//! answered after that.
+//! The node table (`nodes.conf`) keeps a record of the users that `aclfile` held when it was last read or
+//! saved. The next start compares the file with that record to find the lines that an operator has edited.
 //!
-//! Until that record is stored, a copy of the snapshot is kept next to the node table. A start after a crash reads
-//! the copy. Without it, the saved lines would count as edits, and would undo the changes made after the snapshot.
+//! A save has three stages. A thread writes a snapshot of the users to the file. The users that the snapshot
+//! lacks are then removed from the record, and those that it has are recorded, one batch per event-loop
+//! iteration. The clients are answered after that.
+//!
+//! Until the record is stored, a copy of the snapshot is kept next to the node table. A start after a crash
+//! reads the copy. Without it, the saved lines would count as edits, and would undo the changes made after
+//! the snapshot.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -42,12 +46,10 @@ pub(super) struct Saving {
 enum Stage {
     #[default]
     Idle,
+    /// Waits for the writer thread, which sends the users that it has saved.
     Writing(Receiver<Result<UserRules, String>>),
     /// Removes the users that the file no longer has from the record, continuing after the name `after`.
-    Removing {
-        saved: UserRules,
-        after: Option<Box<[u8]>>,
-    },
+    Removing { saved: UserRules, after: Option<Box<[u8]>> },
     /// Records the saved users. Holds those that remain to be recorded.
     Recording(UserRules),
 }
@@ -80,6 +82,7 @@ impl Saving {
         _ = self.writer.take().map(JoinHandle::join);
     }
 
+    /// Starts the thread that writes `users` to `copy`, and then to the ACL file at `path`.
     fn begin(
         &mut self,
         users: Vec<Arc<User>>,
@@ -166,6 +169,7 @@ impl Security {
                 let names: Vec<&[u8]> = recorded.take(BATCH_SIZE).map(|(name, _)| &**name).collect();
                 let gone = names.iter().filter(|name| !saved.contains_key(**name));
                 let gone = gone.map(|name| ((*name).into(), None)).collect();
+                // After a full batch, more names may follow.
                 match names.get(BATCH_SIZE - 1) {
                     Some(last) => *after = Some((*last).into()),
                     None => saving.stage = Stage::Recording(std::mem::take(saved)),

@@ -46,6 +46,7 @@ pub(in crate::net) fn take(config: &mut Configuration) -> Result<(), String> {
     read_password(config)
 }
 
+/// Whether the server was started with this parameter as an option.
 fn is_on_command_line(parameter: Setting) -> bool {
     let option = format!("--{}", parameter.name());
     std::env::args_os().any(|word| {
@@ -95,6 +96,7 @@ fn password_in(file: &[u8]) -> Result<Vec<u8>, TextError> {
 
 /// Refuses to change a secret by CONFIG SET while a file holds it, since the next SIGHUP or start would undo the change.
 pub(in crate::net) fn check_change(config: &Configuration, changed: SettingSet) -> Result<(), String> {
+    // The file settings are in the order of `SECRETS`.
     let files = [
         (Setting::RequirePassFile, &config.requirepass_file),
         (Setting::ClusterSecretFile, &config.cluster_secret_file),

@@ -27,15 +27,20 @@ impl Security {
     ) -> Result<UsersChange, String> {
         let (text, file) = read_users(config)?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
+        // Differences that an unfinished ACL SAVE has made are not edits.
         if let Some(saved) = interrupted_save(config) {
             edits.set.retain(|name, rules| saved.get(name) != Some(rules));
             edits.removed.retain(|name| saved.contains_key(name));
         }
+        // Nor is a line an edit if only the meaning of its categories has changed between releases.
         migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
         self.check_empty_file(&text, &edits, config)?;
+        // On a node that knows no users yet, the file `yields`: it loses against every ACL command in the
+        // cluster.
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
     }
 
+    /// Warns of each user who still has the commands that `+@read` included before 0.2.0.
     pub(in crate::net) fn warn_of_earlier_categories(&self) {
         for user in self.users.iter().filter(|user| user.has_earlier_read_category()) {
             tracing::warn!(

@@ -20,6 +20,8 @@ pub(super) const SUPPORTED_KEYS: &str = "use ECDSA P-256 or P-384, Ed25519, or R
 /// The chain of `tls-cert-file`.
 pub(super) struct Chain {
     /// The node's certificate and its issuer. Those above may be expired cross-signatures that clients skip.
+    /// The node's certificate and its issuer. Later certificates of the chain are ignored: they may be
+    /// expired cross-signatures that clients skip.
     certificates: Vec<CertificateInner<Raw>>,
 }
 
@@ -68,6 +70,7 @@ impl Chain {
                 .to_owned());
         }
         let parameters = own.subject_public_key_info().algorithm.parameters.as_ref();
+        // Of the supported keys, only ECDSA keys have a parameter that names a curve.
         match parameters.and_then(|parameters| parameters.decode_as::<ObjectIdentifier>().ok()) {
             None | Some(P256 | P384) => Ok(()),
             Some(P521) => Err(format!("the curve P-521 is not supported; {SUPPORTED_KEYS}")),

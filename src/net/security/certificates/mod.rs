@@ -33,10 +33,12 @@ pub(in crate::net) struct Certificates {
     http: Option<HttpTls>,
     /// `None` while nothing uses TLS.
     loaded: Option<Loaded>,
+    /// Whether the load at startup is done. Later loads refuse a new certificate that is not currently valid.
     has_started: bool,
     watch: reload::Watch,
 }
 
+/// The certificate in use, and the state of the files from which it was read.
 #[derive(Debug)]
 struct Loaded {
     chain: Vec<CertificateDer<'static>>,
@@ -144,6 +146,7 @@ pub(in crate::net) fn for_clients(
     for_clients_as(config, &identity(config)?, auth)
 }
 
+/// Builds the TLS configuration for client connections, in which this node presents `own`.
 fn for_clients_as(
     config: &Configuration,
     own: &Identity,
@@ -173,11 +176,13 @@ fn for_http(config: &Configuration, own: &Identity) -> Result<HttpTls, String> {
     Ok(HttpTls { config: for_clients_as(config, own, auth)?, needs_certificate })
 }
 
+/// Builds the TLS configurations for incoming and outgoing links between nodes.
 fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> {
     let roots = authorities(&file(config, "tls-ca-cert-file for tls-cluster", &config.tls_ca_cert_file)?)?;
     let verifier = Arc::new(NodeVerifier { roots, algorithms: provider().signature_verification_algorithms });
     let accepting = server_config(config, own, verifier.clone())?;
     let opening = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
+    // `dangerous` is how `rustls` takes a custom verifier. `NodeVerifier` checks the CA but no host name.
     let opening = opening.and_then(|opening| {
         opening
             .dangerous()
@@ -193,6 +198,7 @@ fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> 
 /// This node's certificate chain and private key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
+/// Reads the node's certificate chain and key, and checks that both are of a supported kind.
 fn identity(config: &Configuration) -> Result<Identity, String> {
     let chain = pem::certificates("tls-cert-file", &file(config, "tls-cert-file", &config.tls_cert_file)?)?;
     Chain::parse(&chain).check_support().map_err(|why| about_certificate(config, &why))?;
@@ -227,12 +233,14 @@ fn versions(config: &Configuration) -> Vec<&'static SupportedProtocolVersion> {
     }
 }
 
+/// Resolves the path of a required setting. `name` describes the setting in the error if it is not set.
 fn file(config: &Configuration, name: &str, path: &Option<PathBuf>) -> Result<PathBuf, String> {
     let path =
         path.as_ref().ok_or_else(|| format!("encrypted connections need {name}: a file in PEM format"))?;
     Ok(config.path_of(path))
 }
 
+/// Reads the trusted CA certificates.
 fn authorities(path: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for certificate in pem::certificates("tls-ca-cert-file", path)? {

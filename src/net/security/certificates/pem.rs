@@ -27,6 +27,7 @@ pub(super) fn private_key(name: &str, path: &Path) -> Result<PrivateKeyDer<'stat
     })
 }
 
+/// Reads and parses a file. An error begins with `name`, the setting that names the file, and with its path.
 fn read<T>(name: &str, path: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
     let parsed = std::fs::read(path).map_err(|error| os_text(&error)).and_then(|bytes| match bytes[..] {
         // An ASN.1 sequence with a length of one or two bytes.
