@@ -1,5 +1,8 @@
 //! Administrative requests that affect the whole server: CONFIG, ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls from
 //! the HTTP thread.
+//!
+//! `slot` identifies a client's connection. `self.step` passes an input to the engine and performs its
+//! effects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +35,7 @@ const TLS: [Setting; 7] = [
     Setting::TlsAuthClients,
     Setting::TlsProtocols,
 ];
+/// The parameters of the cluster bus's authentication and encryption, which are also applied together.
 const SEAL: [Setting; 4] =
     [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
 
@@ -92,6 +96,7 @@ impl Server {
         pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
     }
 
+    /// Sets one parameter, and passes the new configuration to every subsystem that depends on it.
     fn config_set_one(&mut self, name: &[u8], value: &[u8]) -> Result<(), SetError> {
         let mut changed = self.config.clone();
         let parameter = changed.set(name, value)?;
@@ -113,6 +118,7 @@ impl Server {
         if let Some(warning) = self.config.lacks_http_port(parameter) {
             tracing::warn!("{warning}");
         }
+        // `are_told` is true once any ACL user was added or changed.
         if parameter == Setting::RequirePass && self.security.users().are_told() {
             self.password_changed();
         }
@@ -278,6 +284,7 @@ impl Server {
         if let Some(AclChange { change, reply, user }) = change {
             match self.submit_users(change) {
                 Ok(()) => {
+                    // The users are stored in the node table, so the reply waits until that is saved.
                     self.connections.reply_when_saved(slot, self.storage.nodes_hold(), |connections| {
                         connections.reply(slot, reply)
                     });
@@ -346,6 +353,8 @@ impl Server {
         }
     }
 
+    /// Takes over the engine's users, and cancels the requests of the clients that have lost their
+    /// permissions.
     #[cold]
     pub(super) fn adopt_users(&mut self) {
         let (changed, withdrawn) =
@@ -400,6 +409,7 @@ impl Server {
 
     fn configure_bus_encryption(&mut self, config: &Configuration) -> Result<(), String> {
         self.peers.apply_secret(config, self.reactor.registry())?;
+        // Nodes share their users only over a bus that requires the cluster secret.
         self.step(Input::Control(Control::BusClosed(self.peers.requires_secret())));
         Ok(())
     }
@@ -504,6 +514,8 @@ impl Server {
         }
     }
 
+    /// Runs DEBUG RESTART or CRASH-AND-RECOVER. A restart is refused if the configuration cannot be written
+    /// back.
     fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
         match delay.map_or(Ok(0), integer) {
             Ok(delay) => match ending(Millis(delay.max(0) as u64)) {
@@ -571,6 +583,7 @@ impl Server {
         report.build(&self.engine, &self.config, &self.storage, &self.connections, &self.telemetry)
     }
 
+    /// Passes the current password and the `changed` users to the HTTP thread.
     fn update_http_logins(&self, changed: &[Box<[u8]>]) {
         self.http.iter().for_each(|http| http.update_logins(changed, &self.security, &self.config));
     }

@@ -85,6 +85,8 @@ impl Node<'_> {
         );
     }
 
+    /// Reports the most serious problem of the disk, and separately any failure to rewrite the AOF or to
+    /// spill bodies to disk.
     fn diagnose_disk(&self, findings: &mut Findings) {
         let storage = self.storage;
         if let Some(stall) = storage.stall() {

@@ -7,6 +7,9 @@
 //! * `step.rs`: performs effects, and handles input from links and disks;
 //! * `admin.rs`: runs the commands and HTTP calls that involve several subsystems;
 //! * `diagnosis.rs`: detects this node's health conditions.
+//!
+//! The engine does no I/O. Each call of `step` gives it one input, and performs the effects that it returns,
+//! such as replies and messages. Clients, and links to other nodes, are identified by slot numbers.
 
 mod admin;
 mod diagnosis;
@@ -62,6 +65,7 @@ pub(crate) enum RunError {
     Aof(AofError),
 }
 
+/// The most readiness events that one poll returns.
 const EVENTS: usize = 256;
 
 /// The components from which the server is built; see `net::assemble`.
@@ -94,9 +98,11 @@ impl Server {
         } = parts;
         // Refresh the time, because opening the files may have taken long.
         reactor.tick();
+        // A node that has an AOF to load accepts other nodes only afterwards, in `continue_loading`.
         if !storage.is_loading() {
             peers.listen(reactor.registry())?;
         }
+        // Waiting and running times are reported over HTTP, so they are measured only if that is served.
         if config.http_port != 0 {
             engine.time_deliveries();
         }
@@ -133,6 +139,7 @@ impl Server {
                 result => result.map_err(RunError::Loop)?,
             };
             self.connections.set_time(self.reactor.now());
+            // Tell the engine that the process has stalled. It may close the start barrier to catch up.
             if let Some(late) = late.filter(|_| !self.storage.is_loading()) {
                 self.step(Input::Control(Control::Stalled(late)));
                 self.follow_barrier();
@@ -151,9 +158,13 @@ impl Server {
         }
     }
 
+    /// Runs one iteration: timers, new input, input left over from the last iteration, background work, and
+    /// output.
     fn run_iteration(&mut self, events: &Events) {
         self.drop_vanished(events);
         self.advance();
+        // Take these lists before handling events, so that whoever uses up a budget now waits for the next
+        // iteration.
         let resumed = self.connections.take_resumed();
         let resumed_links = self.peers.take_resumed_links();
         for event in events {
@@ -170,6 +181,7 @@ impl Server {
                 self.serve_link(slot);
             }
         }
+        // After a stall, links must not time out before their pending input has been read.
         if !self.reactor.is_catching_up() {
             self.watch_links();
         }
@@ -267,6 +279,7 @@ impl Server {
                 self.peers.accept(offset, LinkContext::new(&self.reactor, &self.config))
             }
             Source::Signal(offset) => self.signal(offset),
+            // A wake-up does not say which thread sent it, so check HTTP, the seed resolver and the disk.
             Source::Waker => {
                 self.http.iter_mut().for_each(Mailbox::woken);
                 while let Some((unresolved, addresses)) = self.peers.take_seeds() {
@@ -328,6 +341,7 @@ impl Server {
         }
         if is_report_due {
             self.connections.count_all_held();
+            // The buffers of the links count against `maxmemory`.
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();
@@ -356,6 +370,7 @@ impl Server {
         }
     }
 
+    /// Does what `Connections` has decided for a client.
     #[inline]
     fn apply(&mut self, slot: u32, action: Action) {
         match action {
@@ -369,6 +384,8 @@ impl Server {
     fn close_now(&mut self, slot: u32) {
         let Some(closed) = self.connections.close_now(slot, self.reactor.registry()) else { return };
         self.cancel(closed.requests);
+        // `unread` are the jobs whose spilled bodies could not be read for this client. `lost` are the jobs
+        // whose reply has not reached it.
         for job in &closed.unread {
             self.step(Input::Spill(SpillInput::Postpone(job)));
         }
@@ -379,11 +396,15 @@ impl Server {
 
     /// Whether the start barrier is closed, so that no client is served. While the AOF loads, the commands that need it are
     /// refused instead.
+    /// Whether the start barrier is closed: the node has just started, joined or stalled, and serves no
+    /// client until it has learned from the other nodes what it has missed. While the AOF loads, the commands
+    /// that need it are refused instead.
     #[inline]
     fn is_starting(&self) -> bool {
         self.engine.is_starting() && !self.storage.is_loading()
     }
 
+    /// Pauses or resumes clients and HTTP requests if the start barrier has closed or opened.
     fn follow_barrier(&mut self) {
         let is_starting = self.is_starting();
         if self.connections.set_barrier(is_starting) {

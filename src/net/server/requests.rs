@@ -1,5 +1,10 @@
 //! The path of a request: parses a connection's input, runs the checks in their documented order, and passes the
 //! request to the engine or to the subsystem that answers it.
+//!
+//! The path is `serve`, `run_requests`, `execute`, `admit_command`, `run_command` and `run_spec`. From there
+//! a command goes to `ask_engine`, through `run_checked` if it needs a permission check, or to
+//! `run_in_shell`. The shell is the part of the server outside the engine. `slot` identifies the client's
+//! connection.
 
 use super::Server;
 use super::step::Requester;
@@ -40,6 +45,7 @@ impl From<CommandError> for NotAdmitted {
 impl Server {
     /// Reads and runs a client's requests until its input is exhausted, it has to wait, or its budget is used up.
     pub(super) fn serve(&mut self, slot: u32) {
+        // An EXEC that was blocked must finish before further input is read.
         if !self.continue_exec(slot) {
             return;
         }
@@ -57,6 +63,8 @@ impl Server {
     }
 
     /// Runs the requests in `buffer` one after the other.
+    /// Runs the requests in `buffer` one after the other. The result says up to where the buffer was
+    /// consumed.
     fn run_requests(
         &mut self,
         slot: u32,
@@ -81,6 +89,7 @@ impl Server {
                     return RunOutcome::Held { at };
                 }
                 Ok(Next::Request { end }) => {
+                    // `effort` is a running total of expensive work, whose increase is charged to the client.
                     let before = self.engine.effort();
                     self.execute(slot, reader.args(rest));
                     reader.finish();
@@ -206,6 +215,7 @@ impl Server {
         }
     }
 
+    /// Dispatches a command to the engine or to the shell.
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         self.connections.client_mut(slot).wants_attempts = asks_for_attempts(spec, &args);
         match spec.runs {
@@ -233,8 +243,8 @@ impl Server {
             Ok(request) => request,
             Err(error) => return self.connections.refuse(slot, &error.text()),
         };
-        let (client, mut room) = (self.connections.client_mut(slot), Vec::new());
-        match self.security.authorize(client, request, &mut room, &self.engine, self.reactor.now()) {
+        let (client, mut spans) = (self.connections.client_mut(slot), Vec::new());
+        match self.security.authorize(client, request, &mut spans, &self.engine, self.reactor.now()) {
             Ok(Authorized { request, listing }) => {
                 self.ask_engine(
                     Requester { slot, listing },
@@ -242,6 +252,8 @@ impl Server {
                 );
             }
             Err(Denial::Error(text)) => self.connections.refuse(slot, &text),
+            // The request has a fencing token, but no node has its job. Ask the engine only whether the job
+            // was cancelled, to choose the error.
             Err(Denial::UnknownJob(id)) => {
                 let refusal = match self.query(Request::Working { id: Some(id), lease: None, progress: None })
                 {
@@ -269,6 +281,7 @@ impl Server {
     /// Passes a request to the engine. The client is blocked until the reply, which usually comes in the same step.
     pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
+        // The dashboard shows from which queues each worker fetches.
         if self.config.http_page {
             self.connections.client_mut(slot).note_fetched_queues(&request);
         }
@@ -419,6 +432,7 @@ impl Server {
     }
 }
 
+/// Turns a blocking GETJOB into one that returns at once.
 fn without_waiting(request: Request<'_>) -> Request<'_> {
     match request {
         Request::GetJob(get) => Request::GetJob(GetJob { wait: Wait::No, ..get }),

@@ -1,4 +1,9 @@
 //! Steps the engine with inputs from peer links and the disk, and performs the resulting effects.
+//!
+//! A step gives the engine one input. The engine does no I/O, and returns effects: replies, messages to other
+//! nodes and records for the append-only file (AOF). A `Hold` names the AOF position or the save of the node
+//! table that must be reached before a reply or message may be sent. Segments are the files that hold spilled
+//! job bodies, which do not fit into memory.
 
 use super::Server;
 use crate::acl::Right;
@@ -62,6 +67,7 @@ impl Server {
         storage.measure_disk_after_records(engine, reactor.now());
         let cause = Cause { requester: requester.map(|requester| requester.slot), hold };
         match (effects.iter().as_slice(), requester.and_then(|requester| requester.listing)) {
+            // No effect, and a single reply that needs no filtering, are the common cases.
             ([], _) => {}
             (
                 [
@@ -78,6 +84,11 @@ impl Server {
 
     /// Performs effects of any kind. This is separate from `perform`, so that the common cases do not pay for its
     /// setup.
+    /// Performs effects of any kind. This is separate from `perform`, so that the common cases do not pay for
+    /// its setup.
+    ///
+    /// `table` is the hold for saving the node table, once an effect has changed that table. `defer_message`
+    /// keeps a message that has to wait for a spilled body.
     #[inline(never)]
     fn perform_each(&mut self, cause: Cause, listing: Option<Right>) {
         let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
@@ -126,9 +137,9 @@ impl Server {
                 }
                 Effect::Send { to, message } if storage.defer_message(*to, message, effects, hold, now) => {}
                 Effect::Send { to, message } => {
-                    let (promises, message) = (message.is_promise(), effects.message(message));
+                    let (needs_aof, message) = (message.is_promise(), effects.message(message));
                     let header = header.get_or_insert_with(|| engine.header());
-                    if promises && !hold.is_none() {
+                    if needs_aof && !hold.is_none() {
                         storage.hold_message(hold, *to, &message);
                     } else {
                         peers.send(*to, header, &message, cx);
@@ -157,6 +168,7 @@ impl Server {
         }
         self.check_writer();
 
+        // This is true when an AOF that was turned on for a single rewrite is complete.
         if self.storage.take_rewrite_events(&self.engine, self.reactor.now()) {
             self.turn_off_aof();
         }
@@ -191,6 +203,7 @@ impl Server {
         while self.storage.is_saving_nodes() {
             self.save_nodes(Duration::from_millis(100));
             self.reactor.tick();
+            // Stop once the failure has been reported for all changes, although the save will be retried.
             if self.storage.nodes_file_failure().is_some() && self.storage.nodes_hold().is_none() {
                 break;
             }
@@ -226,6 +239,8 @@ impl Server {
     }
 
     /// Reports written segments to the engine, and lets it build new ones.
+    /// Reports written segments to the engine, and lets it build new ones. A `result` of `None` tells the
+    /// engine that the segment cannot be used.
     pub(super) fn write_segments(&mut self) {
         let now = self.reactor.now();
         for number in
@@ -264,6 +279,7 @@ impl Server {
             self.storage.count_failed_read(body, self.reactor.now());
             self.step(Input::Spill(SpillInput::ReadFailed(body)));
         }
+        // A job's lease must not run out while its reply still waits for a body.
         if let Some(jobs) = self.connections.leases_to_renew() {
             self.step(Input::Spill(SpillInput::RenewLeases(&jobs)));
         }
@@ -324,6 +340,7 @@ impl Server {
         requests.into_iter().for_each(|client| self.step(Input::ClientGone { client }));
     }
 
+    /// Handles a readiness event of a link to another node.
     pub(super) fn link_event(&mut self, slot: u32, event: &mio::event::Event) {
         if self.peers.is_connecting(slot) {
             let Some(link) = self.peers.finish_connecting(slot, self.reactor.registry()) else { return };
@@ -363,6 +380,8 @@ impl Server {
         let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, cx) else {
             return 0;
         };
+        // Notices are short messages about one job. They are collected and passed on in batches, but always
+        // before the next other message, which keeps the order.
         let (mut count, mut notices) = (0, self.peers.take_notice_buffer());
         for message in messages {
             match message {
@@ -438,6 +457,10 @@ impl Server {
 
     /// Answers another node's request for a report. The engine decides whether the sender gets an answer, and on which link.
     /// The report is sent ahead of the engine's empty page, which the sender then ignores.
+    /// Answers another node's request for a report. `question` is the request's ID.
+    ///
+    /// The engine decides whether the sender gets an answer, and on which link: it replies with an empty page
+    /// (`Message::Piece`). The report is sent ahead of that page, which the sender then ignores.
     #[cold]
     fn send_report(&mut self, report: Report, question: u64, input: Input<'_>) {
         self.effects.clear();
