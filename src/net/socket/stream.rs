@@ -29,6 +29,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.register(registry, token, interest),
             Stream::Unix(stream) => stream.register(registry, token, interest),
             Stream::Tls(stream) => {
+                // A client's token is its slot, by which the TLS stream schedules its deferred reads.
                 stream.slot = Some(token.0 as u32);
                 stream.socket.register(registry, token, interest)
             }

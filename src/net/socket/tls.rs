@@ -71,6 +71,7 @@ pub(in crate::net) fn log_refused_handshake(peer: Option<SocketAddr>, error: &io
     if error.kind() != io::ErrorKind::InvalidData {
         return;
     }
+    // The rate limit only compares times, so the time since the first call serves as its clock.
     let (start, limit) = &*LIMIT;
     if let Some(unsaid) =
         limit.lock().due(LogTopic::Handshake, UnixMillis(start.elapsed().as_millis() as u64))
