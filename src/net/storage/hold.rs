@@ -1,9 +1,14 @@
-//! The rule that holds output back until its records are as safe as the operator wants.
+//! The rule that holds replies and messages back until the records behind them are as safe as the operator
+//! wants.
 //!
-//! It compares positions in the append-only file (AOF), and does no I/O. `appendfsync always` waits for the disk. The other
-//! policies wait for the kernel, so that what was confirmed survives the end of the process. SYNC always waits for the disk.
+//! Each engine step, which handles one input, may append records to the append-only file (AOF). Its output
+//! gets a `Hold`, and may be sent once the writer's `Progress` allows that hold. Both consist of byte
+//! positions in the AOF (`Seq`), and position 0 means that there is nothing to wait for.
 //!
-//! The simulator uses this file too, so that it tests the rule that ships.
+//! `appendfsync always` waits for the disk. The other policies wait for the kernel, so that what was
+//! confirmed survives the end of the process. The SYNC option always waits for the disk.
+//!
+//! This file does no I/O. The simulator uses it too, so that it tests the rule that ships.
 
 use crate::aof::{Seq, SyncPolicy};
 use crate::bus::internal::Message;
@@ -12,11 +17,13 @@ use crate::engine;
 /// Positions in the append-only file, and in the changes to the node table, that must be reached before output goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hold {
-    /// As safe as `appendfsync` says.
+    /// The position that must be as safe as `appendfsync` says.
     written: Seq,
     /// The same, unless the disk fails. The records end jobs, so their loss only leads to another delivery.
+    /// Like `written`, but waived while the disk fails, except under `always`. These records end jobs, so
+    /// their loss only leads to another delivery.
     ended: Seq,
-    /// On the disk.
+    /// The position that must be synced to the disk.
     durable: Seq,
     /// The number of a change to the node table.
     table: u64,
@@ -27,6 +34,7 @@ impl Hold {
     pub const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
 
     /// What waits for this change to the node table.
+    /// Returns the hold that waits for this change to the node table.
     pub(super) fn of_table(change: u64) -> Hold {
         Hold { table: change, ..Hold::NONE }
     }
@@ -42,6 +50,7 @@ impl Hold {
     }
 
     /// What waits for both.
+    /// Returns the hold that waits for both `self` and `other`.
     #[inline]
     pub fn and(self, other: Hold) -> Hold {
         Hold {
@@ -66,6 +75,8 @@ impl Hold {
     }
 
     /// The same hold for a step that only ends jobs.
+    /// Weakens the hold so that a failing disk lifts it, except under `always`. This suits a step that only
+    /// ends jobs.
     #[inline]
     pub fn of_ends(self) -> Hold {
         Hold { written: Seq(0), ended: self.written.max(self.ended), ..self }

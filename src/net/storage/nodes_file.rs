@@ -2,6 +2,9 @@
 //! replaced atomically when the nodes change. Changed policies are appended instead.
 //!
 //! Every method blocks on the disk, so after startup only the thread of `nodes_saver.rs` calls them.
+//!
+//! The file has three parts: the lines about nodes, the rows of policies and users, and the appended changes
+//! to those rows. The first two are called the table.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -50,6 +53,8 @@ pub(super) enum Replacement {
     /// The lines about nodes.
     Nodes(String),
     /// Everything but the last `kept` bytes.
+    /// The whole table. Only the last `kept` bytes of the file remain, which are changes that `rows` may
+    /// lack.
     Table { nodes: String, rows: String, kept: u64 },
 }
 
@@ -132,6 +137,7 @@ impl NodesFile {
     /// Applies an update durably. After an error, the next update must replace the whole file, because a sync that
     /// follows a failed one may succeed without having written anything.
     pub(super) fn apply(&mut self, update: &Update) -> io::Result<()> {
+        // An update that builds on the old file needs that file to be as this process left it.
         if !update.changes.is_empty()
             || !matches!(update.replacement, Some(Replacement::Table { kept: 0, .. }))
         {
@@ -147,6 +153,8 @@ impl NodesFile {
             None => self.locked.sync_data(),
             Some(Replacement::Table { nodes, rows, kept }) => self.replace(nodes, rows, *kept),
             Some(Replacement::Nodes(nodes)) => {
+                // `replace` copies the old rows along with the changes, so count them as part of the table
+                // again.
                 let rows_len = self.sizes.table - self.nodes_len;
                 self.replace(nodes, "", self.sizes.file - self.nodes_len)?;
                 self.sizes.table += rows_len;

@@ -5,6 +5,10 @@
 //!
 //! Formatting many policies takes too long for one iteration of the event loop. A large file is therefore compacted in
 //! batches, and its policies are copied from the old file when only the nodes have changed.
+//!
+//! The file holds the node table: the nodes, followed by rows of policies and users. `note` queues a change,
+//! `submit` hands the queued changes to the thread, and `collect` takes its result. A change is settled once
+//! its success or failure has been reported to those who wait for it.
 
 use std::io;
 use std::time::Duration;
@@ -44,16 +48,20 @@ pub(super) struct NodesSaver {
     is_writing_whole: bool,
     /// The running update replaces the table, so `sizes` is out of date.
     is_replacing_table: bool,
-    /// Sequence numbers: of the last change, of the last one passed to the thread, of the last one that the thread has
-    /// finished, and of the last one whose result was reported.
+    /// The sequence number of the last change.
     changed: u64,
+    /// The last change that was passed to the thread.
     submitted: u64,
+    /// The last change that the thread has finished.
     finished: u64,
+    /// The last change whose result was reported. A timeout moves this ahead of `finished`.
     settled: u64,
     /// Why the file could not be written, and when that is tried again.
     failure: Option<(String, UnixMillis)>,
     watchdog: Watchdog,
     /// The value of `Stored::replacements` when the rows were last written.
+    /// The value of `Stored::replacements` when the rows were last written. The engine advances that counter
+    /// when the rows must be rewritten in full.
     replacements: u64,
     compaction: Option<Compaction>,
 }
@@ -71,6 +79,8 @@ struct Compaction {
 impl NodesSaver {
     pub(super) fn start(mut file: NodesFile, wake: Wake, now: UnixMillis) -> io::Result<NodesSaver> {
         let sizes = file.sizes();
+        // The size is 0 if a full disk has prevented the save at startup. Begin as after a failed update
+        // then.
         let is_unwritten = sizes.file == 0;
         Ok(NodesSaver {
             worker: Worker::start("nodes-file", wake, move |update| {
@@ -101,7 +111,9 @@ impl NodesSaver {
     /// Returns the next deadline for work that the thread will not wake the loop for.
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         let is_walking = self.compaction.as_ref().is_some_and(|compaction| !compaction.is_complete);
-        if is_walking || !self.worker.is_busy() && self.changed > self.submitted {
+        let can_submit = !self.worker.is_busy() && self.changed > self.submitted;
+        if is_walking || can_submit {
+            // Time 0 means at once.
             return Some(UnixMillis(0));
         }
         if self.worker.is_busy() {
@@ -111,6 +123,8 @@ impl NodesSaver {
         }
     }
 
+    /// Adds changes to the next update, or decides that it replaces the whole file. Starts a compaction if
+    /// one is due.
     fn note(&mut self, changes: &NodesConf, engine: &Engine) {
         self.changed += 1;
         let max_changes = self.sizes.table.max(MIN_CHANGES);
@@ -137,6 +151,7 @@ impl NodesSaver {
         }
     }
 
+    /// Formats the next batch of rows, if a compaction is still collecting them.
     fn continue_compaction(&mut self, engine: &Engine) {
         if let Some(Compaction { walk, rows, is_complete: is_complete @ false, .. }) = &mut self.compaction {
             *is_complete = !walk.next_batch(engine.stored(), |row| NodesConf::write_row(rows, &row));
@@ -155,15 +170,16 @@ impl NodesSaver {
         }
         let mut update = std::mem::take(&mut self.next);
         self.is_writing_whole = std::mem::take(&mut self.needs_whole);
-        let table = match self.is_writing_whole {
+        // If the table is replaced: its rows, and how many bytes of changes to keep from the end of the file.
+        let new_rows = match self.is_writing_whole {
             true => {
                 self.replacements = engine.stored().replacements();
                 Some((engine.stored().row_lines(), 0))
             }
             false => compacted.map(|compaction| (compaction.rows, compaction.changes)),
         };
-        self.is_replacing_table = table.is_some();
-        if let Some((mut rows, kept)) = table {
+        self.is_replacing_table = new_rows.is_some();
+        if let Some((mut rows, kept)) = new_rows {
             let (stored, table) = (engine.stored(), engine.stored().node_table());
             rows.extend([&table.policy_lines(), CHANGES_FOLLOW, "\n"]);
             update.has_users = stored.knows_users() || !stored.users_in_file().is_empty();
@@ -189,7 +205,8 @@ impl NodesSaver {
             }
             Err(error) => {
                 (self.needs_whole, self.next, self.compaction) = (true, Update::default(), None);
-                // A new file may succeed where the old one was deleted or cannot be synced.
+                // Before reporting a failure, try a new file, which may succeed where the old one was deleted
+                // or cannot be synced. Counting a change makes `submit` do that at once.
                 if !self.is_writing_whole {
                     self.changed += 1;
                     return None;
@@ -203,6 +220,8 @@ impl NodesSaver {
         }
     }
 
+    /// Collects the running update and submits the next. Returns the result for the waiting replies, if there
+    /// is one.
     fn advance(&mut self, engine: &Engine, timeout: Duration, now: UnixMillis) -> Option<Result<(), String>> {
         let result = self.collect(timeout, now);
         self.submit(engine, now);

@@ -3,6 +3,9 @@
 //! The reserve covers the records needed to drain the node, a dead letter for each job, one new base and one
 //! compaction. Workers therefore never hit a disk that the node has filled itself, and a rewrite can always turn their
 //! acknowledgements into free space. This file only decides, and does no I/O. `aof/space.rs` measures and acts.
+//!
+//! A base is the snapshot of all jobs that a rewrite of the append-only file writes, and the log holds the
+//! later changes. A compaction rewrites one segment, a file of spilled job bodies. All sizes are in bytes.
 
 use crate::disk::Capacity;
 use crate::engine::{DiskBudget, Footprint};
@@ -33,6 +36,8 @@ pub(super) struct Usage {
     pub(super) disk: Capacity,
     /// The size of the base and the logs.
     pub(super) files: u64,
+    /// The estimated size of a base written now (`base`), and of the records that finish all jobs
+    /// (`to_drain`).
     pub(super) jobs: Footprint,
     /// The space needed to compact one segment.
     pub(super) compaction: u64,
@@ -52,8 +57,9 @@ impl Usage {
         self.jobs.to_drain.saturating_add(self.jobs.base / 8 + self.margin())
     }
 
+    /// Returns how much must be free for new jobs to be accepted.
     pub(super) fn reserve(&self) -> u64 {
-        // The second base covers the growth of the jobs. See `budget`.
+        // One base is for the rewrite. The second covers the growth of the jobs, which `budget` allows.
         self.log_allowance().saturating_add(2 * self.jobs.base + self.compaction)
     }
 
@@ -64,10 +70,12 @@ impl Usage {
         DiskBudget {
             is_low: level == Level::Low,
             left: self.disk.free.saturating_sub(needed),
+            // Successors, such as dead letters, are jobs that must be created for another job to end.
             for_successors: self.jobs.base / 2,
         }
     }
 
+    /// Classifies the free space. Leaving `Low` takes some extra space, so that the level does not flap.
     pub(super) fn level(&self, before: Level) -> Level {
         let hysteresis = if before == Level::Low { self.margin() / 4 } else { 0 };
         match self.disk.free {

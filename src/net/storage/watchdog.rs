@@ -25,10 +25,12 @@ impl Watchdog {
     pub fn check(&mut self, submitted: u64, done: u64, allowance: Millis, now: UnixMillis) {
         self.0 = match self.0 {
             Some(Watch { goal, time_left, checked_at }) if done < goal => {
+                // The goal is not reached yet. Count the time since the last check, but not a long gap.
                 let elapsed = now.since(checked_at).0.min(2 * PERIOD.0);
                 Some(Watch { goal, time_left: Millis(time_left.0.saturating_sub(elapsed)), checked_at: now })
             }
             _ => {
+                // Start timing the work that is unfinished now, if there is any.
                 (done < submitted).then_some(Watch { goal: submitted, time_left: allowance, checked_at: now })
             }
         };

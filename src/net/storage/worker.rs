@@ -40,6 +40,7 @@ impl<Task: Send + 'static, Report: Send + 'static> Worker<Task, Report> {
         self.is_busy
     }
 
+    /// Starts a task. The report of the previous one must have been taken.
     pub(super) fn submit(&mut self, task: Task) {
         assert!(!std::mem::replace(&mut self.is_busy, true), "one task after the other");
         self.tasks.send(task).unwrap_or_else(|_| unreachable!("the thread runs until its tasks end"));

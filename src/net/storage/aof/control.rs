@@ -1,4 +1,8 @@
 //! Operator control of the append-only file (AOF): turning it on and off, synchronous rewrites, and shutdown.
+//!
+//! The AOF consists of a base, which is a snapshot of all jobs, and numbered logs of the later changes. A
+//! rewrite replaces them with a new base and log. Segments are the files beside them that hold spilled job
+//! bodies.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -85,6 +89,7 @@ impl Storage {
             return Ok(stays.then_some(Persistence::On));
         }
         let (now, waker) = (reactor.now(), reactor.waker());
+        // This block releases the lock again, because `OpenFile::turn_on` takes it itself.
         {
             let (files, names) = self.aof_location(engine, config)?;
             let _lock = lock(&files, &names)?;
@@ -104,6 +109,7 @@ impl Storage {
         let all_written = self.aof.file.take()?.stop();
         self.note_known_files(engine, config);
         if !all_written {
+            // The held messages would confirm records that are lost.
             self.aof.held_messages.iter_mut().for_each(VecDeque::clear);
         }
         Some(all_written)
@@ -124,6 +130,7 @@ impl Storage {
         let number = chain.logs.last().map_or(1, |last| last + 1);
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
         rewriter.allow_references(engine.segments().exist());
+        // Each file gets its own header, with its own random salt.
         let (log, base) = (origin(engine.me(), now)?, origin(engine.me(), now)?);
         if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base) {
             // Remove the partial file: the disk may be full, and the AOF needs space when it is turned on again.
@@ -156,6 +163,11 @@ impl Storage {
     /// Detects that the wall clock was set, and if so requests a rewrite and returns true. Records use wall-clock
     /// times, because the next process starts from the wall clock. With outdated times it would expire jobs early or
     /// keep them too long.
+    /// Detects that the wall clock was set, and if so requests a rewrite and returns true. `ahead` is how
+    /// many milliseconds the wall clock is ahead of the engine's time.
+    ///
+    /// Records use wall-clock times, because the next process starts from the wall clock. With outdated times
+    /// it would expire jobs early or keep them too long.
     pub(in crate::net) fn follow_wall_clock(&mut self, ahead: i64) -> bool {
         let moved = ahead.abs_diff(self.aof.wall_ahead);
         if moved < MAX_CLOCK_DRIFT_MILLIS || self.aof.load.is_some() {
@@ -180,6 +192,7 @@ impl Storage {
     }
 }
 
+/// Writes an empty log and a base with all of the engine's jobs, both with this `number`.
 fn write_all_files(
     engine: &Engine,
     rewriter: &mut Rewriter<OsFiles>,

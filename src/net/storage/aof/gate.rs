@@ -1,10 +1,15 @@
-//! Appends each engine step's records to the AOF, and holds messages to other nodes until `hold.rs` allows them.
+//! Appends the engine's records to the append-only file (AOF), and holds messages to other nodes until those
+//! records are safe.
 //!
-//! Records go to the writer thread at the end of an iteration, unless no step of it has sent anything. Those wait
-//! briefly for the next write, because waking the writer costs several system calls.
+//! A step is the engine's handling of one input, and an iteration of the event loop runs many steps. A `Hold`
+//! (`hold.rs`) says what the output of a step waits for: a byte position in the AOF (`Seq`), a numbered
+//! change to the node table, or both.
 //!
-//! Held messages are in separate queues, so that one that waits for a sync or for the node table does not block those
-//! that wait only for what `appendfsync` requires.
+//! Records normally go to the writer thread at the end of the iteration. Records that no reply or message
+//! follows wait briefly for the next write, because waking the writer costs several system calls.
+//!
+//! Held messages are in separate queues, so that a message that waits for a sync or for the node table does
+//! not block those that wait only for what `appendfsync` requires.
 
 use super::{Aof, OpenFile};
 use crate::aof::{Seq, SyncPolicy};
@@ -20,6 +25,8 @@ use std::collections::VecDeque;
 /// How long records that no reply or message follows may wait for the next write, and how many bytes of them.
 const MAX_WRITE_DELAY: Millis = Millis(50);
 const MAX_DELAYED_BYTES: u64 = 64 << 10;
+/// A deadline that has always passed.
+const AT_ONCE: UnixMillis = UnixMillis(0);
 
 /// What a held message waits for. Indexes `Aof::held_messages`.
 #[derive(Clone, Copy)]
@@ -45,6 +52,7 @@ impl Aof {
     /// other nodes but does not make this node look dead.
     pub(in crate::net::storage) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
         let held = HeldMessage { hold, to, message: message.to_static() };
+        // `table` is the number of the awaited change to the node table, or 0 for none.
         let held_for = if hold.table() > 0 {
             HeldFor::NodeTable
         } else if hold.needs_sync() {
@@ -63,6 +71,11 @@ impl Aof {
 
     /// Releases the transfers of at-least-once jobs when the disk starts failing, since later transfers will not wait
     /// either. If their records are lost, the jobs are only delivered again.
+    /// Lets the transfers of at-least-once jobs go when the disk starts failing, since later transfers will
+    /// not wait either. If their records are lost, the jobs are only delivered again.
+    ///
+    /// The transfers move to the front of their queue, with a hold that a failing disk lifts
+    /// (`Hold::of_ends`). The next `release_messages` sends them, except under `appendfsync always`.
     pub(super) fn release_transfers(&mut self) {
         let is_transfer = |held: &HeldMessage| Hold::is_lifted_by_failure(&held.message);
         let (transfers, others): (VecDeque<_>, VecDeque<_>) =
@@ -81,6 +94,7 @@ impl OpenFile {
             self.disk.write(self.journal.buffer());
         }
         let wanted = std::mem::take(&mut self.sync_wanted);
+        // Under `always` the writer syncs without being asked.
         if wanted > self.disk.durable() && self.policy != SyncPolicy::Always {
             self.disk.want_sync(wanted);
         }
@@ -119,13 +133,16 @@ impl Storage {
         let Some(file) = self.aof.file.as_mut() else { return Hold::NONE };
         file.journal.append_step(effects.appended_parts());
         let position = file.journal.seq();
-        if position > file.submitted && !effects.iter().as_slice().is_empty() {
-            file.submit_by = Some(UnixMillis(0));
+        let has_output = !effects.iter().as_slice().is_empty();
+        if position > file.submitted && has_output {
+            file.submit_by = Some(AT_ONCE);
         }
         let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
         if hold.needs_sync() {
             file.sync_wanted = position;
         }
+        // Losing the end of a job only causes another delivery, so such a step gets the weaker hold that a
+        // failing disk lifts.
         if effects.only_ends_jobs() { hold.of_ends() } else { hold }
     }
 
@@ -139,11 +156,15 @@ impl Storage {
     /// Hands the records to the writer at the end of an iteration, unless they can wait for the next write.
     pub(in crate::net) fn submit_due_records(&mut self, now: UnixMillis) {
         let Some(file) = &mut self.aof.file else { return };
-        let delayed = file.journal.seq().0 - file.submitted.0;
-        let may_wait = (1..MAX_DELAYED_BYTES).contains(&delayed) && file.sync_wanted == Seq(0);
-        if !may_wait || *file.submit_by.get_or_insert(now + MAX_WRITE_DELAY) <= now {
-            file.submit();
+        let delayed_bytes = file.journal.seq().0 - file.submitted.0;
+        let needs_sync = file.sync_wanted != Seq(0);
+        if (1..MAX_DELAYED_BYTES).contains(&delayed_bytes) && !needs_sync {
+            let deadline = *file.submit_by.get_or_insert(now + MAX_WRITE_DELAY);
+            if now < deadline {
+                return;
+            }
         }
+        file.submit();
     }
 
     pub(in crate::net::storage) fn next_submission(&self) -> Option<UnixMillis> {
@@ -151,6 +172,8 @@ impl Storage {
     }
 
     /// Whether output with this hold may be sent.
+    /// Whether output with this hold may be sent. A change to the node table is settled once it is saved, or
+    /// once the failure to save it has been reported.
     pub(in crate::net) fn allows(&self, hold: Hold) -> bool {
         hold.table() <= self.nodes.settled()
             && self.aof.file.as_ref().is_none_or(|file| file.progress().allows(hold))
@@ -188,6 +211,7 @@ impl Storage {
         };
         for held in &mut self.aof.held_messages {
             while let Some(HeldMessage { to, message, .. }) = held.pop_front_if(is_due) {
+                // Drop the confirmation of a replica that this node has given away while the message waited.
                 if !engine.is_withdrawn(&message) {
                     peers.send(to, &header, &message, cx);
                 }

@@ -19,7 +19,9 @@ const SYNC_TIMEOUT: Millis = Millis(6000);
 pub(super) struct WriterHealth {
     /// The error that the writer has reported.
     error: Option<Failure>,
+    /// Times the records until they are as durable as `appendfsync` requires.
     writes: Watchdog,
+    /// Times the background sync of `appendfsync everysec`.
     syncs: Watchdog,
 }
 
@@ -49,6 +51,7 @@ impl OpenFile {
             let allowance =
                 Millis(WRITE_TIMEOUT.0 + submitted.saturating_sub(safe) / SLOWEST_BYTES_PER_MILLI);
             self.health.writes.check(submitted, safe, allowance, now);
+            // Only `everysec` has a background sync. Under the other policies this watchdog sees no backlog.
             let synced =
                 if self.policy == SyncPolicy::EverySecond { progress.durable } else { progress.written };
             self.health.syncs.check(progress.written.0, synced.0, SYNC_TIMEOUT, now);
@@ -56,6 +59,8 @@ impl OpenFile {
         (has_news || was_stalled != self.health.writes.is_overdue()) && self.adopt_failure()
     }
 
+    /// Sets `failure` from the writer's error or an overdue write. Returns true if failing has begun or
+    /// ended.
     #[cold]
     fn adopt_failure(&mut self) -> bool {
         let timed_out =
@@ -83,7 +88,10 @@ impl Storage {
     #[inline]
     pub(in crate::net) fn update_health(&mut self, now: UnixMillis) -> Option<bool> {
         let file = self.aof.file.as_mut()?;
-        let is_failing = file.update_health(now).then_some(file.failure.is_some())?;
+        if !file.update_health(now) {
+            return None;
+        }
+        let is_failing = file.failure.is_some();
         if is_failing {
             self.aof.release_transfers();
         }

@@ -1,5 +1,9 @@
 //! Loads the AOF at startup. Loading runs in time slices, between which the event loop answers clients that the node is
 //! still loading.
+//!
+//! `Load::open` locks the files, the event loop calls `load_slice` until all records are read, and
+//! `finish_loading` starts writing. Records may refer to job bodies in segment files, to which bodies spill
+//! when memory is short.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,10 +35,14 @@ pub(crate) struct Load {
     loader: Loader<OsFiles>,
     files: OsFiles,
     names: Names,
+    /// Whether the first slice has run, which reports the existing segments to the engine.
     has_begun: bool,
     /// Whether an emptied segment has lost bodies of jobs that may not have ended.
+    /// Whether a segment was found empty without the marker that says that its jobs had ended.
     has_lost_bodies: bool,
     /// Declared before `lock`, so that it is dropped first.
+    /// Spills bodies during the load, if that is enabled. Declared before `lock`, so that its files are
+    /// deleted while the lock is still held.
     spill: Option<LoadSpill>,
     lock: Lock,
     started: UnixMillis,
@@ -94,6 +102,7 @@ impl Load {
         Loading { started: self.started, total_bytes: summary.bytes, loaded_bytes: summary.bytes_read }
     }
 
+    /// Loads records into the engine for one time slice.
     fn slice(&mut self, engine: &mut Engine) -> Result<Step, LoadError> {
         let begin = Instant::now();
         while begin.elapsed() < SLICE {
@@ -125,6 +134,7 @@ impl Load {
         summary.damage_count > 0 || !summary.tails.is_empty() || self.has_lost_bodies
     }
 
+    /// Fails if a segment to which the loaded jobs refer is missing or wrong.
     fn check_segments(&self, engine: &Engine) -> Result<(), AofError> {
         let is_new = |number| self.spill.as_ref().is_some_and(|spill| spill.has_made(number));
         segments::check(&mut self.files.clone(), &self.names, engine, is_new)
@@ -203,6 +213,7 @@ impl Storage {
         Ok(incomplete)
     }
 
+    /// Opens the loaded AOF for appending, and requests a rewrite if the load has made one necessary.
     fn continue_writing(
         &mut self,
         load: Load,
@@ -224,6 +235,7 @@ impl Storage {
         }
         let policy = policy(config.appendfsync);
         let mut file = OpenFile::start(ready, load.files, policy, load.lock, reactor.waker())?;
+        // The files may still refer to segments that the engine considers unused. Keep those until a rewrite.
         let has_skipped = engine.segments_mut().take_skipped_references();
         if (has_skipped || is_damaged) && engine.segments().exist() {
             file.keeps_segments = true;

@@ -18,6 +18,7 @@ pub(super) struct LoadSpill {
     limits: SpillLimits,
     /// Whether memory has been low. Until then nothing spills, so that an ordinary restart writes no segment.
     has_begun: bool,
+    /// The numbers of the segments that this load has written and not deleted.
     made: BTreeSet<u32>,
     written_bytes: u64,
 }
@@ -43,6 +44,7 @@ impl LoadSpill {
         while let Some(segment) = engine.segments_mut().spill_while_loading() {
             self.remove_unused(engine);
             let is_written = self.write(&segment, engine);
+            // `None` reports a failed write. The empty list says that the segment lacks none of its bodies.
             engine.segments_mut().set_written(now, segment.number(), is_written.then(Vec::new));
         }
     }
@@ -58,6 +60,8 @@ impl LoadSpill {
         }
     }
 
+    /// Writes a segment, unless that would take disk space reserved for the AOF. Returns whether it was
+    /// written.
     fn write(&mut self, segment: &NewSegment, engine: &Engine) -> bool {
         if let Some(disk) = self.files.capacity() {
             let (jobs, compaction) = (engine.segments().footprint(), self.limits.segment_bytes);

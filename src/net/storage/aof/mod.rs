@@ -3,6 +3,10 @@
 //!
 //! The loop blocks on the disk only to turn the AOF on or off (BGREWRITEAOF does both while it is off), for DEBUG
 //! LOADAOF, and at shutdown.
+//!
+//! The AOF consists of a base, which is a snapshot of all jobs, and logs of the later changes. A rewrite
+//! replaces them with a new base and log. Records may refer to segments, the files that hold spilled job
+//! bodies. A position (`Seq`) counts the bytes appended since the AOF was opened.
 
 mod control;
 mod gate;
@@ -64,14 +68,18 @@ pub(crate) struct Aof {
 
 /// An AOF that is open for writing.
 pub(in crate::net) struct OpenFile {
+    /// The handle to the threads that write the files.
     disk: Disk<OsFiles>,
+    /// Encodes records, and buffers them until they are passed to the writer thread.
     journal: Journal,
     policy: SyncPolicy,
     /// The last position that was passed to the writer thread.
     submitted: Seq,
     /// When the later records must be passed to it.
+    /// When the records after `submitted` must be passed to the writer thread.
     submit_by: Option<UnixMillis>,
     /// The position up to which a sync is needed, whatever the policy.
+    /// The position up to which a sync is needed, whatever the policy. 0 if none is.
     sync_wanted: Seq,
     /// The position up to which a sync was requested so that segments can be deleted.
     sync_asked: Seq,
@@ -92,6 +100,7 @@ pub(in crate::net) struct OpenFile {
     /// The number of damaged regions found when loading, and the bytes cut from truncated files.
     load_damages: u64,
     load_cut_bytes: u64,
+    /// The free space of the disk, as last measured.
     space: Space,
 }
 

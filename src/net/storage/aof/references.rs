@@ -12,6 +12,7 @@ pub(in crate::net) enum References {
     Allowed,
     /// Allowed as soon as a rewrite has started a log in the format that supports references.
     Soon,
+    /// The AOF is off or temporary, or the rewrite to that format has just failed.
     Impossible,
 }
 
@@ -24,6 +25,8 @@ impl Aof {
 
 impl OpenFile {
     /// Whether the files will release every reference that the engine has released. If not, the next base will.
+    /// Whether a segment that the engine no longer uses is also unused according to the AOF's records, so
+    /// that it can be deleted. If not, that holds again after the next rewrite.
     pub(in crate::net::storage) fn has_all_releases(&self) -> bool {
         !self.awaits_base && !self.keeps_segments
     }
@@ -43,6 +46,7 @@ impl OpenFile {
     pub(in crate::net::storage) fn await_durable(&mut self, position: Seq) -> bool {
         self.disk.await_progress();
         let is_durable = self.failure.is_none() && self.disk.durable() >= position;
+        // Under `appendfsync no` the writer never syncs by itself, so request one sync for this position.
         if !is_durable && self.policy == SyncPolicy::No && self.sync_asked < position {
             self.sync_asked = position;
             self.sync_wanted = self.sync_wanted.max(position);
@@ -60,6 +64,7 @@ impl Storage {
             Some(file) if file.rewrites.running().is_some_and(|running| running.allows_references) => {
                 References::Soon
             }
+            // `once` marks an AOF that is on only for a single rewrite.
             Some(file) if !file.once => {
                 let has_failed = file.rewrites.is_backing_off(now);
                 file.rewrites.ask();

@@ -2,6 +2,10 @@
 //!
 //! A rewrite first switches to a new log. It then walks all jobs and writes them to a new base, which replaces the
 //! older files. A helper thread does the disk I/O.
+//!
+//! A log holds changes, and a base is a snapshot of all jobs. Records are dead if a new base would not need
+//! them. The stages are `begin_rewrite`, `switch` once the helper has created the log, `continue_rewrite` for
+//! each slice of the walk, `finish_base_once_log_is_durable`, and `finished`.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -42,18 +46,24 @@ const IDLE_CHECK_INTERVAL: Millis = Millis(1000);
 /// The schedule and history of rewrites.
 #[derive(Debug)]
 pub(super) struct Rewrites {
+    /// The number in the names of the next log and base.
     next_number: u64,
     running: Option<Rewrite>,
+    /// Whether a rewrite is requested and has not begun.
     asked: bool,
+    /// The size of all files after the last rewrite or load, from which growth is measured.
     base_size: u64,
+    /// How many seconds the last successful rewrite took.
     last_took: Option<u64>,
     last_failed: bool,
+    /// The earliest time at which the next rewrite may begin.
     not_before: UnixMillis,
     retry_delay: Millis,
     /// The size of the last base that this process wrote, and the accounted bytes of the jobs in it.
     calibration: (u64, u64),
     /// Files up to this size are not rewritten automatically.
     min_size: u64,
+    /// When a rewrite was last considered.
     checked_at: UnixMillis,
 }
 
@@ -75,6 +85,7 @@ pub(crate) struct Rewrite {
     walk: Option<(Walk, BaseFrames)>,
     /// The end of the log when the walk finished. Set until the log is durable up to there.
     awaits_log: Option<Seq>,
+    /// The frames of the base that have not been passed to the helper thread yet.
     bytes: Vec<u8>,
     /// How many bytes of the base were passed to the helper thread.
     handed_over: u64,
@@ -185,6 +196,7 @@ impl Rewrite {
 /// Returns a slight overestimate of the accounted bytes that a rewrite would store.
 fn live_bytes(engine: &Engine) -> u64 {
     let used = engine.memory_use();
+    // The buffers of links (`shell`) and the blocked clients (`waiters`) are not stored.
     used.total() - used.shell - used.waiters
 }
 
@@ -196,6 +208,7 @@ impl OpenFile {
         // The log grows with spilled bodies but the base does not, so a growth threshold alone would start one rewrite
         // after another.
         let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
+        // A percentage of 0 turns automatic rewrites off.
         rewrites.min_size =
             if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0.max(beside_segments) };
         rewrites.checked_at = now;
@@ -227,6 +240,7 @@ impl OpenFile {
             && engine.segments().are_bodies_worth_sharing();
     }
 
+    /// Starts a rewrite, or postpones it while an earlier log switch is still pending.
     fn begin_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
         let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
         let (rewrites, shares_bodies) = (&mut self.rewrites, engine.segments().are_bodies_worth_sharing());
@@ -242,6 +256,7 @@ impl OpenFile {
         };
         let number = rewrites.next_number - u64::from(reuses_log);
         rewrites.asked = false;
+        // Called only to record the estimate of the base, which is compared with its real size afterwards.
         self.space.corrected(engine.segments().footprint().base, false);
         // Without segments and shared bodies the files return to the format that earlier releases read.
         let allows_references = engine.segments().exist() || shares_bodies;
@@ -282,6 +297,7 @@ impl OpenFile {
             self.disk.switch(log);
             self.journal.switch(running.log_salt, HEADER_LEN as u64);
         } else {
+            // The overlap lets the new log be written before the old one is durable.
             self.disk.switch_with(log, Some(self.journal.switch_with_overlap(running.log_salt)));
         }
         self.journal.share_bodies(running.shares_bodies);
@@ -308,6 +324,8 @@ impl OpenFile {
         }
     }
 
+    /// Records that a base of `size` bytes has replaced the old files. `live` is the accounted bytes of the
+    /// jobs.
     fn finished(&mut self, size: u64, live: u64, now: UnixMillis) {
         let Some(running) = self.rewrites.running.take() else { return };
         let took = now.since(running.began);
@@ -331,6 +349,7 @@ impl OpenFile {
     fn rewrite_failed(&mut self, failure: &Failure, now: UnixMillis) {
         tracing::error!(call = failure.call, reason = failure.reason, "Background AOF rewrite failed");
         self.rewrites.failed(now);
+        // Retry if the AOF depends on a new base: it lacks jobs, keeps unused segments, or cannot be written.
         // If the disk is full, `space.rs` requests the rewrite once a base fits.
         if !self.has_all_releases() || (self.failure.is_some() && !self.is_out_of_space()) {
             self.rewrites.ask();

@@ -46,6 +46,7 @@ pub(super) fn check(
     let mut reader = SegmentReader::default();
     let faulty = |at| Some((at, reader.fault(files, names, at)?));
     let faults: Vec<_> = engine.segments().last_bodies().filter_map(faulty).collect();
+    // A fault in a segment that this load has written means that the original with its number is missing.
     let replaced = faults.iter().map(|(at, _)| at.segment).filter(|number| is_new(*number));
     let missing: BTreeSet<u32> = engine.segments().missing().chain(replaced).collect();
     if let Some(first) = missing.first() {

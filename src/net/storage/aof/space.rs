@@ -3,6 +3,10 @@
 //!
 //! The ballast is space that is preallocated in the lock file. If another program fills the disk, freeing it makes
 //! space for the small base of a drained node.
+//!
+//! A base is the snapshot of all jobs that a rewrite writes, and the log holds the later changes. `measure`
+//! asks the gauge thread for the free space, `take_reading` collects its answer, and `act_on` decides what
+//! follows.
 
 use std::io;
 use std::io::ErrorKind;
@@ -32,9 +36,12 @@ pub(super) struct Space {
     gauge: Gauge,
     /// The first reading, which is taken when the file is opened.
     first: Option<Reading>,
+    /// The progress of the files when the latest measurement began.
     written: Written,
+    /// How many rewrites have finished.
     rewrites: u64,
     level: Level,
+    /// How many bytes must stay free, as of the last measurement.
     reserve: u64,
     /// `None` before the first measurement, and if the file system does not report it.
     free: Option<u64>,
@@ -96,8 +103,10 @@ impl Space {
     /// Records an estimate of the base, and returns it corrected by the error of the last rewrite.
     pub(super) fn corrected(&mut self, estimate: u64, is_rewriting: bool) -> u64 {
         self.highest_estimate = if is_rewriting { self.highest_estimate.max(estimate) } else { estimate };
-        let (excess, then) = self.underestimate;
-        estimate + (u128::from(excess) * u128::from(estimate.min(then)) / u128::from(then)) as u64
+        // Add the last excess, scaled down if the estimate has shrunk since then.
+        let (excess, last_estimate) = self.underestimate;
+        let scaled = u128::from(excess) * u128::from(estimate.min(last_estimate)) / u128::from(last_estimate);
+        estimate + scaled as u64
     }
 
     /// Records the size of a finished base, and schedules a measurement.
@@ -126,6 +135,8 @@ impl OpenFile {
         self.space.level == Level::Low
     }
 
+    /// Combines a measurement with the pending writes and the engine's estimates. A file system that reports
+    /// no capacity counts as unlimited (`u64::MAX`).
     fn usage(&mut self, engine: &Engine, capacity: Option<Capacity>) -> Usage {
         // A failing log will not be written any further, because a new base replaces the records that it lacks.
         let unwritten = if self.failure.is_some() {
@@ -168,6 +179,8 @@ impl OpenFile {
         }
     }
 
+    /// Applies a measurement: updates the level and the engine's disk budget, schedules the next measurement,
+    /// and decides on the ballast and on a rewrite.
     #[cold]
     fn act_on(&mut self, capacity: Option<Capacity>, engine: &mut Engine, now: UnixMillis) {
         let usage = self.usage(engine, capacity);
@@ -192,9 +205,11 @@ impl OpenFile {
             // A new log helps against a limit on the size of files even if no record is dead.
             let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();
             self.space.ballast_change = self.ballast_change(&usage, is_useful || self.rewrites.is_asked());
+            // The ballast changes only with a measurement, so take the next one at once.
             if self.space.ballast_change == Some(BallastChange::Free) || is_first {
                 self.space.measure_at = now;
             }
+            // If the ballast is about to be freed, the next measurement requests the rewrite.
             if self.space.ballast_change != Some(BallastChange::Free)
                 && (is_useful || self.keeps_segments)
                 && usage.fits_base(0)
@@ -204,6 +219,8 @@ impl OpenFile {
         }
     }
 
+    /// Frees the ballast if that lets a wanted base fit or unblocks workers. Allocates it when there is ample
+    /// space.
     fn ballast_change(&self, usage: &Usage, wants_rewrite: bool) -> Option<BallastChange> {
         let is_lacking = !usage.fits_base(0) || self.is_out_of_space();
         let completes_base = wants_rewrite && is_lacking && usage.fits_base(usage.ballast());

@@ -1,5 +1,8 @@
 //! Protects the AOF files of an earlier run that this process has not loaded. It warns about them at startup, and
 //! renames them instead of overwriting them.
+//!
+//! `names.rc1()` is the plain `appendfilename`, which was the only file in Disque 1.0 RC1. The names of all
+//! other files derive from it.
 
 use std::path::PathBuf;
 
@@ -22,7 +25,8 @@ fn files_with_records(files: &mut OsFiles, names: &Names) -> Result<Records, Aof
         let file = files.open(&name).map_err(AofError::Io)?;
         let size = files.size(&file).map_err(AofError::Io)?;
         // A file of Disque 1.0 RC1 has no header. A log in our format that has only its header counts as absent.
-        if size > if name == names.rc1() { 0 } else { HEADER_LEN as u64 } {
+        let empty_size = if name == names.rc1() { 0 } else { HEADER_LEN as u64 };
+        if size > empty_size {
             found.push((files.path(&name), size));
         }
     }
@@ -75,6 +79,7 @@ impl Storage {
             return Ok(());
         }
         let kept = kept_name(&names, now);
+        // The segments with spilled bodies that this process uses must keep their names.
         let is_ours = |name: &String| {
             names.segment_number(name).is_some_and(|number| engine.segments().contains(number))
         };

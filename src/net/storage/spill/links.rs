@@ -1,8 +1,8 @@
-//! Messages to other nodes that wait for spilled bodies.
+//! Messages to other nodes that wait for spilled job bodies to be read from disk.
 //!
-//! Later messages about jobs wait behind them, because the protocol relies on their order. Gossip does not wait, so
-//! that a slow disk does not look like a failed node. A link is closed if a body cannot be read in time, because peers
-//! recover from a lost link but not from one missing message.
+//! Later messages about jobs wait behind them, because the protocol relies on their order. Gossip does not
+//! wait, so that a slow disk does not look like a failed node. A link is closed if a body cannot be read in
+//! time, because peers recover from a lost link but not from one missing message.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,6 +26,7 @@ struct Waiting {
     since: UnixMillis,
 }
 
+/// The waiting messages of each outgoing link, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingMessages(BTreeMap<LinkId, VecDeque<Waiting>>);
 
@@ -39,6 +40,7 @@ impl WaitingMessages {
         hold: Hold,
         now: UnixMillis,
     ) -> bool {
+        // Jobs travel only on outgoing links.
         let SendTo::Own(link) = to else { return false };
         // Collect the missing bodies before building the message. A read that completes in between is then just filled
         // in twice.
@@ -46,6 +48,7 @@ impl WaitingMessages {
         if bodies.is_empty() && (!self.0.contains_key(&link) || is_gossip(outgoing)) {
             return false;
         }
+        // Only a promise, such as the confirmation of a replica, also waits for the AOF.
         let hold = Some(hold).filter(|hold| !hold.is_none() && outgoing.is_promise());
         let message = effects.message(outgoing).to_static();
         self.0.entry(link).or_default().push_back(Waiting { message, bodies, hold, since: now });
@@ -99,6 +102,8 @@ impl Storage {
                 message.fill_bodies(&bodies);
                 match hold {
                     Some(hold) => self.aof.hold_back(hold, SendTo::Own(*link), &message),
+                    // Drop the confirmation of a replica that this node has given away while the message
+                    // waited.
                     None if engine.is_withdrawn(&message) => {}
                     None => peers.send(SendTo::Own(*link), &header, &message, cx),
                 }

@@ -5,6 +5,9 @@
 //! * `reads.rs`: bodies for replies and for the engine, and reads that fail;
 //! * `links.rs`: messages to other nodes that wait for their bodies;
 //! * `reclaim.rs`: deleting segments.
+//!
+//! A job's body spills when memory is short: it moves to a numbered segment file, and the records of the
+//! append-only file (AOF) refer to it there.
 
 mod links;
 mod reads;
@@ -60,6 +63,7 @@ impl Spill {
         engine: &mut Engine,
         waker: &Arc<Waker>,
     ) -> Result<(), AofError> {
+        // No segment ties the node to its previous location, so start afresh with the files found here.
         if !engine.segments().exist() {
             self.disk = None;
             for (number, size) in
@@ -82,6 +86,7 @@ impl Spill {
         self.start_disk(waker).map(drop)
     }
 
+    /// Returns the handle to the segment threads, and starts them if they are not running.
     fn start_disk(&mut self, waker: &Arc<Waker>) -> io::Result<&SegmentDisk> {
         let disk = match self.disk.take() {
             Some(disk) => disk,
@@ -125,7 +130,8 @@ impl Storage {
             match report {
                 SegmentResult::Written { number, size, result: Ok(unmoved) } => {
                     // Trim the heap each time another `maxmemory` bytes of bodies were written.
-                    if self.spill.writes.written(number, size, unmoved) % config.maxmemory.0.max(1) < size {
+                    let total = self.spill.writes.written(number, size, unmoved);
+                    if total % config.maxmemory.0.max(1) < size {
                         trimmer.give_back_gaps(resident_bytes(), engine.memory_use().total());
                     }
                 }
@@ -141,7 +147,9 @@ impl Storage {
 
     /// Returns the next deadline for segment work that no thread will wake the loop for.
     pub(super) fn next_spill_deadline(&self, engine: &Engine) -> Option<UnixMillis> {
-        self.spill.place.as_ref().filter(|_| self.aof.load.is_none())?;
+        if !self.can_spill() {
+            return None;
+        }
         let Spill { reads, messages, reclaim, .. } = &self.spill;
         [
             engine.segments().next_work(),
@@ -154,6 +162,7 @@ impl Storage {
         .min()
     }
 
+    /// Returns whether bodies can spill. A failed write counts only while there is still something to write.
     pub(in crate::net) fn spill_state(&self, engine: &Engine, config: &Configuration) -> SpillState {
         let is_on = config.appendonly && config.spill_max_bytes.0 > 0 && config.maxmemory.0 > 0;
         match self.spill.writes.failure {

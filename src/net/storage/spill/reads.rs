@@ -2,6 +2,10 @@
 //!
 //! A body in the page cache is read at once. Other reads go to the threads, and only the connection that needs the body
 //! waits. A reply cannot be retracted, so a connection whose body cannot be read is closed.
+//!
+//! A spilled body lies in a segment file instead of in memory. A fetch is work of the engine that resumes
+//! once its bodies are read. The event loop calls `begin_reads` after an engine step, and later
+//! `take_finished_reads` and `take_complete_fetches`.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +27,8 @@ pub(crate) struct Reads {
     fetches: Vec<Fetch>,
     /// Whether a fetch may have completed.
     has_news: bool,
+    /// For INFO: all reads, those served by the page cache, those that failed, and the corrupt bodies
+    /// dropped.
     total: u64,
     cached: u64,
     errors: u64,
@@ -30,10 +36,12 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
+    /// Whether a read from this segment is pending, so that the segment must not be deleted.
     pub(super) fn needs(&self, segment: u32) -> bool {
         self.pending.contains_key(&segment)
     }
 
+    /// Returns time 0, which means at once, if a fetch may have completed.
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         self.has_news.then_some(UnixMillis(0))
     }
@@ -71,6 +79,7 @@ impl Storage {
                 disk.read(waiting, is_urgent);
             }
         };
+        // The step's own reads are urgent if a client waits for a reply.
         begin(effects.pending_bodies(), effects.iter().any(|effect| matches!(effect, Effect::Reply { .. })));
         fetches.iter().for_each(|fetch| begin(&fetch.bodies, false));
         reads.has_news |= !fetches.is_empty();

@@ -1,4 +1,7 @@
 //! Deletes the segments that nothing refers to any more, once the AOF records that released them are durable.
+//!
+//! A segment is a file of spilled job bodies. Deleting one before those records are durable would leave the
+//! AOF referring to a missing file after a crash.
 
 use crate::aof::Seq;
 use crate::disk::SegmentTask;
@@ -30,6 +33,7 @@ impl Reclaim {
 }
 
 impl Storage {
+    /// Hands unused segments to the thread that frees them, one batch at a time.
     pub(in crate::net) fn reclaim_segments(&mut self, engine: &Engine, now: UnixMillis) {
         let reclaim = &mut self.spill.reclaim;
         reclaim.retry_at.take_if(|at| *at <= now);
@@ -39,6 +43,7 @@ impl Storage {
         {
             return;
         }
+        // Unless the AOF records every release (`has_all_releases`), segments can at most be emptied.
         let Some(file) =
             self.aof.file.as_mut().filter(|file| file.has_all_releases() || file.must_empty_segments())
         else {
@@ -46,6 +51,7 @@ impl Storage {
         };
         let is_idle = |number: &u32| !self.spill.reads.needs(*number);
         let task = if file.must_empty_segments() {
+            // The disk is too full to wait for records. Empty the segments whose jobs have all ended.
             SegmentTask::Empty(engine.segments().finished().filter(is_idle).collect())
         } else {
             let (numbers, position) =
@@ -66,6 +72,8 @@ impl Storage {
         }
     }
 
+    /// Reports the new sizes of freed segments to the engine, with `None` for a deleted one. Schedules a
+    /// retry if some of the batch are missing from `sizes`.
     pub(super) fn segments_freed(
         &mut self,
         sizes: &[(u32, Option<u64>)],

@@ -1,4 +1,8 @@
 //! Writing the segments that the engine has built, and making producers wait while the disk is behind.
+//!
+//! A segment is a file to which job bodies spill when memory is short. It goes through `add_segment`,
+//! `write_segments`, `Writes::written` and `take_durable_segments`. A compaction is a segment that collects
+//! the remaining bodies of older ones, and `Unmoved` lists those that could not be read for it.
 
 use std::sync::Arc;
 
@@ -22,6 +26,7 @@ pub(in crate::net) struct Writes {
     durable: Vec<(u32, Unmoved)>,
     /// Why the last segment was not written.
     pub(super) failure: Option<SpillState>,
+    /// Whether commands that add jobs wait for the disk.
     pub(super) throttles: bool,
     pub(super) written_bytes: u64,
 }
@@ -47,6 +52,7 @@ impl Writes {
 impl Storage {
     /// Passes the spill limits to the engine. Nothing spills while the AOF is off or failing.
     pub(in crate::net) fn set_spill_limits(&self, engine: &mut Engine, config: &Configuration) {
+        // If spilling is turned off, the existing segments are still compacted.
         let limits = SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0)
             .or_else(|| engine.segments().exist().then(|| SpillLimits::only_compaction(config.maxmemory.0)));
         engine.segments_mut().set_limits(limits.filter(|_| self.aof.is_working()));
@@ -89,6 +95,7 @@ impl Storage {
         writes.failure =
             Some(if let NotWritten::NoSpace { .. } = why { SpillState::DiskFull } else { SpillState::Error });
         match why {
+            // Log at a limited rate.
             _ if self.spill.log.due(LogTopic::SegmentNotWritten, now).is_none() => {}
             NotWritten::NoSpace { free, reserve } => tracing::error!(
                 free = size_text(free),
@@ -118,7 +125,7 @@ impl Storage {
     /// Marks a durable segment for deletion, because no record may refer to it.
     pub(in crate::net) fn discard_segment(&mut self, number: u32, engine: &mut Engine) {
         self.spill.writes.failure = Some(SpillState::Error);
-        // Its size does not matter.
+        // Telling the engine that the file exists makes it an unused segment. The size does not matter.
         engine.segments_mut().set_size(number, Some(0));
     }
 }
