@@ -34,6 +34,7 @@ pub(in crate::net) struct OwnerStats<'a> {
 impl Telemetry {
     /// Brings the rates and the memory peak up to date before they are reported.
     pub(in crate::net) fn refresh(&mut self, engine: &Engine, now: UnixMillis) {
+        // This advances the clock of the per-second rates.
         self.traffic.turn(now);
         self.saw_memory(engine.memory_use().total());
     }
@@ -84,6 +85,7 @@ impl Telemetry {
     ) -> InfoSource<'a> {
         let (sys_micros, user_micros) = process::cpu_micros();
         let names: Vec<&str> = COMMANDS.iter().map(|spec| spec.name).collect();
+        // `counts` is in the order of `JobState::ALL`.
         let (counts, shortage) = (engine.job_counts(), engine.monitoring().replica_shortage());
         InfoSource {
             now,

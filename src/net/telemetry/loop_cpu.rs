@@ -17,7 +17,8 @@ impl LoopCpu {
     pub(in crate::net) fn iteration_ended(&mut self) {
         if let Some(previous) = &mut self.previous {
             let now = thread_cpu_time();
-            self.longest = self.longest.max(now.saturating_sub(std::mem::replace(previous, now)));
+            self.longest = self.longest.max(now.saturating_sub(*previous));
+            *previous = now;
         }
     }
 

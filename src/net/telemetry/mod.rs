@@ -25,6 +25,7 @@ pub(crate) struct Telemetry {
     traffic: Traffic,
     slowlog: Slowlog,
     latency: Latency,
+    /// The durations of event-loop iterations, in microseconds.
     turns: Histogram,
     loop_cpu: LoopCpu,
     log: LogFile,
@@ -35,6 +36,7 @@ pub(crate) struct Telemetry {
     next_memory_report: UnixMillis,
     /// Whether every command must be timed, because the thresholds are so low that even a fast command may exceed them.
     time_all: bool,
+    /// How many fast commands have run since the last one that was timed.
     sample: u32,
 }
 

@@ -32,6 +32,8 @@ impl State {
 }
 
 /// Logs where the server can be reached, and tells the service manager that it is ready.
+/// Logs where the server can be reached, and tells the service manager that it is ready. `has_open_user` says
+/// that the default user has no password of its own.
 pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     tracing::info!("Server started, Disque version {}", env!("CARGO_PKG_VERSION"));
     if let Some(port) = config.bus_port() {
