@@ -42,6 +42,8 @@ pub(crate) fn command_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|byte| *byte == b'\n').flat_map(|piece| {
         let whole = text::without_bom(text::without_line_ending(piece));
         let is_comment = |line: &[u8]| line.trim_ascii_start().starts_with(b"#");
+        // `text::lines` also ends a line at a lone CR. Keep the piece whole if that would break a quoted
+        // argument which is valid otherwise.
         let has_quoted_cr = whole.contains(&b'\r')
             && text::lines(piece).any(|line| !is_comment(line) && split_quoted(line).is_err())
             && !is_comment(whole)
@@ -144,6 +146,7 @@ fn is_blank(byte: u8) -> bool {
 fn hex(digit: u8) -> u8 {
     match digit {
         b'0'..=b'9' => digit - b'0',
+        // Setting bit 0x20 converts a letter to lower case.
         _ => (digit | 0x20) - b'a' + 10,
     }
 }

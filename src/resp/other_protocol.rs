@@ -16,10 +16,10 @@ pub(super) fn is_http(line: &[u8]) -> bool {
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let Some(first) = words.next() else { return false };
     let names_path = |word: &[u8]| word.starts_with(b"/") || word.starts_with(b"http://");
-    METHODS.iter().any(|method| first.eq_ignore_ascii_case(method))
-        || first.eq_ignore_ascii_case(b"GET") && words.clone().next().is_some_and(names_path)
-        || first.len() > 1 && first.ends_with(b":")
-        || words.next_back().is_some_and(|last| last.starts_with(b"HTTP/"))
+    let is_method = METHODS.iter().any(|method| first.eq_ignore_ascii_case(method));
+    let is_get = first.eq_ignore_ascii_case(b"GET") && words.clone().next().is_some_and(names_path);
+    let is_header = first.len() > 1 && first.ends_with(b":");
+    is_method || is_get || is_header || words.next_back().is_some_and(|last| last.starts_with(b"HTTP/"))
 }
 
 #[cfg(test)]

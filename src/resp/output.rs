@@ -130,8 +130,10 @@ impl Output {
 
     /// Fills `into` with the next output to send and returns how many slices it used.
     pub fn slices<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
+        // Stop at the first spilled body that has not been read, for which `bytes` is `None`.
         let blocks =
             self.blocks.iter().map(Block::bytes).chain([Some(&self.tail[..])]).map_while(|bytes| bytes);
+        // Only the first block is partly sent. `take` leaves 0 to skip in the others.
         let mut skip = self.sent;
         let pending =
             blocks.map(|bytes| &bytes[std::mem::take(&mut skip)..]).filter(|bytes| !bytes.is_empty());
@@ -187,9 +189,14 @@ impl Output {
     /// Replaces a range of the unsent bytes. Returns false, and changes nothing, unless the range lies after
     /// all large bodies.
     pub(crate) fn replace(&mut self, range: std::ops::Range<usize>, bytes: &[u8]) -> bool {
-        let (from_end, len) = (self.len().saturating_sub(range.start), range.len());
-        let start = self.tail.len().checked_sub(from_end).filter(|_| len <= from_end);
-        start.map(|start| drop(self.tail.splice(start..start + len, bytes.iter().copied()))).is_some()
+        // `range` counts from the first unsent byte. Its distance from the end locates it in `tail`.
+        let from_end = self.len().saturating_sub(range.start);
+        if from_end > self.tail.len() || range.len() > from_end {
+            return false;
+        }
+        let start = self.tail.len() - from_end;
+        drop(self.tail.splice(start..start + range.len(), bytes.iter().copied()));
+        true
     }
 
     /// Discards all output, including unsent bytes.
@@ -204,6 +211,7 @@ impl Output {
         }
     }
 
+    /// Turns `tail` into a block, so that another block can follow it.
     fn close_tail(&mut self) {
         if self.tail.is_empty() {
             return;

@@ -343,6 +343,7 @@ impl RequestReader {
         // Uses locals, so that the loop need not store the fields after every argument.
         let (mut at, mut missing) = (self.at, self.missing);
         while missing > 0 {
+            // Try the fast path, unless an earlier call has already searched part of this line.
             let short = match buffer.get(at) {
                 Some(b'$') if self.searched <= at => short_number(&buffer[at + 1..]),
                 _ => None,
@@ -360,6 +361,7 @@ impl RequestReader {
                     header
                 }
             };
+            // The 2 is the CR LF after the payload.
             if !has_bytes(buffer, start, len + 2) {
                 (self.at, self.missing) = (start, missing);
                 return Ok(Next::NeedMore { keep: self.expect_payload(buffer, len) });
@@ -376,6 +378,7 @@ impl RequestReader {
     /// Prepares for a payload whose end has not arrived. Returns how many bytes of the buffer to keep.
     #[cold]
     fn expect_payload(&mut self, buffer: &[u8], len: usize) -> usize {
+        // A payload stays in the buffer if it is short, or if only its CR LF is missing.
         if len < LARGE_FROM || has_bytes(buffer, self.at, len) {
             self.stage = Stage::Payload { len };
             return buffer.len();
@@ -533,6 +536,7 @@ fn short_number(line: &[u8]) -> Option<(usize, usize)> {
 fn number_of_nine_digits(line: &[u8]) -> Option<(usize, usize)> {
     let mut value = 0;
     for (len, byte) in line.iter().enumerate().take(10) {
+        // Any byte that is not a digit gives a value above 9, and ends the number.
         let digit = byte.wrapping_sub(b'0');
         if digit > 9 {
             let canonical = len == 1 || len > 1 && line[0] != b'0';

@@ -131,6 +131,7 @@ enum Stop {
 }
 
 impl Cursor<'_> {
+    /// Decodes one value. `depth` is how many more levels of nesting are allowed.
     fn reply(&mut self, depth: usize) -> Result<Reply, Stop> {
         let rest = &self.buffer[self.at..];
         let kind = *rest.first().ok_or(Stop::Incomplete)?;
@@ -183,6 +184,7 @@ impl Cursor<'_> {
         Ok(&rest[..length])
     }
 
+    /// Decodes a scalar value with the `redis-protocol` crate.
     fn leaf(&mut self) -> Result<Reply, Stop> {
         let rest = &self.buffer[self.at..];
         match resp3::decode_range(rest) {

@@ -115,6 +115,7 @@ impl Value {
         })
     }
 
+    /// Converts the value to the crate's RESP3 frame, or returns `None` if the crate cannot express it.
     fn frame3(&self) -> Option<Frame3> {
         let attributes = None;
         Some(match self {
@@ -133,6 +134,7 @@ impl Value {
     }
 }
 
+/// Converts the pairs of a map, or returns `None` if a key repeats or cannot be hashed.
 fn frame_map(pairs: &[(Value, Value)]) -> Option<FrameMap<Frame3, Frame3>> {
     let mut map = FrameMap::with_capacity(pairs.len());
     for (key, value) in pairs {

@@ -93,6 +93,7 @@ fn number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
 /// The general case of `number_line`. Builds the line from right to left, and appends it at once.
 #[inline(never)]
 fn long_number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
+    // The type byte, the sign, the 20 digits of `u64::MAX`, and CR LF.
     const LEN: usize = 1 + 1 + 20 + 2;
     let mut text = [0; LEN];
     text[LEN - 2..].copy_from_slice(b"\r\n");

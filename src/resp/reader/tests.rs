@@ -53,6 +53,7 @@ impl Connection {
                 Next::NeedMore { keep } => {
                     self.buffer.truncate(keep);
                     let held = self.reader.held_bytes() + self.buffer.len();
+                    // Apart from a fixed allowance, memory grows only in proportion to the input.
                     assert!(held <= FIRST_RESERVATION + 8192 + 20 * self.fed, "{held} of {}", self.fed);
                     return Ok(());
                 }
@@ -61,6 +62,8 @@ impl Connection {
     }
 }
 
+/// Feeds the chunks to a new connection. Returns its requests, the first error, and how many bytes stay
+/// buffered.
 fn read_chunks<'a>(
     chunks: impl IntoIterator<Item = &'a [u8]>,
     into: Into,
@@ -141,6 +144,7 @@ fn error_text(bytes: &[u8]) -> Option<String> {
     read(bytes).1.map(|error| error.to_string())
 }
 
+/// Returns `start`, padded with the digit 1 to `len` bytes, followed by `end`.
 fn long(start: &str, len: usize, end: &str) -> Vec<u8> {
     [start.as_bytes(), &vec![b'1'; len - start.len()], end.as_bytes()].concat()
 }
