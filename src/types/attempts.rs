@@ -91,6 +91,7 @@ pub(crate) fn merged(one: &[u8], other: &[u8]) -> Vec<u8> {
     encode(entries(one).chain(entries(other)).collect())
 }
 
+/// Encodes the failures in the order of their attempts, keeping only the first and the latest ones.
 fn encode(mut failures: Vec<FailedAttempt<'_>>) -> Vec<u8> {
     failures.sort_unstable();
     // Both sides of a network partition may have made the same attempt. Keep the earlier failure.

@@ -14,6 +14,7 @@ pub fn size_text(bytes: u64) -> String {
     for unit in ["bytes", "kB", "MB", "GB"] {
         // A size that would round to 1000 uses the next unit.
         if size < 999.5 {
+            // A size that rounds to less than 10 gets one decimal place.
             let digits = usize::from(size < 9.95 && unit != "bytes");
             return format!("{size:.digits$} {unit}");
         }

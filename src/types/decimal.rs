@@ -30,6 +30,7 @@ impl<'a> Decimal<'a> {
     }
 
     pub(super) fn compare(self, other: Decimal<'_>) -> Ordering {
+        // Without leading zeros, the longer whole part is the greater. Digits then compare as text.
         let by_magnitude = (self.whole.len(), self.whole, self.fraction).cmp(&(
             other.whole.len(),
             other.whole,
@@ -52,11 +53,13 @@ pub(super) fn without_exponent(number: &[u8]) -> Option<String> {
     let (sign, mantissa) = mantissa.split_at(usize::from(mantissa.starts_with('-')));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let zeros = "0".repeat(exponent.unsigned_abs().into());
+    // Pad with zeros on the side to which the decimal point moves. `point` is its new position in `digits`.
     let (digits, point) = match exponent {
         ..0 => (format!("{zeros}{whole}{fraction}"), whole.len()),
         0.. => (format!("{whole}{fraction}{zeros}"), whole.len() + zeros.len()),
     };
     let (whole, fraction) = (digits[..point].trim_start_matches('0'), digits[point..].trim_end_matches('0'));
-    let (zero, point) = (if whole.is_empty() { "0" } else { "" }, if fraction.is_empty() { "" } else { "." });
-    Some(format!("{sign}{zero}{whole}{point}{fraction}"))
+    let zero = if whole.is_empty() { "0" } else { "" };
+    let dot = if fraction.is_empty() { "" } else { "." };
+    Some(format!("{sign}{zero}{whole}{dot}{fraction}"))
 }

@@ -67,12 +67,14 @@ impl JobId {
     /// Returns this derived ID with the at-least-once bit cleared.
     pub(crate) fn at_most_once(self) -> JobId {
         let mut bytes = *self.bytes();
+        // The flag is the lowest bit of the TTL, which ends the ID.
         bytes[23] &= !1;
         JobId::from_bytes(bytes)
     }
 
     /// Whether the ID encodes the maximum TTL, as all derived IDs do. If not, the ID is certainly random.
     pub(crate) fn may_be_derived(&self) -> bool {
+        // The lowest bit is the at-least-once flag, and is ignored.
         self.ttl_minutes() | 1 == u16::MAX
     }
 }

@@ -1,4 +1,6 @@
 //! Parses durations in commands and settings: `90`, `250ms`, `1.5s`, `5min`, `1h30m`.
+//!
+//! RC1 is Disque 1.0-rc1, the original server, with which this one stays compatible.
 
 use super::{DurationError, Millis};
 
@@ -58,8 +60,10 @@ fn sum_of_parts(mut rest: &[u8]) -> Result<u64, DurationError> {
         rest = rest.trim_ascii_start();
         let unit = duration_unit(take_while(&mut rest, u8::is_ascii_alphabetic));
         let has_number = !whole.is_empty() || !fraction.is_empty();
+        // Each part needs a number, and a smaller unit than the part before.
         let Millis(unit) =
             unit.filter(|unit| has_number && unit.0 < last_unit).ok_or(DurationError::NotADuration)?;
+        // Nine decimal places are enough for a millisecond of a week, and cannot overflow.
         let fraction = &fraction[..fraction.len().min(9)];
         let part = scaled(fraction, unit).div_ceil(10u64.pow(fraction.len() as u32));
         (sum, last_unit) = (sum.saturating_add(scaled(whole, unit)).saturating_add(part), unit);

@@ -92,6 +92,8 @@ impl Activity {
     }
 
     /// Encodes the counters as the first numbers of a page's row.
+    /// Encodes the counters for another node. They reuse the row type of queue statistics, whose first five
+    /// numbers they replace.
     pub(crate) fn to_row(self, queue: &[u8]) -> QueueFigures {
         let mut numbers = [0; QueueFigures::NUMBERS];
         numbers[..5].copy_from_slice(&[self.failed, self.waits, self.wait_ms, self.runs, self.run_ms]);

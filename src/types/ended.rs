@@ -59,6 +59,8 @@ impl EndReason {
         EndReason::ALL.iter().copied().find(|why| why.word().as_bytes() == word)
     }
 
+    /// Decodes what `code` has encoded. Returns `None` for 0 and for a reason that this version does not
+    /// know.
     #[inline]
     pub(crate) fn from_code(code: u8) -> Option<EndReason> {
         EndReason::ALL.get(usize::from(code).wrapping_sub(1)).copied()

@@ -16,7 +16,7 @@ pub(crate) fn summary(error: &[u8]) -> &[u8] {
     }
     let last_frame = lines().enumerate().filter(|(_, line)| line.starts_with(b"  File ")).last();
     let mut rest = lines().skip(last_frame.map_or(1, |(at, _)| at));
-    // A traceback that was cut off has no exception.
+    // The exception is the first line without indentation. A traceback that was cut off has none.
     rest.find(|line| !line[0].is_ascii_whitespace()).unwrap_or(first).trim_ascii()
 }
 
@@ -28,6 +28,7 @@ fn is_traceback_header(line: &[u8]) -> bool {
 pub(crate) fn start_of(text: &[u8], max_len: usize) -> &[u8] {
     let start = &text[..text.len().min(max_len)];
     match str::from_utf8(start) {
+        // An error without a length means that the text ends in the middle of a character.
         Err(cut) if cut.error_len().is_none() && start.len() < text.len() => &start[..cut.valid_up_to()],
         _ => start,
     }
@@ -40,10 +41,14 @@ pub(crate) fn bounded(error: &[u8], max_len: usize) -> Cow<'_, [u8]> {
         return error.into();
     }
     let (start, exception) = (start_of(error, max_len), summary(error));
+    // `exception` is a slice of `error`, so the difference of the addresses is its offset.
     let at = exception.as_ptr().addr().saturating_sub(error.as_ptr().addr());
+    // A plain cut is enough if it keeps the exception, or at least `max_len / 4` bytes of it.
     if at + exception.len().min(max_len / 4) <= start.len() {
         return start.into();
     }
+    // Otherwise keep whole lines from the start (up to a quarter of `max_len`), whole lines before the
+    // exception (up to half), and as much from the exception on as then fits.
     let is_line_end = |byte: &u8| *byte == b'\n';
     let head = start_of(error, max_len / 4);
     let head = &head[..head.iter().rposition(is_line_end).unwrap_or(head.len())];

@@ -11,6 +11,10 @@
 //! | 0      | 2    | tag                 |
 //! | 2      | 4    | length of the value |
 //! | 6      | …    | the value           |
+//!
+//! An outcome is the record that remains of an ended job. A dead letter is the job that replaces one that has
+//! failed for good. A job that is added to a topic fans out into one job per bound queue. A prepared job is
+//! not delivered until its producer commits it.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -305,6 +309,7 @@ pub const MAX_DEAD_FROM_BYTES: usize = 32 * 1024;
 /// Sets an attribute, replacing any of the same name. Returns false and changes nothing if the attributes
 /// would exceed [`MAX_ATTRIBUTES`] or [`MAX_ATTRIBUTE_BYTES`].
 pub fn set_attribute(extras: &mut Extras<'_>, name: &[u8], value: &[u8]) -> bool {
+    // The totals begin with the new attribute. `replaced` becomes the byte range of its old pair, if any.
     let (mut count, mut bytes, mut at, mut replaced) = (1, name.len() + value.len(), 0, 0..0);
     for (known, old) in Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()) {
         let len = known.len() + old.len();
@@ -459,6 +464,7 @@ impl<'a> Extras<'a> {
         let Some((_, old)) = split_entry(&mut &self.0[start..]) else { return self.append(tag, parts) };
         let (old_len, added) = (old.len(), parts.iter().map(|part| part.len()).sum::<usize>());
         let list = self.0.to_mut();
+        // Move the entry to the end of the list. Its value then begins at `at`, right after its length field.
         list[start..].rotate_left(HEAD_LEN + old_len);
         let (at, len) = (list.len() - old_len, old_len - cut.len() + added);
         list[at - size_of::<u32>()..at].copy_from_slice(&(len as u32).to_le_bytes());
@@ -518,6 +524,7 @@ fn push_head(list: &mut Vec<u8>, tag: Tag, len: usize) {
     list.extend_from_slice(&[a, b, c, d, e, f]);
 }
 
+/// Takes the first entry off `rest`. Returns `None` if `rest` is empty or the entry is cut off.
 fn split_entry<'a>(rest: &mut &'a [u8]) -> Option<(Tag, &'a [u8])> {
     let (tag, tail) = rest.split_first_chunk()?;
     let (len, mut tail) = tail.split_first_chunk()?;

@@ -1,4 +1,7 @@
 //! Groups failed jobs by their exception.
+//!
+//! A job's extras (its optional fields) record its failures. `LastFailure::of` finds the exception's line,
+//! `pattern` removes the values from that line, and jobs with equal patterns form a `FailureGroup`.
 
 use super::attempts::{self, FailureCause};
 use super::extras::{DEAD_LETTER, HISTORY, LAST_ERROR, Pairs, Tag};
@@ -58,6 +61,7 @@ pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     rest = &rest[class.len()..];
     let mut previous_word = &b""[..];
     while !rest.is_empty() {
+        // A quote directly after a word is an apostrophe, as in `can't`.
         let follows_word = pattern.last().is_some_and(|byte| is_word_byte(*byte) || *byte == b'*');
         let len = if let Some(len) = quoted_len(rest).filter(|_| !follows_word) {
             let quoted = &rest[1..len - 1];
@@ -163,6 +167,8 @@ impl FailureGroup {
     }
 
     /// Encodes the group as a row of a page. The row's name is a list of extras, whose tags count the fields from 0.
+    /// Encodes the group for another node, reusing the row type of queue statistics. The row's name holds all
+    /// fields as a list of extras: the four texts have the tags 0 to 3, and the five numbers 4 to 8.
     pub(crate) fn to_row(&self, key: &FailureKey) -> QueueFigures {
         let numbers = [self.count, self.first.0, self.last.0, self.is_uniform.into(), key.is_dead.into()];
         let numbers = numbers.map(u64::to_le_bytes);

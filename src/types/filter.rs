@@ -210,6 +210,7 @@ impl Expression {
         else {
             return Expression::Condition(subject, test);
         };
+        // `=` holds if either spelling of the number matches, and `!=` if neither does.
         let (join, number): (fn(_) -> _, _) = match (comparison, without_exponent(&token.text)) {
             (Comparison::Equal, Some(number)) => (Expression::Any, number),
             (Comparison::Unequal, Some(number)) => (Expression::All, number),
@@ -219,6 +220,7 @@ impl Expression {
         join(vec![Expression::Condition(subject.clone(), as_number), Expression::Condition(subject, test)])
     }
 
+    /// Evaluates the expression against a job's encoded attributes. `in_body` looks up a path in its body.
     fn holds<'a>(&self, attributes: &'a [u8], in_body: &dyn Fn(&Path) -> Found<'a>) -> bool {
         match self {
             Expression::Any(parts) => parts.iter().any(|part| part.holds(attributes, in_body)),
@@ -264,9 +266,11 @@ impl Comparison {
     fn holds(self, value: &[u8], other: &Token) -> bool {
         // A word such as `1e5` may be a name or a hash, so it is a number only for `<`, `<=`, `>` and `>=`.
         let is_ordering = !matches!(self, Comparison::Equal | Comparison::Unequal);
-        let plain = [value, &other.text].map(|text| is_ordering.then(|| without_exponent(text)).flatten());
-        let [number, other_number] = [(&plain[0], value), (&plain[1], &other.text)]
-            .map(|(plain, text)| Decimal::parse(plain.as_ref().map_or(text, String::as_bytes)));
+        let expanded = if is_ordering { without_exponent(value) } else { None };
+        let other_expanded = if is_ordering { without_exponent(&other.text) } else { None };
+        let number = Decimal::parse(expanded.as_ref().map_or(value, String::as_bytes));
+        let other_number =
+            Decimal::parse(other_expanded.as_ref().map_or(other.text.as_slice(), String::as_bytes));
         let order = match (number, other_number) {
             (Some(value), Some(number)) if !other.quoted => value.compare(number),
             _ => value.cmp(&other.text),
@@ -336,6 +340,7 @@ fn quoted(mut rest: &[u8], quote: u8) -> Result<(Vec<u8>, &[u8]), FilterError> {
     Err(FilterError::OpenQuote)
 }
 
+/// A recursive-descent parser for the grammar in the module documentation.
 struct Parser<'a> {
     rest: &'a [Token],
     is_extended: bool,
@@ -409,6 +414,7 @@ impl Parser<'_> {
     }
 }
 
+/// Parses the `test` of the grammar: what follows the subject of a condition.
 fn test(rest: &mut &[Token]) -> Result<Test, FilterError> {
     let Some((operator, tail)) = rest.split_first() else { return expected(rest, OPERATOR) };
     *rest = tail;
@@ -437,6 +443,7 @@ fn value(rest: &mut &[Token], what: &'static str) -> Result<Box<[u8]>, FilterErr
     operand(rest, what).map(|token| token.text.into())
 }
 
+/// Takes a name or value. `what` describes it in the error if the next token is something else.
 fn operand(rest: &mut &[Token], what: &'static str) -> Result<Token, FilterError> {
     let is_text = |token: &Token| {
         token.quoted
@@ -461,6 +468,7 @@ fn expect_symbol(rest: &mut &[Token], symbol: &str, what: &'static str) -> Resul
     }
 }
 
+/// Returns the error that `what` was expected, quoting the start of the next token.
 fn expected<T>(rest: &[Token], what: &'static str) -> Result<T, FilterError> {
     let found = rest.first().map(|token| token.text.iter().take(50).copied().collect()).unwrap_or_default();
     Err(FilterError::Expected { what, found })

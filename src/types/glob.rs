@@ -8,6 +8,7 @@
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut pattern = pattern;
     let mut text = text;
+    // The pattern after the last `*`, and the text that this `*` has not consumed.
     let mut last_star: Option<(&[u8], &[u8])> = None;
     loop {
         if let [b'*', after @ ..] = pattern {
@@ -24,6 +25,7 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
             (pattern, text) = (pattern_after, text_after);
             continue;
         }
+        // On a mismatch, let the last `*` consume one more byte and try again.
         let Some((star_pattern, [_, star_text @ ..])) = last_star else { return false };
         last_star = Some((star_pattern, star_text));
         (pattern, text) = (star_pattern, star_text);
@@ -45,6 +47,7 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
+/// Matches `byte` with the set that follows a `[`; returns the pattern after the set.
 fn match_set(set: &[u8], byte: u8) -> Option<&[u8]> {
     let (negated, mut set) = match set {
         [b'^', rest @ ..] => (true, rest),

@@ -90,7 +90,8 @@ impl JobId {
     pub(crate) fn is_url_safe(&self) -> bool {
         /// The highest bit of each of eight digits.
         const HIGHEST_BITS: u64 = 0x8208_2082_0820;
-        // These two digits are the only ones whose five highest bits are all set.
+        // Six bytes are eight digits of six bits. `+` and `/` (62 and 63) are the only digits whose five
+        // highest bits are all set, so the fold ANDs those five bits into each digit's highest one.
         self.0[4..22].as_chunks().0.iter().all(|&[a, b, c, d, e, f]| {
             let digits = u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
             (1..5).fold(digits, |all, shift| all & digits << shift) & HIGHEST_BITS == 0

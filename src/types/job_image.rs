@@ -218,6 +218,7 @@ impl Form {
         }
     }
 
+    /// Encodes the expiry as this form stores it, capped to what fits the field.
     fn expiry_field(self, expires_at: UnixMillis) -> u32 {
         let (secs, max) = match self {
             Form::Message { now } => {
@@ -238,6 +239,7 @@ impl Form {
         }
     }
 
+    /// Encodes a delay or retry time in whole seconds.
     fn span_field(self, span: Span32) -> u32 {
         let secs = u32::try_from(span.millis().secs_ceil()).expect("2³¹ − 1 seconds are the longest span");
         match self {
@@ -251,6 +253,7 @@ fn length(len: usize) -> [u8; 4] {
     u32::try_from(len).expect("parts of at most 512 MiB make less than 4 GiB").to_le_bytes()
 }
 
+/// Takes the next `N` bytes of the input.
 fn array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], ImageError> {
     let (head, rest) = input.split_first_chunk().ok_or(ImageError::Lengths)?;
     *input = rest;
@@ -261,6 +264,7 @@ fn seconds(field: [u8; 4]) -> Span32 {
     Span32::new(Millis::from_secs(u64::from(u32::from_le_bytes(field))))
 }
 
+/// Takes a length-prefixed string. `part` names it in the error.
 fn string<'a>(input: &mut &'a [u8], part: &'static str) -> Result<&'a [u8], ImageError> {
     let len = u32::from_le_bytes(array(input)?);
     let bytes = input.split_off(..len as usize).ok_or(ImageError::Lengths)?;

@@ -1,4 +1,6 @@
 //! Limits and defaults that several modules need. A constant with a single user is defined next to that user.
+//!
+//! RC1 is Disque 1.0-rc1, the original server, with which this one stays compatible.
 
 use super::Millis;
 
@@ -45,6 +47,8 @@ pub fn is_client_name(name: &[u8]) -> bool {
 pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
 
 /// A successor of THEN without a key gets this text and the ID of its predecessor as its key.
+/// The job that ACKJOB … THEN adds needs a deduplication key. If it has none, its key is this text followed
+/// by the ID of the acknowledged job.
 #[cfg(feature = "server")]
 pub(crate) const THEN_KEY_PREFIX: &str = "after ";
 

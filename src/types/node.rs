@@ -166,8 +166,8 @@ impl NodeSet {
         let mut rest = self.0;
         std::iter::from_fn(move || {
             let node = NodeIndex(rest.trailing_zeros() as u16);
-            // Clear the lowest set bit. Zero stays zero.
             let found = rest != 0;
+            // Clear the lowest set bit. Zero stays zero.
             rest &= rest.wrapping_sub(1);
             found.then_some(node)
         })

@@ -1,4 +1,8 @@
 //! The ownership record of a job: which node may deliver it, and the job's last known state on that node.
+//!
+//! Every node with a replica of a job is a holder, and one holder is the owner. The owner sends its record to
+//! the others, which keep the newest. To take a job over, a holder bids for a higher term, and other holders
+//! consent.
 
 use std::cmp::Ordering;
 
@@ -40,8 +44,14 @@ impl Version {
     }
 
     /// Whether a node that adopts this record must bid before it owns the job. It may have consented to a bid in `own_term`.
+    /// Whether the job is contested at node `me` after it adopts this record, so that it must bid before it
+    /// owns the job.
+    ///
+    /// That is so if the record names `me` as the owner. A job that `is_contested` already stays so unless
+    /// the record is from a later term than `own_term`, in which the node may have consented to another
+    /// node's bid.
     pub(crate) fn leaves_contested(&self, me: NodeId, is_contested: bool, own_term: u32) -> bool {
-        self.owner == me || is_contested && self.term <= own_term
+        self.owner == me || (is_contested && self.term <= own_term)
     }
 
     pub(crate) fn to_bytes(self) -> [u8; Version::LEN] {

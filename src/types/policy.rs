@@ -132,6 +132,7 @@ fn write_escaped(text: &mut String, bytes: &[u8]) {
         byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b':' | b'*' | b'+' | b'=')
     };
     let digit = |value: u8| char::from(super::node::HEX[usize::from(value)]);
+    // Each run is plain bytes followed by at most one byte to escape.
     for run in bytes.split_inclusive(|byte| !is_plain(byte)) {
         let (plain, other) = run.split_at(run.len() - usize::from(!run.last().is_some_and(is_plain)));
         text.push_str(str::from_utf8(plain).expect("plain bytes are ASCII"));
@@ -139,6 +140,7 @@ fn write_escaped(text: &mut String, bytes: &[u8]) {
     }
 }
 
+/// Decodes percent-encoding. Returns `None` if an escape is malformed.
 fn unescaped(text: &str) -> Option<Box<[u8]>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

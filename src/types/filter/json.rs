@@ -79,6 +79,8 @@ impl<'a> Node<'a> {
         self.content.get_or_init(|| {
             let content = match &self.json {
                 Cow::Borrowed(json) => {
+                    // Retry invalid JSON with `NaN` and `Infinity` replaced. The result must then own its
+                    // text.
                     parse(json).or_else(|| Some(parse(&with_finite_numbers(json)?)?.into_owned()))
                 }
                 Cow::Owned(json) => parse(json).map(Content::into_owned),
@@ -109,6 +111,7 @@ fn with_finite_numbers(json: &[u8]) -> Option<Vec<u8>> {
     let (mut valid, mut rest, mut is_in_string) = (Vec::new(), json, false);
     while let Some(first) = rest.first() {
         let (taken, written): (usize, &[u8]) = match first {
+            // Copy an escape whole, so that an escaped quote does not end the string.
             b'\\' if rest.len() > 1 => (2, &rest[..2]),
             b'N' if !is_in_string && rest.starts_with(b"NaN") => (3, b"null"),
             b'I' if !is_in_string && rest.starts_with(b"Infinity") => (8, b"1e309"),

@@ -50,6 +50,8 @@ impl BodyField {
 }
 
 impl Expression {
+    /// Returns keys of which every passing job has one, or `None` if there is no such list. OR needs the keys
+    /// of all its parts. For AND, those of any one part are enough.
     fn keys(&self) -> Option<Vec<FilterKey>> {
         let keys = match self {
             Expression::Any(parts) => parts.iter().map(Self::keys).collect::<Option<Vec<_>>>()?.concat(),
