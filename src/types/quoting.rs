@@ -33,7 +33,9 @@ pub(crate) fn shell_word(bytes: &[u8]) -> Cow<'_, str> {
     let (mut word, mut characters) = (String::from("'"), text.chars().peekable());
     while let Some(character) = characters.next() {
         match (character, characters.peek()) {
-            // In fish, such a backslash is an escape even inside single quotes.
+            // Close the quotes, write the character with a backslash, and reopen them. A quote needs this in every
+            // shell. So does a backslash before a quote or another backslash, which fish reads as an escape even
+            // inside single quotes.
             ('\'', _) | ('\\', None | Some('\\' | '\'')) => word.extend(['\'', '\\', character, '\'']),
             _ => word.push(character),
         }

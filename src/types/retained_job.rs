@@ -1,4 +1,8 @@
 //! The encoding of a retained job, which is stored in the job's outcome if its queue has `keep-body yes`.
+//!
+//! An *outcome* is the record that remains of a finished job. It consists of *extras*, which are tagged byte
+//! strings, and the extra `KEPT` holds the retained job for QREAD and REPLAY. A *spilled* body has moved to a file,
+//! and the extra `SPILLED` holds its location.
 
 use super::extras::{ATTRIBUTES, KEPT, SPILLED};
 use super::{Ctime, Extras, Filter, JsonBody, SpilledBody};
@@ -26,6 +30,7 @@ impl<'a> RetainedJob<'a> {
         bytes
     }
 
+    /// Decodes the result of `write`. Returns `None` if one of the first three strings is incomplete.
     pub(crate) fn read(bytes: &'a [u8]) -> Option<RetainedJob<'a>> {
         let (created, mut rest) = bytes.split_first_chunk()?;
         let mut text = || {
@@ -44,6 +49,7 @@ impl<'a> RetainedJob<'a> {
         })
     }
 
+    /// Whether the job's attributes and body match the filter. Without a filter, every job passes.
     pub(crate) fn passes(&self, filter: Option<&Filter>) -> bool {
         let Some(filter) = filter else { return true };
         let mut extras = Extras::NONE;

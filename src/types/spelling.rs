@@ -14,6 +14,7 @@ fn distance(a: &[u8], b: &[u8]) -> usize {
     if a.len() > 2 * b.len() {
         return a.len() - b.len(); // A lower bound, which avoids slow comparisons of very long words.
     }
+    // One row of the distance matrix: `row[j]` is the distance between the part of `a` read so far and `b[..j]`.
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut diagonal = row[0];

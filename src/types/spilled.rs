@@ -1,5 +1,9 @@
 //! Types for job bodies that were spilled from memory to segment files: their locations, pending reads and
 //! statistics.
+//!
+//! A *segment* is a file that holds many bodies. An *outcome* is the record that remains of a finished job, and
+//! *extras* are the tagged optional fields of a job or an outcome. The engine does no I/O, so it leaves each read to
+//! its *driver*: the server's event loop, or the simulator.
 
 use std::sync::{Arc, OnceLock};
 
@@ -41,6 +45,8 @@ impl SpilledBody {
         SpilledBody::CHECKSUMS as u64 + u64::from(self.len)
     }
 
+    /// Encodes the location as the value of the `SPILLED` extra: three little-endian numbers, then the key if there
+    /// is one.
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         let place = [self.segment, self.offset, self.len].map(u32::to_le_bytes);
         [place.as_flattened(), self.key.0.as_slice().as_flattened()].concat()
@@ -82,6 +88,7 @@ struct Read {
 }
 
 impl PendingBody {
+    /// Creates a read of the whole body.
     pub(crate) fn whole(job: JobId, at: SpilledBody) -> PendingBody {
         PendingBody(Arc::new(Read {
             job,

@@ -85,6 +85,8 @@ impl Decoder {
         if chunk.is_empty() && !self.pending.is_empty() { Err(TextError::InvalidUtf16) } else { Ok(()) }
     }
 
+    /// Moves the complete characters of `pending` to `out`, as UTF-8. `unit` decodes two bytes in the stream's byte
+    /// order.
     fn take_utf16(&mut self, unit: fn([u8; 2]) -> u16, out: &mut Vec<u8>) -> Result<(), TextError> {
         let mut units: Vec<u16> = self.pending.as_chunks().0.iter().map(|pair| unit(*pair)).collect();
         // Keep a trailing high surrogate until its low surrogate arrives.
@@ -111,6 +113,7 @@ pub(crate) fn normalize(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
 /// Decodes a PEM file. Its lines may be indented, and may have been joined by concatenating files without a final line ending.
 pub(crate) fn normalize_pem(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     let text = decode(bytes)?;
+    // Ten dashes are an END line that runs into the next BEGIN line.
     let text = String::from_utf8_lossy(&with_plain_spaces(&text)).replace("----------", "-----\n-----");
     Ok(lines(text.as_bytes()).flat_map(|line| [line.trim_ascii(), b"\n"]).flatten().copied().collect())
 }

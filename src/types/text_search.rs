@@ -1,6 +1,7 @@
 //! Searches bytes for a text as people type it.
 
-/// Bytes that are not UTF-8 are compared as the private-use characters from here on.
+/// A byte that is not valid UTF-8 is mapped to the character with this code plus the byte, so that it matches only
+/// itself.
 const FIRST_BYTE_CHAR: u32 = 0x10_ff00;
 
 /// A text to search for, in any case.
@@ -21,6 +22,7 @@ impl Needle {
     }
 }
 
+/// Converts bytes to lower-case text, with invalid bytes mapped as described at `FIRST_BYTE_CHAR`.
 fn lower_case(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -56,6 +58,7 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
         b'n' => Some(('\n', 2)),
         b't' => Some(('\t', 2)),
         _ => {
+            // `\uXXXX` takes six bytes. A character above U+FFFF takes two such escapes, a surrogate pair.
             let character = char::decode_utf16([0, 6].into_iter().map_while(code_unit)).next()?.ok()?;
             Some((character, 6 * character.len_utf16()))
         }

@@ -1,4 +1,6 @@
 //! Points in time and durations, as distinct types so that the compiler catches a mix-up. Also parses dates.
+//!
+//! RC1 is Disque 1.0 RC1, the original server, with which this one is compatible.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
@@ -138,6 +140,7 @@ impl Span32 {
     }
 }
 
+/// The bit of a `Span32` that is set if its unit is milliseconds.
 const MILLIS_BIT: u32 = 1 << 31;
 
 /// Why a duration could not be read. The caller knows what the duration was for and says so.
@@ -209,6 +212,7 @@ fn fraction_millis(places: &str) -> Option<u32> {
     is_number.then(|| first.fold(0, |ms, digit| ms * 10 + u32::from(digit - b'0')))
 }
 
+/// Parses an offset from UTC into seconds, which are positive east of Greenwich.
 fn offset_seconds(offset: &str) -> Option<i64> {
     if matches!(offset, "Z" | "z" | "UTC") {
         return Some(0);
@@ -238,6 +242,7 @@ fn seconds_since_midnight(clock: &str) -> Option<i64> {
 
 /// Returns the days from 1970-01-01 to a date, or `None` if the date does not exist.
 fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
+    // The days before each month of a common year, and then the length of that year.
     const BEFORE: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let month = usize::try_from(month).ok().filter(|month| (1..=12).contains(month))?;

@@ -90,7 +90,8 @@ pub(crate) fn one<'a>(words: &[&'a [u8]], expected: &'static str) -> Result<&'a 
     }
 }
 
-/// Parses decimal digits, and rejects everything else. RC1 reads `timeout abc` as 0, which hides mistakes.
+/// Parses decimal digits, and rejects everything else. The original Disque (1.0 RC1) reads `timeout abc` as 0,
+/// which hides mistakes.
 pub(crate) fn digits(word: &[u8]) -> Result<u64, ValueError> {
     if word.is_empty() {
         return Err(ValueError::NotANumber);
@@ -108,6 +109,7 @@ pub(crate) fn digits(word: &[u8]) -> Result<u64, ValueError> {
     Ok(number)
 }
 
+/// Implements `Value` and `Number` for unsigned integer types.
 macro_rules! integers {
     ($($type:ty),+) => { $(
         impl Value for $type {
