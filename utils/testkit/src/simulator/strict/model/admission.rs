@@ -1,4 +1,8 @@
 //! Checks the replies to requests, mainly to those that add jobs: refusals, limits, keys and chains.
+//!
+//! A *family* is an added job with the jobs derived from it, and it records the producer's request. A *key* is the
+//! argument of DEDUP, and a *chain* is `ACKJOB … THEN ADDJOB`, which adds a successor. `SKEW` is the tolerance for
+//! clocks, and quotations are from the manual in `docs/`.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
@@ -23,6 +27,7 @@ impl<'a> Model<'a> {
             if family.id.is_none() {
                 continue;
             }
+            // With a key, the reply can name an existing job of another family instead of a new one.
             let is_new = self.is_confirmed(index);
             if is_new
                 && self
@@ -60,6 +65,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Whether a policy, an option or a fault explains why the family's request was refused with `error`.
     fn justifies(&self, family: &Family<'a>, error: &str) -> bool {
         let (call, from, to) = (family.call(), family.sent, family.finished);
         let policy = |field| self.policies.values(family.queue, field, from, to);
@@ -106,6 +112,7 @@ impl<'a> Model<'a> {
         let (node, at) = (family.call().node, family.finished);
         let policy = |field, from| self.policies.values(family.queue, field, from, at);
         let Some(limit) = policy("max-length", family.sent).highest() else { return };
+        // Count only the jobs that were certainly admitted under the limit at this node, and still wait there.
         let counts = |job: &&Tracked<'a>| {
             let added = self.family(job);
             let is_plain = job.is_root()
@@ -178,6 +185,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Returns the jobs that other requests added to the same queue with the same key.
     fn with_key(&self, family: &Family<'a>) -> impl Iterator<Item = &Tracked<'a>> {
         self.jobs.iter().filter(move |job| {
             let other = self.family(job);
@@ -200,6 +208,7 @@ impl<'a> Model<'a> {
         let held_until = acknowledged.chain(distributed).fold(at, u64::min);
         let earlier = self.with_key(family).find(|job| {
             let other = self.family(job);
+            // The other job holds the key while it exists (`lives`), and after its ACKJOB until its WINDOW ends.
             let lives = job.born() <= held_until
                 && job.gone() > self.timeline.settled(at) + SECOND
                 && self.end_of(job, at + SECOND).is_none();
@@ -272,6 +281,7 @@ impl<'a> Model<'a> {
             let text = format!("the reply names {} ({}), which may yet be rolled back", job.id, job.body);
             self.report("prepared-job-shared", family.finished, family.body, text);
         }
+        // A prepared job that was rolled back leaves no window.
         let is_rolled_back = other.has("PREPARED")
             && job.effective(&["CANCEL"]).next().is_some()
             && job.effective(&["ENQUEUE"]).next().is_none();

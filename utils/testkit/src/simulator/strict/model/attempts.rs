@@ -1,9 +1,13 @@
 //! Checks that SHOW … HISTORY lists only failures that happened, each once, and omits none without a cause.
+//!
+//! A job's *family* consists of the added job and all jobs derived from it, such as its dead letter. A job *has a
+//! twin* if another job has the same ID; such jobs are skipped, because a command could mean either. Quotations are
+//! from the manual in `docs/`.
 
 use super::super::history::{Call, Reply};
 use super::{Model, Tracked};
 
-/// The first failure and the last four.
+/// The length limit of a history, which keeps the first failure and the last four.
 const MOST_ENTRIES: usize = 5;
 
 impl<'a> Model<'a> {
@@ -38,6 +42,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Returns the name of the rule that `entries`, the history in the reply to `show`, breaks, if any.
     fn flaw_of(&self, job: &Tracked<'a>, show: &Call, entries: &[Reply]) -> Option<&'static str> {
         let is_failure =
             |nack: &&Call| nack.sent <= show.finished && (!nack.has("NOCOUNT") || nack.has("DEAD"));
@@ -50,10 +55,12 @@ impl<'a> Model<'a> {
             .flat_map(|job| job.effective(&["NACK"]).filter(move |nack| is_failure(nack) || job.retry == 0))
             .map(|nack| nack.option("REASON"))
             .collect();
+        // Each entry uses up the reason of one NACK, so that no NACK explains two entries.
         let were_sent = with_cause("nack").all(|entry| {
             let reason = field(entry, "reason").and_then(Reply::text);
             reasons.iter().position(|sent| *sent == reason).map(|at| reasons.swap_remove(at)).is_some()
         });
+        // Each delivery and each WORKING starts a lease that can time out once.
         let leases: usize = self
             .members(job.family)
             .map(|job| job.deliveries.len() + job.effective(&["WORKING"]).count())
@@ -67,7 +74,9 @@ impl<'a> Model<'a> {
                 && self.settled(nack) <= show.sent
                 && self.timeline.is_quiet(nack.sent, show.finished)
         };
-        if entries.len() > MOST_ENTRIES || !std::iter::once(0).chain(numbers).is_sorted_by(|a, b| a < b) {
+        // Attempt numbers must be positive and strictly increasing.
+        let is_ordered = std::iter::once(0).chain(numbers).is_sorted_by(|a, b| a < b);
+        if entries.len() > MOST_ENTRIES || !is_ordered {
             Some("history-out-of-order")
         } else if !were_sent || with_cause("timeout").count() > leases {
             Some("failure-invented")

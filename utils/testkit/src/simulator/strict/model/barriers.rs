@@ -1,5 +1,9 @@
 //! Checks that a barrier is not delivered while an earlier job of its group is unfinished, regardless of
 //! `group-in-flight`.
+//!
+//! A *barrier* is a job that was added with `GROUP … BARRIER`. A job's *family* records the request that added it,
+//! with the times `sent` and `finished`. Before a node delivers a job of a group, it asks the other nodes for
+//! earlier jobs in a *group vote*.
 
 use disque::aof::SyncPolicy;
 
@@ -36,7 +40,8 @@ impl<'a> Model<'a> {
         self.family(job).has("BARRIER") && job.group.is_some()
     }
 
-    /// Whether the job got its sequence number in a group between its producer's request and the reply.
+    /// Whether the job got its sequence number in a group between its producer's request and the reply. Only such
+    /// jobs can be ordered by the times of their requests.
     fn has_known_sequence_number(&self, job: &Tracked<'a>) -> bool {
         let family = self.family(job);
         job.group.is_some()
@@ -50,6 +55,7 @@ impl<'a> Model<'a> {
     fn must_be_seen(&self, job: &Tracked<'a>, at: u64) -> bool {
         let since = self.family(job).sent;
         let is_strict = self.policies.values(&job.queue, "group-order", since, at).must_be(&["strict"]);
+        // With strict order and synced writes, the order must survive every fault except a loss of data.
         if is_strict && job.is_root() && self.history.aof == Some(SyncPolicy::Always) {
             return self.timeline.data_losses(ALL_NODES, since, at) == 0;
         }

@@ -1,4 +1,9 @@
 //! Determines when a job may become a dead letter, and when it must.
+//!
+//! A *dead letter* is the new job that replaces a failed one, in a dead-letter queue. A job's *family* records the
+//! request that added it, with its options. `born` and `gone` are the times at which a job was first and last
+//! stored, `effective` returns the calls that may have had an effect, and `SKEW` is the tolerance for clocks.
+//! Quotations are from the manual in `docs/`.
 
 use super::super::disruption::{Disruption, Kind};
 use super::super::history::{Call, Reply, duration};
@@ -9,6 +14,8 @@ impl<'a> Model<'a> {
     /// count as attempts.
     pub(super) fn dead_letter_cause(&self, job: &Tracked<'a>, by: u64) -> Option<u64> {
         let policy = |field| self.policies.values(&job.queue, field, job.born(), by);
+        // There are five causes: `rejected`, `exhausted`, `overflowed`, `expired` and `too_late`. Each is `Some` if
+        // it may apply.
         let rejected = job.effective(&["NACK"]).find(|call| call.has("DEAD")).map(|call| call.sent);
         let own_limit = self.family(job).option("MAXDELIVERIES").and_then(|limit| limit.parse().ok());
         let limit = own_limit.into_iter().chain(policy("max-deliveries").lowest()).min();
@@ -25,21 +32,22 @@ impl<'a> Model<'a> {
         let is_cut_short = limit.is_some() && is_attempted;
         let expired = (is_cut_short || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
             .then(|| job.expires.saturating_sub(SKEW));
-        // Its next attempt would fall after its TTL.
-        let pause = self.longest_backoff(job, by);
+        // A job is dead-lettered early if its next attempt would fall after its TTL.
+        let backoff = self.longest_backoff(job, by);
         let too_late = job.deliveries.iter().find(|delivery| {
-            let renewed = job
+            let renewal_ends = job
                 .effective(&["WORKING", "NACK"])
                 .map(|call| call.sent + call.option("FOR").map_or(job.retry, duration));
-            let ends = renewed.fold(delivery.at + job.lease(delivery), u64::max);
-            // "If its TTL would end before its next attempt", which a node that is down plans when it is back.
-            let down = self
+            let lease_end = renewal_ends.fold(delivery.at + job.lease(delivery), u64::max);
+            // If the delivering node is down when the lease ends, it plans the next attempt only after its restart.
+            let outages = self
                 .timeline
-                .during(ends, ends)
+                .during(lease_end, lease_end)
                 .filter(|entry| entry.kind.is_crash() || entry.kind == Kind::Restart);
-            let planned = down
+            let own_outages = outages
                 .filter(|entry| entry.affects(1 << delivery.call.node) && entry.until <= job.expires + SKEW);
-            planned.map(|entry| entry.until).fold(ends, u64::max) + pause + SKEW >= job.expires
+            let planned_at = own_outages.map(|entry| entry.until).fold(lease_end, u64::max);
+            planned_at + backoff + SKEW >= job.expires
         });
         [rejected, exhausted, overflowed, expired, too_late.map(|delivery| delivery.at)]
             .into_iter()
@@ -54,12 +62,18 @@ impl<'a> Model<'a> {
             |text: &str| text.split_once("..").map(|(first, longest)| (duration(first), duration(longest)));
         let mut values = self.policies.values(&job.queue, "backoff", from, to).0;
         if let Some(own) = self.family(job).option("BACKOFF") {
-            values.retain(|_| !job.is_first_hand());
+            // The option overrides the policy for the job that the producer added, and for its copies in bound queues.
+            // For jobs that were derived later, the model allows either.
+            if job.is_first_hand() {
+                values.clear();
+            }
             values.push(Some(own));
         }
         values.into_iter().map(|value| value.and_then(range)).collect()
     }
 
+    /// Returns the longest wait between two attempts that the job may have had up to `by`, with 10 % added for
+    /// jitter.
     fn longest_backoff(&self, job: &Tracked<'a>, by: u64) -> u64 {
         let by_policy = self
             .backoffs(job, job.born(), by)
@@ -71,10 +85,13 @@ impl<'a> Model<'a> {
             .unwrap_or(0)
     }
 
-    /// Whether expiry must leave a dead letter: by `dead-expired`, or because a job with attempts left expires in backoff.
+    /// Whether expiry must leave a dead letter: because of `dead-expired`, because the job is a barrier, or because
+    /// it expires in backoff with attempts left.
     pub(super) fn needs_dead_letter(&self, job: &Tracked<'a>) -> bool {
         let is_topic = self.policies.routes(&job.queue, &[], job.admitted(), job.born()).may_be_topic;
         let is_uncommitted = self.family(job).has("PREPARED") && job.deliveries.is_empty();
+        // None is required for a dead letter, a status check (which has the attribute `prepared-job`), a job in a
+        // topic, or a prepared job that may be uncommitted.
         if job.dead_from.is_some()
             || job.queue.ends_with(".dead")
             || job.attribute("prepared-job").is_some()
@@ -92,8 +109,9 @@ impl<'a> Model<'a> {
                 self.policies.values(&job.queue, "max-deliveries", nack.sent, nack.sent).highest().is_some();
             is_limited && nack.sent + self.shortest_backoff(job, nack) > job.expires + SKEW
         });
-        ((by_policy || self.is_barrier(job)) && (job.retry > 0 || job.deliveries.is_empty()))
-            || (in_backoff && job.retry > 0)
+        // An at-most-once job (`retry` 0) is finished by its first delivery.
+        let is_unfinished = job.retry > 0 || job.deliveries.is_empty();
+        ((by_policy || self.is_barrier(job)) && is_unfinished) || (in_backoff && job.retry > 0)
     }
 
     /// The accepted NACK that ended the job's last delivery.
@@ -103,6 +121,8 @@ impl<'a> Model<'a> {
             .find(|call| call.after == Some(last.number) && call.reply() == Some(&Reply::Int(1)))
     }
 
+    /// Returns the shortest wait after `nack`: its DELAY, none with NOCOUNT, or else the first delay of the backoff
+    /// less 10 % for jitter.
     pub(super) fn shortest_backoff(&self, job: &Tracked<'a>, nack: &Call) -> u64 {
         let by_policy = self
             .backoffs(job, nack.sent, nack.sent)

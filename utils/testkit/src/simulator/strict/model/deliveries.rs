@@ -1,5 +1,10 @@
 //! Checks that a job is delivered only after its due time and commit, within its TTL, outside leases and backoff, and
 //! not after it has ended.
+//!
+//! A job's *family* records the request that added it, and includes the jobs derived from it. A *holder* is a node
+//! that stores a replica. A *status check* is the job that the server adds to ask about an uncommitted prepared job;
+//! it has the attribute `prepared-job`. A command has *settled* once all nodes must know of it. `SKEW` is the
+//! tolerance for clocks, and quotations are from the manual in `docs/`.
 
 use disque::aof::SyncPolicy;
 
@@ -46,6 +51,7 @@ impl<'a> Model<'a> {
             && self.timeline.has_fault(ALL_NODES, family.sent, family.finished.min(job.born()) + PROPAGATION)
     }
 
+    /// Reports that a delivery breaks the rule `kind`.
     fn blame(&self, kind: &'static str, job: &Tracked<'a>, delivery: &Delivery<'a>, text: &str) {
         let text = format!("n{} delivered {} from {} {text}", delivery.call.node, job.id, job.queue);
         self.report(kind, delivery.at, &job.body, text);
@@ -67,6 +73,8 @@ impl<'a> Model<'a> {
             || self.effective("ENQUEUE").any(|call| is_in_time(call) && self.selects(call, job))
     }
 
+    /// Checks that the job was unexpired, committed and due when it was delivered, and that its producer was not
+    /// refused.
     fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
         // "A replica expires later than its source by the latency of the link". Also, holders create dead letters at
@@ -125,6 +133,7 @@ impl<'a> Model<'a> {
                 &format!("before its due time {}", ms(family.due())),
             );
         }
+        // For a status check, `about` is the prepared job that it asks about.
         let about = job.attribute("prepared-job").and_then(|id| members().find(|member| member.id == id));
         let commit = about.and_then(|about| {
             about.effective(&["ENQUEUE"]).find(|call| call.reply() == Some(&Reply::Int(1)))
@@ -150,6 +159,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Checks that the job came from a queue that the worker asked for, that was not paused, and that was no topic.
     fn check_queue(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (call, at, queue) = (delivery.call, delivery.at, job.queue.as_str());
         if self.policies.at(call.node).values(queue, "pause", at, at).must_be(&["out", "all"]) {
@@ -176,6 +186,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Checks that the job is not delivered once all nodes must know of its acknowledgement, cancellation or purge.
     fn check_not_ended(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let at = delivery.at;
         let involved = self.involved(job, at);
@@ -183,6 +194,7 @@ impl<'a> Model<'a> {
             let settled = self.timeline.settled_among(involved, call.finished);
             let has_fault =
                 self.timeline.has_fault(involved, call.sent, (call.finished + PROPAGATION).min(at));
+            // From this time on, no node may deliver the job.
             let binds_from = if has_fault { settled } else { call.finished + PROPAGATION };
             // FASTACK is sent only once, and guarantees nothing for a node that does not receive it.
             let may_be_unheard = call.name() == "FASTACK"
@@ -260,6 +272,7 @@ impl<'a> Model<'a> {
             let renewed = call.sent + call.option("FOR").map_or(job.retry, duration);
             let is_own =
                 call.after == Some(delivery.number) && call.succeeded() && call.sent + PROPAGATION < end;
+            // Only this worker's timely renewal certainly replaces the lease. Any other may shorten it.
             end = if is_own { renewed } else { end.min(renewed) };
         }
         end
@@ -280,6 +293,8 @@ impl<'a> Model<'a> {
             && job.effective(&["WORKING", "NACK"]).all(|call| call.finished + PROPAGATION < fault.from)
     }
 
+    /// Checks that `second` waits for the lease of `first`, or for the backoff after its NACK, and that an
+    /// at-most-once job is not delivered again at all.
     fn check_redelivery(&self, job: &Tracked<'a>, first: &Delivery<'a>, second: &Delivery<'a>) {
         let involved = self.involved(job, second.at);
         let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
@@ -330,6 +345,7 @@ impl<'a> Model<'a> {
         let is_renewed = job
             .effective(&["WORKING"])
             .any(|call| call.sent <= second.at && call.after != Some(first.number));
+        // The backoff is certain only if the first worker's NACK was the only one, and arrived within the lease.
         if let [nack] = nacks[..]
             && nack.after == Some(first.number)
             && nack.reply() == Some(&Reply::Int(1))
@@ -373,6 +389,8 @@ impl<'a> Model<'a> {
                 );
                 self.report("stale-token-accepted", at, &job.body, text);
             }
+            // The rest checks refusals. They are wrong only if this worker alone holds a lease that is still
+            // running.
             let overlaps = job.deliveries.iter().any(|other| {
                 other.number != delivery.number && other.at <= at && other.at + 2 * PROPAGATION > delivery.at
             });
@@ -435,6 +453,7 @@ impl<'a> Model<'a> {
             None => self.policies.values(&job.queue, "max-deliveries", job.born(), last.at).highest(),
         };
         let is_dead_letter = job.queue.ends_with(".dead") || job.may_be_from(Origin::DeadLetter);
+        // An operator's command can cause further deliveries.
         let is_asked_for =
             job.effective(&["ENQUEUE", "DELJOB"]).next().is_some() || self.is_enqueued(job, 0, last.at);
         let uncounted = job.effective(&["NACK"]).filter(|call| call.has("NOCOUNT")).count();

@@ -1,4 +1,9 @@
 //! Checks that every confirmed job and each of its descendants ends, for a reason that requests and policies justify.
+//!
+//! A *family* is an added job with its descendants, such as dead letters, moved jobs and the *bound jobs* into which
+//! a topic fans out. The *census* records which nodes stored each job: `born` and `gone` are the first and last such
+//! times, and `u64::MAX` means never. The census misses jobs that end at once, so many rules ask whether a job may
+//! have arrived unseen. `SKEW` is the tolerance for clocks, and quotations are from the manual in `docs/`.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +14,14 @@ use super::families::{Family, Source};
 use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked, matches, passes};
 
-/// "With `ASYNC`, it keeps the job if nobody confirms within a second."
+/// How long a node may look for another node to store an ASYNC job: "it keeps the job if nobody confirms within a
+/// second."
 const PLACING: u64 = SECOND;
 /// Within this time a healthy cluster removes all replicas of a job that one node has dropped.
 const DROP_TAKES: u64 = 2 * SECOND;
 
 impl<'a> Model<'a> {
+    /// Reports each job whose end has no reason, or that never ends. Returns how many jobs ended in each way.
     pub(super) fn check_ends(&self) -> BTreeMap<&'static str, u64> {
         let mut ends = BTreeMap::new();
         let is_named = |family: &Family<'_>, names: &[&'static str]| {
@@ -70,6 +77,8 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Reports a job that is gone without a reason or still stored, under the most specific rule. `end` is the
+    /// reason for its end, if one was found.
     fn report_loss(&self, job: &Tracked<'a>, end: Option<&str>) {
         let (family, id, queue) = (self.family(job), &job.id, &job.queue);
         let routes = self.policies.routes(queue, &job.attributes, job.admitted(), job.born());
@@ -133,6 +142,7 @@ impl<'a> Model<'a> {
         };
         let is_dead =
             |since| self.dead_queues(&job.queue, since, at).iter().any(|queue| arrived(queue, since));
+        // The first reason whose guard holds is returned.
         Some(match () {
             () if named(&["ACKJOB", "FASTACK"]) => "acknowledged",
             () if named(&["CANCEL"]) || self.is_cancelled_in_bulk(job, at) => "cancelled",
@@ -197,6 +207,8 @@ impl<'a> Model<'a> {
         is_in(queue) || (routes.may_be_topic && routes.must.iter().all(|queue| is_in(queue)))
     }
 
+    /// Whether a job of the family other than `source` was seen in exactly this queue, or an overflow or a purge
+    /// there explains why none was.
     fn has_landed(
         &self,
         family: usize,
@@ -230,10 +242,13 @@ impl<'a> Model<'a> {
             || self.is_purged(queue, family, from, to)
     }
 
+    /// Whether the queue may drop arriving dead letters: it has `overflow dead`, and they cannot be dead-lettered
+    /// again.
     fn drops_dead_letters(&self, queue: &str, from: u64, to: u64) -> bool {
         self.has_own_limit(queue, from, to) && self.may_overflow(queue, from, to, &["dead"])
     }
 
+    /// Whether another job with the same ID existed at about the same time, so that the two may have merged.
     fn meets_twin(&self, job: &Tracked<'a>) -> bool {
         let is_twin = |other: &&Tracked<'a>| other.id == job.id && other.index != job.index;
         self.jobs.iter().filter(is_twin).any(|twin| {
@@ -260,6 +275,8 @@ impl<'a> Model<'a> {
             })
     }
 
+    /// Whether the job may have ended by fanning out from a topic, with every queue that must get a copy accounted
+    /// for.
     pub(super) fn is_distributed(&self, job: &Tracked<'a>) -> bool {
         let routes = self.policies.routes(&job.queue, &job.attributes, job.admitted(), job.born());
         // "The job has one copy, so any fault can lose it."
@@ -283,12 +300,15 @@ impl<'a> Model<'a> {
             && routes.must.iter().all(has_landed)
     }
 
+    /// Whether the queue may have had a limit, and one of `actions` as its `overflow` policy. `may_be_full` tells
+    /// whether it may have reached the limit.
     pub(super) fn may_overflow(&self, queue: &str, from: u64, to: u64, actions: &[&str]) -> bool {
         let policy = |field| self.policies.values(queue, field, from, to);
         policy("overflow").may_be(actions)
             && (policy("max-length").may_be_on() || policy("max-bytes").may_be_on())
     }
 
+    /// Whether a limit may have been set for the queue by its name, and not through a wildcard.
     fn has_own_limit(&self, queue: &str, from: u64, to: u64) -> bool {
         ["max-length", "max-bytes"].iter().any(|field| self.policies.own(queue, field, from, to).may_be_on())
     }
@@ -317,6 +337,8 @@ impl<'a> Model<'a> {
         // In a healthy cluster all replicas go soon after the drop, so the queue must have been full just before.
         let since = self.timeline.last_quiet(DROP_TAKES, at).saturating_sub(DROP_TAKES).max(born);
         let is_full = self.may_be_full(queue, since, at);
+        // A job that vanishes right after a NACK at a node without a replica was returned, so no limit excuses its
+        // loss.
         let found_no_room = self.last_nack(job).is_some_and(|nack| {
             job.at(nack.sent).held & (1 << nack.node) == 0 && at <= nack.finished.saturating_add(SKEW)
         });
@@ -361,6 +383,8 @@ impl<'a> Model<'a> {
         earliest <= to
     }
 
+    /// Whether QPURGE, `purged-until` or `idle-delete` may have removed, by `at`, a job of the family that entered
+    /// the queue at `created`.
     pub(super) fn is_purged(&self, queue: &str, family: usize, created: u64, at: u64) -> bool {
         let by_command = self.effective("QPURGE").any(|call| {
             let applies = matches(call.word(1), queue)
@@ -375,6 +399,7 @@ impl<'a> Model<'a> {
         by_command || by_policy || self.may_be_deleted_as_idle(queue, created, at)
     }
 
+    /// Whether CANCEL KEY or CANCEL IN may have ended the job by `at`.
     pub(super) fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
         self.effective("CANCEL").any(|call| {
@@ -418,6 +443,7 @@ impl<'a> Model<'a> {
             && job.gone() >= call.sent
     }
 
+    /// Whether another request with the same key and REPLACE may have ended the job by `at`.
     pub(super) fn is_replaced(&self, job: &Tracked<'a>, at: u64) -> bool {
         let key = self.family(job).option("DEDUP");
         self.families.iter().enumerate().any(|(index, other)| {
@@ -478,8 +504,9 @@ impl<'a> Model<'a> {
             return true;
         }
         // "No delivery after [an end] ... once [the partition] ends": a holder that has missed the discard can queue the job.
-        let is_keyed =
+        let may_be_discarded =
             is_keyed && (!job.was_queued() || self.timeline.has_fault(job.holders(at), job.born(), at));
+        // Whether the family `index` may have held the same key when `commit` ran.
         let had_key = |index: usize, commit: &Call| {
             let other = &self.families[index];
             let roots = || self.members(index).filter(|job| job.may_be_added());
@@ -509,9 +536,11 @@ impl<'a> Model<'a> {
                 .enumerate()
                 .any(|(index, other)| had_key(index, commit) || is_unseen_tick(other, commit))
         };
-        is_keyed && commits.any(is_taken)
+        may_be_discarded && commits.any(is_taken)
     }
 
+    /// Whether the prepared job that a status check asks about may have been committed, cancelled, purged or expired
+    /// by `at`.
     fn is_check_resolved(&self, check: &Tracked<'a>, at: u64) -> bool {
         let about = check.origins.iter().filter(|entry| entry.origin == Origin::StatusCheck);
         about.filter_map(|entry| entry.source).map(|job| &self.jobs[job]).any(|job| {

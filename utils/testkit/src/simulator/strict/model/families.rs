@@ -1,9 +1,14 @@
 //! Groups jobs into families, with their producers' requests and replies. A family is one added job with its
 //! descendants.
+//!
+//! Descendants, such as dead letters and moved jobs, keep the body, and the generator never reuses a body, so the
+//! body identifies the family. `of` creates the families from the requests, and `join` then adds each job that was
+//! seen at a node. A *tick* is one due time of a CRON schedule. Quotations are from the manual in `docs/`.
 
 use super::super::super::clock::WALL_AT_START;
 use super::super::history::{Call, History, Job, duration, from_unix_ms, option};
 
+/// The kind of request that added a family's first job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Single,
@@ -30,6 +35,7 @@ pub struct Family<'a> {
     pub finished: u64,
     /// The ID in the reply. With a key it may be that of another family's job.
     pub id: Option<&'a str>,
+    /// The family's jobs, as indexes into `Model::jobs`.
     pub jobs: Vec<usize>,
 }
 
@@ -67,6 +73,7 @@ impl<'a> Family<'a> {
         family
     }
 
+    /// Records the request or a repetition of it. The latest reply determines `id`.
     fn hear(&mut self, call: &'a Call) {
         let place = if let Source::Batch(place) = self.source { place } else { 0 };
         self.calls.push(call);
@@ -74,6 +81,7 @@ impl<'a> Family<'a> {
         self.id = call.reply().and_then(|reply| reply.ids().get(place).copied());
     }
 
+    /// Returns the last repetition of the request.
     pub fn call(&self) -> &'a Call {
         self.calls[self.calls.len() - 1]
     }
@@ -91,18 +99,21 @@ impl<'a> Family<'a> {
         self.due_from(self.sent)
     }
 
+    /// Returns when the job is due if it was admitted at `admitted`.
     pub fn due_from(&self, admitted: u64) -> u64 {
         let at = self.option("AT").and_then(|at| at.parse().ok()).map(from_unix_ms);
         at.map_or(admitted + self.option("DELAY").map_or(0, duration), |at| at.max(admitted))
     }
 }
 
+/// Creates a family, as yet without jobs, for each job or schedule that a request asked for.
 pub fn of(history: &History) -> Vec<Family<'_>> {
     let mut families: Vec<Family<'_>> = Vec::new();
     for call in &history.calls {
         let words = &call.words[..];
         let find = |keyword: &str| words.iter().position(|word| word == keyword);
         match (call.name(), find("ADDJOB"), find("BODIES")) {
+            // From `at` on, the words are `ADDJOB queue body timeout options…`.
             (name, Some(at), _) if words.len() >= at + 4 => {
                 let (source, body) =
                     (if name == "ACKJOB" { Source::Chain } else { Source::Single }, &words[at + 2]);
@@ -128,7 +139,8 @@ pub fn of(history: &History) -> Vec<Family<'_>> {
     families
 }
 
-/// Adds a job to its family. Each tick of a schedule starts a separate family.
+/// Adds the job with this `index` to its family, and returns the family's index, or `None` if no request had its
+/// body. Each tick of a schedule starts a separate family.
 pub fn join<'a>(
     history: &History,
     families: &mut Vec<Family<'a>>,

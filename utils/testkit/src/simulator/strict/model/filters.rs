@@ -1,6 +1,7 @@
 //! Evaluates the generator's filters, whose words and parentheses are separated by spaces.
 
-/// The one field of a `$json` body, which the model treats as one more attribute.
+/// Returns the one field of a JSON body, which the model treats as one more attribute. The generator's `$json`
+/// bodies have the form `["j001"]`, and filters call that element `BODY(0)`.
 pub fn body_field(body: &str) -> Option<(String, String)> {
     let value = body.strip_prefix("[\"")?.strip_suffix("\"]")?;
     Some(("BODY(0)".to_owned(), value.to_owned()))
@@ -18,6 +19,7 @@ fn holds(words: &[&str], attributes: &[(String, String)]) -> bool {
         };
         (0..words.len()).find(|at| words[*at] == keyword && depth(*at) == 0)
     };
+    // Split at OR first, because AND binds more tightly.
     if let Some(at) = outside_parentheses("OR") {
         return holds(&words[..at], attributes) || holds(&words[at + 1..], attributes);
     } else if let Some(at) = outside_parentheses("AND") {

@@ -1,4 +1,9 @@
 //! Checks the order and timing of deliveries: groups, priorities, limits, and jobs that become due.
+//!
+//! A job's *family* records the request that added it. A *first-hand* job is the producer's own (the *root*) or its
+//! copy in a queue that is bound to a topic. `policies.values` returns every value that a field may have had in a
+//! period, and a rule is checked only if it certainly applied. `SKEW` is the tolerance for clocks, and quotations
+//! are from the manual in `docs/`.
 
 use disque::aof::SyncPolicy;
 
@@ -60,6 +65,7 @@ impl<'a> Model<'a> {
             let is_strict = policy("group-order").must_be(&["strict"])
                 && job.is_root()
                 && self.history.aof == Some(SyncPolicy::Always);
+            // Whether the order is guaranteed despite the faults of this run.
             let holds = if is_strict {
                 self.timeline.data_losses(ALL_NODES, added.sent, at) == 0
             } else {
@@ -98,6 +104,7 @@ impl<'a> Model<'a> {
                 }
                 "priority-ignored"
             } else {
+                // The catalog's `in-flight 100` is treated as a limit that is never reached.
                 let is_limited = policy("rate").may_be_on()
                     || policy("in-flight").lowest().is_some_and(|limit| limit < 100);
                 let is_first = place(&other.queue).is_some_and(|first| Some(first) < place(&job.queue));
@@ -117,6 +124,8 @@ impl<'a> Model<'a> {
                 }
                 "queue-order-ignored"
             };
+            // The other job must have been queued at this node from a second before the request until after the
+            // delivery.
             if other.between(since, at + SKEW).all(|sample| sample.queued & (1 << call.node) != 0)
                 && self.timeline.is_quiet(since, at)
             {
@@ -139,6 +148,7 @@ impl<'a> Model<'a> {
             self.jobs.iter().filter(|other| other.queue == job.queue).flat_map(|other| &other.deliveries);
         let mut times: Vec<u64> = deliveries.map(|other| other.at).filter(|other| *other <= at).collect();
         times.sort_unstable();
+        // Check each period that ends with this delivery: there were `jobs` deliveries since `from`.
         for (jobs, from) in (1..).zip(times.into_iter().rev()) {
             if self.policies.values(&job.queue, "rate", from, at).certain() != Some(rate)
                 || self.timeline.has_fault(ALL_NODES, from, at)
@@ -158,6 +168,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Checks that at this delivery no more jobs of the queue are certainly leased than `in-flight` allows.
     fn check_in_flight(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let at = delivery.at;
         let limit_since = |from| self.policies.values(&job.queue, "in-flight", from, at).highest();
@@ -232,6 +243,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Checks that a producer's job is queued once it is due and, if it was prepared, committed.
     fn check_falls_due(&self, job: &Tracked<'a>) {
         let family = self.family(job);
         if !job.is_root()

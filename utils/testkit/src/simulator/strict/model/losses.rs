@@ -1,4 +1,9 @@
 //! Determines which faults may legitimately lose a job.
+//!
+//! `ends.rs` asks here about each job whose end no command or policy explains. A *holder* is a node that stores a
+//! replica, and `born` and `gone` are the first and last times at which the job had one. A *successor*, such as a
+//! dead letter or a moved job, replaces its *source*. A *parent* is the job in a topic that fans out into bound
+//! queues. Quotations are from the manual in `docs/`.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
@@ -11,6 +16,7 @@ impl<'a> Model<'a> {
     /// Returns the reason why the guarantees allow the loss of this job, if they do.
     pub(super) fn end_by_loss(&self, job: &Tracked<'a>) -> Option<&'static str> {
         let (family, gone) = (self.family(job), job.gone());
+        // An at-most-once job has one replica, so any fault at its nodes may lose it.
         if job.retry == 0 {
             return match () {
                 () if !job.deliveries.is_empty() => Some("delivered once"),
@@ -92,6 +98,7 @@ impl<'a> Model<'a> {
         if is_single && self.timeline.data_losses(job.at(gone - 1).held, gone, gone) > 0 {
             return Some("lost with its only holder");
         }
+        // The producer of an ASYNC job gets its reply before the replicas exist.
         let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
         (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
             .then_some("ASYNC, in a fault")

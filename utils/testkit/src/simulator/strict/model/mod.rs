@@ -5,7 +5,11 @@
 //! depends on the absence of a fault, the fault schedule decides, and only faults at the nodes concerned count. Routine
 //! operations do not count as faults. The model never uses the engine's own account of why a job ended.
 //!
-//! Text in quotation marks in the model's comments quotes the documented behaviour.
+//! The *census* records which nodes stored each job at each time, and the *timeline* lists the faults and routine
+//! operations. The model cannot know exactly when a command took effect at each node, so it reasons about what *may* and
+//! what *must* have happened. Times are simulated microseconds, and `u64::MAX` means never.
+//!
+//! Text in quotation marks in the model's comments quotes the manual in `docs/`.
 
 mod admission;
 mod attempts;
@@ -43,6 +47,7 @@ const SKEW: u64 = 50 * MS;
 #[derive(Clone, Copy, Debug)]
 struct Delivery<'a> {
     call: &'a Call,
+    /// The index of `call` in the history. The worker's follow-ups refer to it in `Call::after`.
     number: usize,
     at: u64,
     token: Option<i64>,
@@ -51,7 +56,9 @@ struct Delivery<'a> {
 /// A job, and what the history says about it.
 struct Tracked<'a> {
     job: &'a Job,
+    /// Its index in `Model::jobs`.
     index: usize,
+    /// The index of its family in `Model::families`.
     family: usize,
     /// The calls that name its ID, in order.
     calls: Vec<&'a Call>,
@@ -81,6 +88,7 @@ impl<'a> Tracked<'a> {
         self.samples.iter().any(|sample| sample.queued != 0) || !self.deliveries.is_empty()
     }
 
+    /// Returns the length of the delivery's lease, without renewals.
     fn lease(&self, delivery: &Delivery<'_>) -> u64 {
         delivery.call.option("LEASE").map_or(self.retry, duration)
     }
@@ -95,7 +103,7 @@ struct Model<'a> {
     violations: RefCell<Vec<Violation>>,
 }
 
-/// The violations, and how many jobs ended in each way.
+/// Runs all checks. Returns the violations, and how many jobs ended in each way.
 pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>) {
     let mut model = Model {
         history,
@@ -122,6 +130,7 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
 }
 
 impl<'a> Model<'a> {
+    /// Assigns each job to its family, and attaches to it the calls that name it and its deliveries.
     fn track_jobs(&mut self) {
         let mut by_id: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for job in &self.history.jobs {
@@ -184,6 +193,7 @@ impl<'a> Model<'a> {
         } else {
             first.holders(u64::MAX) | second.holders(u64::MAX)
         };
+        // The two sides of a fault have put the same successor into different queues.
         let are_split = jobs.iter().all(|index| self.jobs[*index].family == first.family)
             && first.queue != second.queue
             && self.timeline.has_fault(nodes, first.born(), second.born());
@@ -221,6 +231,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Returns the jobs of the family with this index.
     fn members(&self, family: usize) -> impl Iterator<Item = &Tracked<'a>> {
         self.families[family].jobs.iter().map(|index| &self.jobs[*index])
     }

@@ -1,5 +1,10 @@
 //! Determines how each job entered its queue: from a producer, or from another job of its family. Checks that each
 //! stored job has such an origin, and the properties that follow from it.
+//!
+//! A *family* is an added job with its descendants. `find_origins` runs before all checks: it lists the entries that
+//! each family may have made into queues, and gives each job those that fit. A job *fans out* when its queue is a
+//! topic, which copies it to the bound queues. A job is *unseen* if it ended before any node showed it. `SKEW` is
+//! the tolerance for clocks, and quotations are from the manual in `docs/`.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Kind};
@@ -7,6 +12,7 @@ use super::super::history::{Call, duration, ms};
 use super::families::Source;
 use super::{Model, SKEW, Tracked, passes};
 
+/// What put a job into a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     Producer,
@@ -15,6 +21,7 @@ pub enum Origin {
     /// A dead letter goes back to its queue.
     Redrive,
     Replay,
+    /// The server asks about a prepared job that is still uncommitted, with a job in the queue `….check`.
     StatusCheck,
 }
 
@@ -86,6 +93,7 @@ impl<'a> Model<'a> {
                 {
                     let is_own = |entry: &Entry| entry.origin == Origin::Producer && !entry.fanned_out;
                     let is_repeated = self.families[family].calls.len() > 1;
+                    // That job can only be the producer's, and no other job can, unless the request was repeated.
                     origins.retain(|entry| is_own(entry) == (job.id == id) || (is_repeated && is_own(entry)));
                 }
                 self.jobs[index].origins = origins;
@@ -93,6 +101,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Lists every way in which a job of the family with this index may have entered a queue.
     fn entries(&self, index: usize) -> Vec<Entry> {
         let family = &self.families[index];
         let mut entries = Vec::new();
@@ -155,6 +164,8 @@ impl<'a> Model<'a> {
         entries
     }
 
+    /// Adds the replays of unseen jobs that the entries from index `first` on may have created. The first round
+    /// (`first` is 0) also adds their dead letters.
     fn add_unseen(&self, index: usize, entries: &mut Vec<Entry>, first: usize) {
         for Entry { queue, from, to, .. } in entries.clone().into_iter().skip(first) {
             let may_be_unseen = self.policies.routes(&queue, &[], from, to).may_be_topic
@@ -190,6 +201,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// For each entry from index `first` on, adds an entry for each bound queue that it may have reached.
     fn add_fan_out(&self, family: usize, entries: &mut Vec<Entry>, first: usize) {
         for index in first..entries.len() {
             let entry = entries[index].clone();
@@ -211,6 +223,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Returns the queues that may have been the dead-letter queue of `queue` in this period.
     pub(super) fn dead_queues(&self, queue: &str, from: u64, to: u64) -> Vec<String> {
         let names = self.policies.values(queue, "dead-queue", from, to).0;
         let mut queues: Vec<String> =
@@ -242,6 +255,7 @@ impl<'a> Model<'a> {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
             // The successor fans out in the step that creates it, so its own node never shows it.
             let at = next.born();
+            // Some node exchanged the job for `next` at that moment.
             let has_left = job.at(at - 1).held & !job.at(at + SKEW).held & next.at(at).held != 0;
             let is_bound = routes.may.contains(next.queue.as_str())
                 && (has_left || job.replicate == 1 && (at..=at + SKEW).contains(&job.gone()));
@@ -288,6 +302,8 @@ impl<'a> Model<'a> {
             .collect()
     }
 
+    /// Returns each MOVE whose queue and filter match the job, at any time, with its destination. Without a
+    /// destination, MOVE returns a dead letter to the queue that it came from.
     fn moves_of_queue(&self, job: &Tracked<'a>) -> impl Iterator<Item = (&'a Call, &'a str)> {
         let moves = self.effective("MOVE").filter(|call| {
             let is_start = !call.has("STATE") && !call.has("STOP");
@@ -359,6 +375,7 @@ impl<'a> Model<'a> {
         let siblings = || {
             self.members(job.family).filter(|other| other.queue == job.queue && other.born() <= job.born())
         };
+        // Each possible origin of a derived job explains one job in this queue, and the producer's request one more.
         let mut allowed =
             siblings().filter(|other| !other.is_root()).map(|other| other.origins.len()).max().unwrap_or(0);
         allowed += usize::from(siblings().any(Tracked::is_root));
@@ -411,6 +428,7 @@ impl<'a> Model<'a> {
         let is_replayed = self.members(job.family).any(|other| other.may_be_from(Origin::Replay));
         // A retry time that came from the queue's policy follows the policy when the job is redriven.
         let was_policy = |retry: &u64| {
+            // The default retry time is a tenth of the TTL, between 1 and 300 seconds.
             let by_ttl = |ttl| (duration(ttl) / 10 / SECOND).clamp(1, 300) * SECOND;
             let is_of = |queue| {
                 let policy = |field| self.policies.values(queue, field, family.sent, job.born());
@@ -479,6 +497,7 @@ impl<'a> Model<'a> {
                 text,
             );
         }
+        // The lowest possible value, or `None` unless the policy certainly sets one.
         let wanted = policy(&job.queue, "replicate").highest().min(policy(&job.queue, "replicate").lowest());
         // At most once: "The job has one copy". For the producer's own job, "N is the job's `REPLICATE`".
         if !job.may_be_root()

@@ -1,4 +1,8 @@
 //! Which policy values and bindings a queue may have had at any node during some time. A value is certain if there is only one.
+//!
+//! The model does not know when a change reached each node, or whether a crash lost it, so each query returns all
+//! possible values. A policy's *name* is a queue name or a prefix with `*`. A *binding* (QBIND) makes a queue a
+//! topic, whose jobs are copied to the bound queue. Quotations are from the manual in `docs/`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -14,6 +18,7 @@ struct Change<'a> {
     name: &'a str,
     /// `*` is every field. A binding is `bind/` and its queue.
     field: String,
+    /// `None` if the change removes the value. The value of a binding is its filter, or `""` without one.
     value: Option<&'a str>,
     call: &'a Call,
     /// When all nodes know of it.
@@ -22,6 +27,7 @@ struct Change<'a> {
     is_certain: bool,
 }
 
+/// All policy changes of a run.
 #[derive(Clone, Debug)]
 pub struct Policies<'a> {
     changes: Rc<[Change<'a>]>,
@@ -41,6 +47,7 @@ impl<'a> Values<'a> {
         self.0[0].filter(|_| self.0.iter().all(|value| *value == self.0[0]))
     }
 
+    /// Returns the possible values other than the default.
     pub fn set(&self) -> impl Iterator<Item = &'a str> {
         self.0.iter().flatten().copied()
     }
@@ -76,6 +83,7 @@ impl<'a> Values<'a> {
 pub struct Routes<'a> {
     /// The queue may have had no binding.
     pub may_stay: bool,
+    /// The queue may have had a binding.
     pub may_be_topic: bool,
     /// The bound queues that may get a job, and those that must.
     pub may: BTreeSet<&'a str>,
@@ -134,10 +142,12 @@ impl<'a> Policies<'a> {
 
     /// The values set under exactly this name.
     pub fn own(&self, name: &str, field: &str, from: u64, to: u64) -> Values<'a> {
+        // A QCONF DEL of all fields is not counted on to remove these.
         let is_exempt = field.starts_with("tenant-") || field.starts_with("bind/") || field == "purged-until";
         let concerns =
             |change: &&Change<'_>| change.name == name && (change.field == field || change.field == "*");
         let changes: Vec<&Change<'a>> = self.changes.iter().filter(concerns).collect();
+        // The changes that had certainly taken effect by `from`.
         let in_force = || {
             changes.iter().filter(|change| {
                 change.is_certain
@@ -149,6 +159,7 @@ impl<'a> Policies<'a> {
         for change in changes.iter().filter(|change| change.call.sent <= to) {
             // Without `bcast`, "the state applies to this node until that field is next set".
             let is_local = change.call.name() == "PAUSE" && !change.call.has("bcast");
+            // A change remains possible unless one of those certainly came after it.
             let replaces = |later: &&&Change<'_>| {
                 (self.known_from(change, Some(later.call.node).filter(|_| !is_local)) <= later.call.sent
                     || (later.call.node == change.call.node && later.call.sent > change.call.sent))
@@ -174,6 +185,8 @@ impl<'a> Policies<'a> {
         names
     }
 
+    /// Returns the values that `field` may have had for the queue between `from` and `to`, including those from
+    /// wildcards and from `PAUSE … FOR`.
     pub fn values(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {
         let values = self.values_of_field(queue, field, from, to);
         match field {
@@ -187,6 +200,7 @@ impl<'a> Policies<'a> {
         for name in self.names_for(queue) {
             let own = self.own(name, field, from, to);
             values.extend(own.set().map(Some));
+            // This name certainly has a value, which hides those of less specific names.
             if !own.0.contains(&None) {
                 return Values(values);
             }

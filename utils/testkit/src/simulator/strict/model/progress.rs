@@ -1,5 +1,10 @@
 //! Checks progress: a waiting worker and a job that it may take do not coexist for long (docs/guarantees.md,
 //! "Progress").
+//!
+//! The *census* records which nodes stored and queued each job. The *timeline* lists the *disruptions* (faults and
+//! routine operations), and a period without any is *quiet*. A job's *owner* is the node that is responsible for
+//! queueing it. `waits` is the start and end of a period in which a job waited. Quotations are from the manual in
+//! `docs/`.
 
 use super::super::disruption::{Disruption, Kind};
 use super::super::history::{Call, Sample, ms, rate_interval};
@@ -143,6 +148,7 @@ impl<'a> Model<'a> {
                 .iter()
                 .filter(|other| other.queue == job.queue && other.gone() >= from && other.born() <= to)
         };
+        // A job that was queued all the time can neither be in flight nor block its group.
         let is_waiting = |other: &&Tracked<'a>| other.between(from, to - 1).all(|sample| sample.queued != 0);
         let has_turn =
             |other: &Tracked<'a>| other.deliveries.iter().any(|delivery| (from..to).contains(&delivery.at));
@@ -205,8 +211,10 @@ impl<'a> Model<'a> {
         if to <= from + IDLE_BOUND || job.retry == 0 || job.group.is_some() {
             return;
         }
+        // The bound holds only if there was exactly one disruption.
         let [entry] = self.timeline.during(waits.0, to).collect::<Vec<_>>()[..] else { return };
         let Some(failover) = self.failover_time(entry, job.at(entry.from.max(waits.0)).held) else { return };
+        // Add the part of the failover time that remains at `from`.
         let bound = IDLE_BOUND + (entry.from + failover).saturating_sub(from).min(failover);
         if to > from + bound
             && !entry.affects(1 << worker.node)
@@ -248,6 +256,8 @@ impl<'a> Model<'a> {
                     .iter()
                     .all(|row| row.text_at(0) != Some(&job.queue) || row.text_at(1).is_some_and(comes_later))
         };
+        // `since` is the start of the current series of fetches that pass the job over, and `last` is the latest
+        // fetch.
         let (mut since, mut last) = (0, 0);
         for call in fetches.iter().filter(|call| (from..to).contains(&call.sent)) {
             if call.sent > last + BUSY_GAP || !is_passing_over(call) {

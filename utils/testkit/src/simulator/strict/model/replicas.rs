@@ -1,6 +1,10 @@
 //! Checks that a confirmed job has the replicas that its producer was guaranteed. Only a loss of data, or a drain that
 //! leaves too few nodes, may lower their number, and repair must restore it. During a hand-off, a node counts if it has
 //! the source or the successor.
+//!
+//! A *family* is an added job with its descendants. In a *hand-off*, a job (the source) is replaced by a new one
+//! (the successor), such as its dead letter. A *holder* is a node that stores a replica, and a period is *quiet* if
+//! it has no fault or routine operation. Quotations are from the manual in `docs/`.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +43,7 @@ impl<'a> Model<'a> {
             }
             let promise = self.promise(index);
             self.check_confirmation(index, promise);
+            // Check at each change of the family's replicas, and whenever repair must have finished.
             let mut times: Vec<u64> =
                 self.members(index).flat_map(|job| &job.samples).map(|sample| sample.at).collect();
             let repairs = self
@@ -49,6 +54,7 @@ impl<'a> Model<'a> {
             times.extend(repairs.chain([family.finished + self.timeline.repair_time + 1]));
             times.retain(|at| *at > family.finished && *at < self.history.end);
             times.sort_unstable();
+            // Stop at the first violation, which `check_count` reports.
             let lineages: Vec<_> = self.members(index).map(|job| (job, self.lineage(job))).collect();
             times
                 .into_iter()
@@ -95,6 +101,8 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Returns the lowest numbers of replicas that the request's REPLICATE option, or else the policy, may have
+    /// asked for.
     fn promise(&self, index: usize) -> Promise {
         let family = &self.families[index];
         let by_policy = self.policies.values(family.queue, "replicate", family.sent, family.finished).0;
@@ -116,8 +124,10 @@ impl<'a> Model<'a> {
         Promise { confirmed: if is_unconfirmed { 1 } else { lowest(default) }, wanted: lowest(3) }
     }
 
-    /// bus.md: a node that was slow to confirm a replica "gets only the replicas that a job cannot do without", for "4 s,
-    /// doubling up to 32 s if it happens again". The doubled times have passed in full since the first fault.
+    /// Whether replication may still avoid some node at `at` because of an earlier fault. According to bus.md, a
+    /// node that was slow to confirm a replica "gets only the replicas that a job cannot do without", for "4 s,
+    /// doubling up to 32 s if it happens again". The earlier, shorter periods have all passed since the first fault,
+    /// which bounds the last one.
     fn may_avoid_a_node(&self, at: u64) -> bool {
         let faults =
             || self.timeline.entries.iter().filter(|entry| !entry.kind.is_routine() && entry.from <= at);
@@ -128,6 +138,7 @@ impl<'a> Model<'a> {
         })
     }
 
+    /// Whether a node may have refused replicas of the family because their queue's input was paused.
     fn may_refuse_copies(&self, index: usize, from: u64, to: u64) -> bool {
         self.members(index)
             .any(|job| self.policies.values(&job.queue, "pause", from, to).may_be(&["in", "all"]))
@@ -137,6 +148,7 @@ impl<'a> Model<'a> {
         self.members(index).flat_map(|job| job.between(from, to)).fold(0, |nodes, sample| nodes | sample.held)
     }
 
+    /// Checks that the promised replicas existed when the producer got its reply.
     fn check_confirmation(&self, index: usize, promise: Promise) {
         let family = &self.families[index];
         let holders = self.holders_of_family(index, 0, family.finished);
@@ -267,7 +279,8 @@ impl<'a> Model<'a> {
         found
     }
 
-    /// "A dead letter created while holders are down lacks replicas until they return."
+    /// Whether the job was created during a disruption in a way that allows it fewer replicas at first. For example,
+    /// "a dead letter created while holders are down lacks replicas until they return."
     fn may_begin_with_fewer(&self, job: &Tracked<'a>, at: u64) -> bool {
         let is_bound_letter =
             job.origins.iter().all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
@@ -300,6 +313,8 @@ impl<'a> Model<'a> {
             return false;
         }
         let repaired = self.timeline.last_repaired(at);
+        // Once repair is due, all wanted replicas must exist. Before that, the confirmed ones must, less those that
+        // were lost.
         let is_due = repaired == at && at > family.finished + self.timeline.repair_time;
         let since = repaired.max(family.sent);
         let staying = self.timeline.fewest_staying(since, at);

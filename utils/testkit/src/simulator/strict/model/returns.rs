@@ -1,4 +1,8 @@
 //! Checks that a delivered job returns to its queue in time: after its lease ends or a NACK, plus its backoff.
+//!
+//! Each time here is an upper bound: where several renewals or backoffs are possible, the latest counts. A *holder*
+//! is a node that stores a replica. At-most-once jobs (`retry` 0) never return, and jobs with a *twin*, another job
+//! with the same ID, are skipped.
 
 use super::super::SECOND;
 use super::super::disruption::PROPAGATION;
@@ -37,6 +41,7 @@ impl<'a> Model<'a> {
         let received = delivery.call.finished.min(self.history.end);
         let mut due = self.after_backoff(job, received + job.lease(delivery), None);
         for call in job.effective(&["WORKING", "NACK", "DEQUEUE"]) {
+            // The job had to be back before this call, so the call cannot excuse a delay.
             if call.sent > self.queueing_deadline(job, due) {
                 break;
             }
@@ -47,6 +52,7 @@ impl<'a> Model<'a> {
             };
             if self.ends_lease(job, delivery, call) {
                 due = next;
+            // Any other call may or may not affect this delivery, so it can only extend the bound.
             } else if self.settled(call) >= delivery.at {
                 due = due.max(next);
             }
@@ -81,6 +87,7 @@ impl<'a> Model<'a> {
             if earlier == 0 { 0 } else { (SECOND << (earlier - 1).min(20)).min(job.retry) }
         });
         let ranges = self.backoffs(job, failed_at.saturating_sub(PROMPTLY), planned_at).into_iter();
+        // Jitter adds up to 10 % to the longest delay of a range.
         planned_at
             + ranges
                 .map(|range| range.map_or(by_default, |(_, longest)| longest * 11 / 10))

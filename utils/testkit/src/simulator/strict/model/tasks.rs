@@ -1,4 +1,8 @@
 //! Checks the cluster's background work (schedules and replays), and the outcomes that it retains.
+//!
+//! A *tick* is one due time of a CRON schedule. An *outcome* is the record that remains of a finished job: WAITJOB
+//! reports it, and REPLAY adds the job again if its body was kept. A *family* records the request that added a job;
+//! a family without a tick stands for the CRON SET itself. Quotations are from the manual in `docs/`.
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
@@ -74,6 +78,7 @@ impl<'a> Model<'a> {
         let of_schedule = self.jobs.iter().filter(|job| job.body == family.body);
         let born: Vec<(u64, u64)> =
             of_schedule.filter_map(|job| Some((time_of(job.attribute("due")?)?, job.born()))).collect();
+        // Ticks are multiples of `every` in the time of day, which is `offset` at the start of the run.
         let offset = WALL_AT_START % (86_400 * SECOND);
         for tick in ((begin + offset).next_multiple_of(every) - offset..end).step_by(every as usize) {
             let deadline = self.timeline.quiet_for(TICK_BOUND, tick);
@@ -174,6 +179,7 @@ impl<'a> Model<'a> {
             self.report("result-lost", at, &job.body, text.clone());
         }
         let is_acknowledged = job.effective(&["ACKJOB", "FASTACK"]).any(|ack| ack.sent <= at);
+        // The job certainly existed and was unfinished during the whole call.
         let is_open = job.born() < call.sent
             && job.gone() > at + 2 * PROPAGATION
             && self.end_of(job, at).is_none()

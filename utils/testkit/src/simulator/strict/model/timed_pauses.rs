@@ -1,4 +1,7 @@
 //! `PAUSE … FOR`: which pauses may hold, and which must, on top of the `pause` field.
+//!
+//! `policy.rs` computes the possible values of that field, and passes them to `add_to`. A command has *settled* once
+//! all nodes must know of it, and `SKEW` is the tolerance for clocks.
 
 use super::super::history::{Call, History, duration};
 use super::policy::Values;
@@ -6,8 +9,11 @@ use super::{SKEW, matches};
 
 #[derive(Debug)]
 struct TimedPause<'a> {
+    /// A queue name, or a prefix with `*`.
     name: &'a str,
+    /// `in`, `out` or `all`.
     state: &'a str,
+    /// The period in which the pause may hold at some node.
     may: (u64, u64),
     /// The period in which the pause must hold. Empty if the command may have been lost.
     must: (u64, u64),
@@ -57,6 +63,7 @@ impl<'a> TimedPauses<'a> {
             |pause: &&TimedPause<'a>| matches(pause.name, queue) && pause.may.0 <= to && from <= pause.may.1;
         for pause in self.0.iter().filter(applies) {
             let paused: Vec<_> = values.0.iter().map(|value| Some(union(*value, pause.state))).collect();
+            // The pause held all the time, so the states without it are impossible.
             if pause.must.0 <= from && to < pause.must.1 && !may_be_idle {
                 values.0.clear();
             }
@@ -72,6 +79,7 @@ pub fn is_timed(call: &Call) -> bool {
     call.name() == "PAUSE" && call.has("FOR")
 }
 
+/// Whether the call ends the pause of `name`.
 fn resumes(call: &Call, name: &str) -> bool {
     match (call.name(), call.word(1)) {
         ("PAUSE", queue) => queue == name && call.has("none"),
@@ -81,6 +89,7 @@ fn resumes(call: &Call, name: &str) -> bool {
     }
 }
 
+/// Combines the state of the `pause` field with that of a timed pause. Two different directions make `all`.
 fn union<'a>(field: Option<&str>, timed: &'a str) -> &'a str {
     if field.is_none_or(|field| field == "none" || field == timed) { timed } else { "all" }
 }
