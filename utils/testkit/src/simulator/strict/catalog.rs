@@ -3,6 +3,10 @@
 //! Each row starts with the feature that enables it; `""` is always enabled. In templates, `{a|b}` is a choice, and
 //! `[name]` is a random subset of the options with that name. `<queue>` and `<other>` are two different queues, and
 //! `<name>` is the first one or a wildcard that matches it.
+//!
+//! A *feature* is a name that `generator.rs` switches on or off for a whole run. An alternative that is repeated in
+//! a choice is more likely. The driver fills in the words that begin with `$` when it sends the command, and turns
+//! `_` into a space (see `scenario.rs`).
 
 /// When a command is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +27,7 @@ pub enum Role {
 
 use Role::{AfterAdd, Configure, Consume, Finish, Inspect, Operate, Produce, Working};
 
+/// The commands: each row has the feature, the role and the template.
 pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("", Produce, "ADDJOB <queue> $body {100|2000|2000|10000} [add]"),
     ("ADDJOBS", Produce, "ADDJOBS <queue> {100|2000} [add] BODIES $body $body {|$body $body}"),
@@ -87,7 +92,8 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
 /// The timeout of a worker that waits longer than any failover takes.
 pub const LONG_WAIT: &str = "25000";
 
-/// Feature, the name in templates, and the arguments. A command gets no two options that share a keyword.
+/// The options: each row has the feature, the `[name]` under which templates include it, and the arguments. A
+/// command gets no two options that share a keyword.
 pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("REPLICATE", "add", "REPLICATE {2|3}"),
     ("REPLICATE-1", "add", "REPLICATE 1"),

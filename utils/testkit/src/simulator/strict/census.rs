@@ -2,6 +2,9 @@
 //!
 //! The census reads what JSCAN shows. It supplies facts that the model has to explain, such as a job that is gone or has too
 //! few replicas. It does not read why the engine ended a job.
+//!
+//! `cluster.rs` calls `scan` for one node at a time. Jobs are identified by their index in `jobs`. Each job gets a
+//! new `Sample` whenever the set of nodes that store or queue it changes.
 
 use std::collections::BTreeSet;
 
@@ -21,19 +24,23 @@ use super::scenario::Nodes;
 
 #[derive(Default)]
 pub struct Census {
+    /// Every job that has been seen, in the order of first appearance.
     pub jobs: Vec<Job>,
     /// The jobs of which a node has a copy.
     pub live: BTreeSet<usize>,
     /// The jobs that were prepared and not committed when they were first seen.
     pub prepared: BTreeSet<usize>,
-    /// Two sides of a partition can give one ID to successors of one job with different bodies.
+    /// The jobs that have each ID. There can be several, because the two sides of a partition can each create a
+    /// successor of one job (`ACKJOB … THEN`), with the same ID and different bodies.
     by_id: HashMap<JobId, Vec<usize>, FixedState>,
     /// For each job, the number of the last scan that saw it, and whether it was queued.
     seen: Vec<(u64, bool)>,
+    /// The number of the latest scan.
     scans: u64,
 }
 
 impl Census {
+    /// Records which jobs `node` stores and queues now. Bodies that are spilled are read from `disk`.
     pub fn scan(&mut self, node: usize, engine: &Engine, disk: &SimDisk, now: u64) {
         self.scans += 1;
         let mut walk = Walk::Start;
@@ -48,6 +55,7 @@ impl Census {
                         None => self.index_of(image),
                     };
                     self.seen[index] = (self.scans, image.state == JobRecord::QUEUED);
+                    // The job is new, or no node had it any more, so it is not in `live`.
                     if self.jobs[index].samples.last().is_none_or(|sample| sample.held == 0) {
                         self.live.insert(index);
                     }
@@ -63,16 +71,19 @@ impl Census {
         self.update(node, now);
     }
 
+    /// Adds a sample to each job whose state at `node` has changed with the latest scan, and removes from `live` the
+    /// jobs that no node stores.
     fn update(&mut self, node: usize, now: u64) {
-        let with = |set: Nodes, is_in: bool| set & !(1 << node) | Nodes::from(is_in) << node;
+        let bit: Nodes = 1 << node;
+        let set_bit = |set: Nodes, is_in: bool| if is_in { set | bit } else { set & !bit };
         self.live.retain(|index| {
             let (scan, queued) = self.seen[*index];
             let samples = &mut self.jobs[*index].samples;
             let (last, is_here) = (samples.last().copied().unwrap_or_default(), scan == self.scans);
             let next = Sample {
                 at: now,
-                held: with(last.held, is_here),
-                queued: with(last.queued, is_here && queued),
+                held: set_bit(last.held, is_here),
+                queued: set_bit(last.queued, is_here && queued),
             };
             if (next.held, next.queued) != (last.held, last.queued) {
                 samples.push(next);
@@ -81,9 +92,11 @@ impl Census {
         });
     }
 
+    /// Returns the index of the job that `image` is a replica of, and adds the job if it is new. Also records the
+    /// replica's expiry time.
     fn index_of(&mut self, image: &JobImage<'_>) -> usize {
         let known = self.by_id.entry(image.id).or_default();
-        // The jobs of a schedule share their body.
+        // The jobs of a schedule share their body, so their `due` attribute tells them apart.
         let due =
             Pairs::new(image.extras.get(ATTRIBUTES).unwrap_or_default()).find(|(name, _)| *name == b"due");
         let is_same = |job: &Job| {
@@ -110,6 +123,7 @@ impl Census {
     }
 }
 
+/// Converts a replica into the history's record of a job, as yet without samples.
 fn describe(image: &JobImage<'_>) -> Job {
     let pairs = |tag| {
         Pairs::new(image.extras.get(tag).unwrap_or_default()).map(|(name, value)| (text(name), text(value)))

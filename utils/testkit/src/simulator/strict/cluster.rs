@@ -1,4 +1,9 @@
 //! The simulated cluster as the strict mode sees it: nodes that take requests, and a census of their jobs.
+//!
+//! `driver.rs` calls `send` for each request and `observe` after each event, and then collects the calls in
+//! `finished`. A *call* is a request with its reply, identified by its index in `calls`. The *census* records which
+//! nodes store each job. The *start barrier* keeps a node from serving clients until it has caught up with the
+//! others.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +23,15 @@ use super::census::Census;
 use super::history::{Call, Reply, text};
 use super::scenario::{Nodes, Scenario};
 
-/// A value that changes whenever a node's set of jobs does.
+/// A value that changes whenever a node's set of jobs does: its job counts, and its memory use plus 1. The default
+/// value therefore matches no node, and assigning it forces a scan.
 type Fingerprint = ([u64; 4], u64);
 
 /// A request whose client has no reply yet.
 struct Open {
     /// The number of the node's process that received the request.
     life: u32,
+    /// The AOF write that the reply must wait for, if any.
     hold: Option<OutputHold>,
     /// When its bodies are read; `None` if its connection is closed for a failed read.
     ready_at: Option<u64>,
@@ -36,6 +43,7 @@ pub struct Cluster {
     pub world: World,
     pub census: Census,
     pub calls: Vec<Call>,
+    /// The calls that have not finished, by their index.
     open: BTreeMap<usize, Open>,
     /// The nodes whose writes were overdue at the last check.
     overdue: Nodes,
@@ -46,6 +54,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Starts the scenario's first nodes and introduces them to each other. `talk` says whether to trace events from
+    /// the time `from` on.
     pub fn new(scenario: &Scenario, talk: Talk, from: u64) -> Cluster {
         let hosts = scenario.hosts();
         let plan = Plan {
@@ -96,7 +106,8 @@ impl Cluster {
             && !state.is_busy()
     }
 
-    /// Sends a request on a new connection. Returns the number of the call.
+    /// Sends a request on a new connection, and returns the number of the call. `after` is the call that it follows
+    /// up.
     pub fn send(&mut self, node: usize, words: Vec<String>, after: Option<usize>) -> usize {
         let (index, now) = (self.calls.len(), self.now());
         let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
@@ -141,6 +152,7 @@ impl Cluster {
         self.open.retain(|index, open| {
             let call = &mut self.calls[*index];
             let state = &self.world.nodes[call.node];
+            // The connection is open if the process that took the request still runs and has not closed it.
             let lives = state.runs() && state.life == open.life && open.ready_at.is_some();
             let is_released = |hold| lives && state.log.as_ref().is_some_and(|log| log.allows(hold));
             call.answered =
@@ -157,9 +169,10 @@ impl Cluster {
     /// cannot tell whether their commands have taken effect, and the jobs in the replies return to their queues.
     fn fail_held_replies(&mut self, node: usize) {
         let state = &self.world.nodes[node];
-        let was_overdue = self.overdue & 1 << node != 0;
+        let bit: Nodes = 1 << node;
+        let was_overdue = self.overdue & bit != 0;
         let log = state.log.as_ref().filter(|log| log.is_overdue() && log.failure.is_some());
-        self.overdue = self.overdue & !(1 << node) | Nodes::from(log.is_some()) << node;
+        self.overdue = if log.is_some() { self.overdue | bit } else { self.overdue & !bit };
         let Some(log) = log.filter(|_| !was_overdue) else { return };
         let mut jobs = Vec::new();
         for (index, open) in &mut self.open {

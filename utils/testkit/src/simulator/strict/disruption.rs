@@ -1,4 +1,8 @@
 //! The kinds of routine operations and faults, and a timeline of when and where each was in effect.
+//!
+//! A *disruption* is either of the two: a routine operation, such as a restart or a drain, or a fault. `operator.rs`
+//! fills the timeline, and the model asks it whether a guarantee applied at some time. A period is *quiet* if no
+//! disruption, including its recovery time, overlaps it. Times are simulated microseconds.
 
 use disque::aof::SyncPolicy;
 
@@ -10,6 +14,7 @@ pub const PROPAGATION: u64 = 500 * MS;
 /// Stands for every node.
 pub const ALL_NODES: Nodes = Nodes::MAX;
 
+/// Defines the enum `Kind`, with the name that each variant has in scenarios.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $name:literal,)+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,11 +82,13 @@ kinds! {
 }
 
 impl Kind {
+    /// Whether this is a planned operation, as opposed to a fault.
     pub fn is_routine(self) -> bool {
         matches!(self, Kind::Restart | Kind::Drain | Kind::Leave | Kind::Remove | Kind::Join | Kind::Rewrite)
     }
 
-    /// Whether it stops a process or changes the membership. Only crashes that lose no data overlap.
+    /// Whether the operator runs this kind one at a time: read errors, and everything that stops a process or
+    /// changes the membership. As an exception, crashes that lose no data may overlap each other.
     pub fn is_exclusive(self) -> bool {
         self.is_crash() || self == Kind::ReadErrors || (self.is_routine() && self != Kind::Rewrite)
     }
@@ -125,6 +132,7 @@ impl Kind {
     }
 }
 
+/// One routine operation or fault, as it was carried out.
 #[derive(Clone, Debug)]
 pub struct Disruption {
     pub kind: Kind,
@@ -154,6 +162,7 @@ impl Disruption {
         self.until.saturating_add(recovery)
     }
 
+    /// Whether the disruption or its recovery time overlaps the period from `from` to `to`.
     pub fn overlaps(&self, from: u64, to: u64) -> bool {
         self.from <= to && self.recovered() >= from
     }
@@ -162,6 +171,7 @@ impl Disruption {
     pub fn affects(&self, nodes: Nodes) -> bool {
         let inside = nodes & self.nodes;
         match self.kind {
+            // A partition matters only if the nodes are on both of its sides.
             Kind::Partition => inside != 0 && inside != nodes,
             Kind::OneWay | Kind::LinkReset | Kind::Latency => {
                 inside & (1 << self.node) != 0 && inside.count_ones() > 1
@@ -184,6 +194,7 @@ pub struct Timeline {
 }
 
 impl Timeline {
+    /// Returns the disruptions that were in effect or in recovery at any time between `from` and `to`.
     pub fn during(&self, from: u64, to: u64) -> impl Iterator<Item = &Disruption> {
         self.entries.iter().filter(move |entry| entry.overlaps(from, to))
     }
@@ -214,6 +225,7 @@ impl Timeline {
     pub fn failed_during_drains(&self, from: u64, to: u64) -> u32 {
         let drains = self.during(from, to).filter(|entry| entry.kind.drains());
         let cut_off = |drain: &Disruption| {
+            // Only a fault that outlasts the node timeout makes a node count as failed.
             let is_long =
                 |fault: &&Disruption| fault.from + self.node_timeout <= fault.recovered().min(drain.until);
             let faults = self.during(drain.from, drain.until).filter(is_long);
@@ -242,7 +254,8 @@ impl Timeline {
         drains.map(cut_off).max().unwrap_or(0)
     }
 
-    /// Whether a node may have forgotten the end of a job: it lost data, evicted, or crashed while its disk was full.
+    /// Whether one of these nodes may have forgotten the end of a job: it lost data, it evicted because its memory
+    /// was full, or it was stopped while it could not write to its disk.
     pub fn may_forget(&self, nodes: Nodes, from: u64, to: u64) -> bool {
         let had = |test: &dyn Fn(Kind) -> bool| {
             self.during(from, to).any(|entry| test(entry.kind) && entry.affects(nodes))

@@ -1,4 +1,9 @@
 //! Runs a scenario. Afterwards it gives the cluster time to repair, lifts all limits, and has workers finish every job.
+//!
+//! The driver plays the clients. A *session* is a client's script: a command, and *follow-ups* that are sent for
+//! each job in the reply, such as the ACKJOB after a GETJOB. The `Operator` carries out routine operations and
+//! faults. The caller uses `new`, `run` and `into_history`, in that order. Times are simulated microseconds, unless
+//! a name ends in `_ms`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -26,20 +31,26 @@ const MOST_EVENTS: u64 = 3_000_000;
 struct Task {
     session: Rc<Session>,
     node: usize,
+    /// How many more times the session's first command is sent, including this time.
     rounds_left: u32,
+    /// `None` if the request is the session's first command.
     follow_up: Option<Following>,
     /// The request to resend after a lost connection.
     repeat: Option<Vec<String>>,
 }
 
+/// A client's position in the follow-ups for one job.
 #[derive(Clone)]
 struct Following {
+    /// The index of the next follow-up in the session.
     index: usize,
+    /// The call whose reply named the job.
     call: usize,
     job: String,
     token: i64,
 }
 
+/// Something that is scheduled in the agenda.
 enum Item {
     Request(Task),
     Disrupt(Order),
@@ -48,9 +59,12 @@ enum Item {
 pub struct Driver {
     cluster: Cluster,
     operator: Operator,
+    /// The scheduled items, by time and then by sequence number.
     agenda: BTreeMap<(u64, u64), Item>,
     sequence: u64,
+    /// The clients that wait for a reply, by the number of their call.
     waiting: BTreeMap<usize, Task>,
+    /// How many job bodies have been generated. Each body contains its number, so it is unique.
     bodies: u64,
     violations: Vec<Violation>,
 }
@@ -85,6 +99,7 @@ impl Driver {
         }
         let settled = self.operator.timeline.settled(self.cluster.now());
         self.run_while(|driver| driver.cluster.now() < settled);
+        // Delete the schedules, which would otherwise add jobs forever.
         self.for_each_call(|call| {
             (call.name() == "CRON" && call.word(1) == "SET").then(|| format!("CRON DEL {}", call.word(2)))
         });
@@ -131,6 +146,7 @@ impl Driver {
         History { calls, jobs, timeline, aof, end: world.now, violations }
     }
 
+    /// Runs the cluster's events and the agenda in order of time. `condition` is checked once per `TICK`.
     fn run_while(&mut self, condition: impl Fn(&Driver) -> bool) {
         while condition(self) && !self.has_failed() {
             let tick = (self.cluster.now() / TICK + 1) * TICK;
@@ -169,6 +185,7 @@ impl Driver {
         self.agenda.insert((at, self.sequence), item);
     }
 
+    /// Schedules the first request of a session, once for each of its connections.
     fn start(&mut self, at: u64, node: usize, session: Session) {
         let task = Task {
             node,
@@ -180,6 +197,7 @@ impl Driver {
         (0..task.session.connections).for_each(|_| self.schedule(at, Item::Request(task.clone())));
     }
 
+    /// Sends a client's next request, or schedules another try if no node can take it yet.
     fn send(&mut self, mut task: Task) {
         let session = Rc::clone(&task.session);
         let step = task.follow_up.as_ref().map(|following| &session.follow_ups[following.index]);
@@ -202,6 +220,7 @@ impl Driver {
             .repeat
             .take()
             .unwrap_or_else(|| command.words().map(|word| self.substitute(word, &task)).collect());
+        // Follow-ups go to the node that took the first command, unless they name another.
         if step.is_none() {
             task.node = node;
         }
@@ -221,9 +240,11 @@ impl Driver {
         }
         let serves =
             |node: &usize| self.cluster.responds(*node) && !self.operator.is_joining(&self.cluster, *node);
+        // `wanted` is down or no member. Use the next serving member in cyclic order.
         nodes_in(members).filter(serves).min_by_key(|node| node.wrapping_sub(wanted))
     }
 
+    /// Fills in a placeholder of the scenario's text form (see `scenario.rs`).
     fn substitute(&mut self, word: &str, task: &Task) -> String {
         match (word, &task.follow_up) {
             ("$job", Some(following)) => following.job.clone(),
@@ -242,11 +263,13 @@ impl Driver {
         }
     }
 
+    /// Schedules the next requests of the clients whose calls have finished.
     fn continue_sessions(&mut self) {
         for index in std::mem::take(&mut self.cluster.finished) {
             let Some(task) = self.waiting.remove(&index) else { continue };
             let (now, call) = (self.cluster.now(), &self.cluster.calls[index]);
             if let Some(following) = task.follow_up.clone() {
+                // A worker repeats an ACKJOB whose connection was lost.
                 if !call.answered && call.name() == "ACKJOB" {
                     let repeat = Some(call.words.clone());
                     self.schedule(now + TICK, Item::Request(Task { repeat, ..task }));
@@ -256,6 +279,8 @@ impl Driver {
                 continue;
             }
             let jobs = jobs_in(call);
+            // The milliseconds until the next round: a short pause after an empty reply, or else the time that the
+            // follow-ups take.
             let busy = if jobs.is_empty() {
                 200
             } else {
@@ -273,6 +298,7 @@ impl Driver {
         }
     }
 
+    /// Schedules the follow-up at `following.index`, if the session has that many.
     fn follow(&mut self, task: &Task, following: Following) {
         if let Some(next) = task.session.follow_ups.get(following.index) {
             let at = self.cluster.now() + next.after_ms * MS;
@@ -291,6 +317,7 @@ impl Driver {
         lines.iter().for_each(|(node, line)| self.request(*node, line));
     }
 
+    /// Undoes every pause, rate limit and in-flight limit that the scenario has set.
     fn lift_limits(&mut self) {
         self.for_each_call(|call| (call.name() == "PAUSE").then(|| format!("PAUSE {} none", call.word(1))));
         for (field, value) in [("pause", "none"), ("rate", "0"), ("in-flight", "0")] {
@@ -350,6 +377,8 @@ impl Driver {
         known
     }
 
+    /// Returns the command without which no worker would get this job: CANCEL if it is due in days, or ENQUEUE if it
+    /// is prepared and may be uncommitted.
     fn final_command_for(&self, index: usize) -> Option<String> {
         let job = &self.cluster.census.jobs[index];
         let calls = &self.cluster.calls;
@@ -371,6 +400,7 @@ impl Driver {
         is_open.then(|| format!("ENQUEUE {}", job.id))
     }
 
+    /// Requests the state of each replay and the result of each job that was given one, for the model to check.
     fn ask_about_results(&mut self) {
         self.for_each_call(|call| {
             (call.name() == "REPLAY").then(|| format!("REPLAY {} STATE", call.word(1)))

@@ -1,4 +1,9 @@
 //! Draws a scenario from a seed: a random subset of the catalog's features, used together on a few queues.
+//!
+//! A *feature* is a command, option or policy field in `catalog.rs`, or a kind of *disruption* (a routine operation
+//! or a fault). `generate` draws the features, and then the steps: disruptions, configuration, and the load of
+//! producers and workers. Times are milliseconds, and shares and rates are per thousand. Adding or reordering a
+//! random draw changes the scenario of every seed.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +17,7 @@ use super::scenario::{Action, Clause, Command, FollowUp, Nodes, Scenario, Sessio
 
 /// When the configuration is sent, in milliseconds. The nodes have met by then.
 const CONFIGURE_AT: u64 = 2000;
+/// When producers and workers begin.
 const LOAD_AT: u64 = 3000;
 const QUEUES: [&str; 3] = ["m.a", "m.b", "n"];
 const MOST_HOSTS: usize = 7;
@@ -29,6 +35,7 @@ pub struct Selection {
     pub only: Option<Vec<String>>,
     /// Features that every run has.
     pub with: Vec<String>,
+    /// Features that no run has.
     pub without: Vec<String>,
     pub most_nodes: Option<usize>,
 }
@@ -55,11 +62,13 @@ fn first_word(text: &str) -> &str {
     text.split(' ').next().unwrap_or_default()
 }
 
+/// False for a feature in `PLANNED` whose keyword the server does not know yet.
 fn is_implemented(feature: &str) -> bool {
     let mut arguments = COMMAND_TABLE.iter().flat_map(|spec| spec.arguments());
     !PLANNED.contains(&feature) || arguments.any(|argument| argument.token == Some(feature))
 }
 
+/// Draws a scenario. The same seed and selection always give the same one.
 pub fn generate(seed: u64, selection: &Selection) -> Scenario {
     let mut rng = Rng::new(seed).split(29);
     let always = Some(SyncPolicy::Always);
@@ -96,6 +105,7 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
     generator.scenario
 }
 
+/// Draws the features of a run, adds those that they need, and removes those that do not fit the cluster.
 fn draw_features(rng: &mut Rng, selection: &Selection, scenario: &Scenario) -> BTreeSet<&'static str> {
     let aof = scenario.aof;
     let kind_of = |feature: &str| Kind::ALL.iter().copied().find(|kind| kind.name() == feature);
@@ -104,6 +114,7 @@ fn draw_features(rng: &mut Rng, selection: &Selection, scenario: &Scenario) -> B
         rng.pick(if selection.is_aimed(scenario.seed) { &[20, 40, 80] } else { &[80, 150, 300, 600] });
     let routine_share = rng.pick(&[0, 300, 600]) + if selection.routine { 200 } else { 0 };
     let fault_share = rng.pick(&[0, 100, 200, 400]);
+    // The empty name is the feature of the catalog's rows that are always enabled.
     let mut enabled = BTreeSet::from([""]);
     for feature in features() {
         // A stream per feature, so that a new row in the catalog leaves the other features of a seed as they are.
@@ -136,6 +147,7 @@ fn draw_features(rng: &mut Rng, selection: &Selection, scenario: &Scenario) -> B
     enabled.retain(is_possible);
     let faults = Kind::ALL.iter().filter(|kind| !kind.is_routine()).map(|kind| kind.name());
     let faults: Vec<&str> = faults.filter(is_possible).collect();
+    // If faults are possible, enable at least one.
     if selection.only.is_none() && !faults.is_empty() && !faults.iter().any(|fault| enabled.contains(fault)) {
         enabled.insert(rng.pick(&faults));
     }
@@ -157,6 +169,7 @@ struct Generator {
     /// The node timeout is the default, and no producer gives a RETRY.
     has_defaults: bool,
     is_aimed: bool,
+    /// How many nodes there are, including those that have been drawn to join.
     hosts: usize,
     /// What `<queue>` and `<other>` stand for in the current step.
     queue: &'static str,
@@ -224,6 +237,7 @@ impl Generator {
             match kind {
                 Kind::Join if self.hosts < MOST_HOSTS => self.join(at, action),
                 Kind::Join => {}
+                // A rolling operation: the operator takes the nodes one after another.
                 Kind::Restart | Kind::Drain if self.rng.permille(250) => {
                     (0..self.hosts).for_each(|node| self.push(at, node, action.clone()));
                 }
@@ -245,6 +259,7 @@ impl Generator {
                     some
                 }
             }
+            // With all nodes on one side nothing would be cut, so isolate `node` alone.
             Kind::Partition if some == candidates => 0,
             Kind::Partition | Kind::MemoryHigh if self.rng.permille(500) => some,
             _ => 0,
@@ -262,6 +277,7 @@ impl Generator {
         }
     }
 
+    /// Adds the steps that set policies, bindings and schedules. Most come before the load.
     fn configuration(&mut self) {
         let policies = POLICIES.iter().filter(|row| self.enabled.contains(first_word(row)));
         let mut templates: Vec<String> = policies.map(|row| format!("QCONF SET <target> {row}")).collect();
@@ -272,6 +288,7 @@ impl Generator {
         for template in templates {
             for round in 0..self.rng.pick(&[1, 1, 2, 3]) {
                 self.choose_queues();
+                // A job with one replica would not survive a loss of data, so remove that choice.
                 let template = if loses_data {
                     template.replace("replicate {1|", "replicate {")
                 } else {
@@ -320,6 +337,7 @@ impl Generator {
             session.connections = self.rng.between(2, 8) as u32;
         }
         if session.command.words().any(|word| word == "PREPARED") {
+            // The producer of a prepared job stays silent, rolls back, commits, or commits twice.
             let answers: [&[&str]; 5] =
                 [&[], &["CANCEL"], &["ENQUEUE"], &["ENQUEUE"], &["ENQUEUE", "ENQUEUE"]];
             for answer in self.rng.pick(&answers) {
@@ -362,6 +380,7 @@ impl Generator {
             session.follow_ups.push(next);
         }
         let has = |keyword| session.commands().any(|command| command.words().any(|word| word == keyword));
+        // A follow-up needs the token, so the shrinker must not remove WITHTOKEN.
         if has("TOKEN") {
             session.command.0.retain(|clause| clause.text != "WITHTOKEN");
             session.command.0.insert(1, Clause { text: "WITHTOKEN".to_owned(), optional: false });
@@ -414,9 +433,11 @@ impl Generator {
         self.template(role).map(|template| self.command(template))
     }
 
+    /// Builds a command from a template of the catalog.
     fn command(&mut self, template: &str) -> Command {
         let mut command = Command(Vec::new());
         for (index, part) in template.split(['[', ']']).enumerate() {
+            // The parts with odd indexes were inside brackets.
             if index % 2 == 1 {
                 self.add_options(part, &mut command);
             } else if !part.trim().is_empty() {
@@ -426,6 +447,7 @@ impl Generator {
         command
     }
 
+    /// Appends a random subset of the enabled options called `name`, in random order and without conflicts.
     fn add_options(&mut self, name: &str, command: &mut Command) {
         let mut rows: Vec<_> =
             OPTIONS.iter().filter(|row| row.1 == name && self.enabled.contains(row.0)).collect();
@@ -453,6 +475,7 @@ impl Generator {
         }
     }
 
+    /// Resolves the `{a|b}` choices and the queue placeholders of a template.
     fn expand(&mut self, template: &str) -> String {
         let mut text = String::new();
         for (index, part) in template.split(['{', '}']).enumerate() {

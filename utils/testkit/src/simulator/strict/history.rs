@@ -1,5 +1,8 @@
 //! The record of a run that the model checks: requests and replies, the executed schedule, and where each job was
 //! stored.
+//!
+//! The driver records the calls, the operator the timeline of routine operations and faults, and the census the
+//! jobs. All times and durations are simulated microseconds, and `Nodes` is a bit set.
 
 use std::fmt;
 
@@ -17,6 +20,7 @@ pub struct History {
     pub jobs: Vec<Job>,
     pub timeline: Timeline,
     pub aof: Option<SyncPolicy>,
+    /// When the run ended.
     pub end: u64,
     /// Violations that were found without the model: panics, failed audits, or a drain that does not finish.
     pub violations: Vec<Violation>,
@@ -63,6 +67,7 @@ impl Reply {
 
     /// The token in one job of a reply to GETJOB.
     pub fn token(&self) -> Option<i64> {
+        // The queue, the ID and the body come first. Pairs of a name and a value follow.
         let at = self.items().iter().skip(3).position(|item| item.text() == Some("token"))?;
         if let Some(Reply::Int(token)) = self.items().get(at + 4) { Some(*token) } else { None }
     }
@@ -90,7 +95,7 @@ pub struct Call {
     pub sent: u64,
     /// When the engine replied, and what. The reply may then wait for the disk.
     pub result: Option<(u64, Reply)>,
-    /// When the client had the reply, or lost its connection.
+    /// When the client had the reply, or lost its connection. `u64::MAX` if neither has happened.
     pub finished: u64,
     /// False if the process ended first.
     pub answered: bool,
@@ -148,6 +153,7 @@ impl Call {
     }
 }
 
+/// Returns the word that follows `keyword`.
 pub fn option<'a>(words: &'a [String], keyword: &str) -> Option<&'a str> {
     words.iter().position(|word| word == keyword).and_then(|at| words.get(at + 1)).map(String::as_str)
 }
@@ -156,7 +162,9 @@ pub fn option<'a>(words: &'a [String], keyword: &str) -> Option<&'a str> {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
     pub at: u64,
+    /// The nodes that store a replica.
     pub held: Nodes,
+    /// The nodes that have the job in their queue.
     pub queued: Nodes,
 }
 
@@ -172,16 +180,19 @@ pub struct Job {
     /// For a dead letter: the queue that it names as its origin.
     pub dead_from: Option<String>,
     pub created: u64,
+    /// The earliest expiry of any replica.
     pub expires: u64,
     /// The latest expiry of any replica.
     pub expires_last: u64,
+    /// The retry time. 0 means at-most-once delivery.
     pub retry: u64,
     pub replicate: u16,
-    /// Never empty.
+    /// Each change in where the job was stored, in order of time. Never empty.
     pub samples: Vec<Sample>,
 }
 
 impl Job {
+    /// Returns when the job was first seen at a node, which can be later than `created`.
     pub fn born(&self) -> u64 {
         self.samples[0].at
     }
@@ -191,6 +202,7 @@ impl Job {
         self.samples.last().filter(|sample| sample.held == 0).map_or(u64::MAX, |sample| sample.at)
     }
 
+    /// Returns the sample in effect at `time`. It names no nodes if the job did not exist yet.
     pub fn at(&self, time: u64) -> Sample {
         self.samples.iter().rev().find(|sample| sample.at <= time).copied().unwrap_or_default()
     }

@@ -36,6 +36,7 @@ pub use generator::{Selection, generate};
 use history::History;
 pub use scenario::Scenario;
 
+/// A broken rule, found by the model or while the scenario ran.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The rule that is broken.
@@ -46,6 +47,7 @@ pub struct Violation {
     pub text: String,
 }
 
+/// The result of running and checking one scenario.
 pub struct Outcome {
     pub history: History,
     /// In order of time.
@@ -55,7 +57,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// The tier of the most serious violation, if there is any.
+    /// The tier of the most serious violation, if there is any. Tier 1 blocks a release, and tier 2 does not.
     pub fn tier(&self) -> Option<u8> {
         self.violations.iter().map(|violation| tier::Symptom::of(violation.kind).tier()).min()
     }

@@ -4,6 +4,10 @@
 //!   disk and memory faults overlap freely.
 //! * A node loses its data only when the cluster has had time to repair the previous loss or drain.
 //! * At least three members remain.
+//!
+//! The driver passes each disruption of the scenario to `order`, and calls `poll` until `is_idle`. *Exclusive*
+//! kinds, those of the first rule, wait for their turn. The operator records what it does in the timeline, which the
+//! model reads.
 
 use std::collections::VecDeque;
 
@@ -22,10 +26,12 @@ const OPERATION_LIMIT: u64 = 360 * SECOND;
 /// A drained node is stopped once it has had no job for this long.
 const EMPTY_FOR: u64 = 100 * MS;
 
+/// A routine operation or fault that the scenario asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
     pub kind: Kind,
     pub node: usize,
+    /// The further nodes that it names, such as the rest of one side of a partition.
     pub others: Nodes,
     pub lasts: u64,
 }
@@ -47,6 +53,7 @@ struct Running {
     /// Its index in the timeline.
     entry: usize,
     stage: Stage,
+    /// The node's ID at the beginning, for CLUSTER FORGET.
     id: Option<NodeId>,
 }
 
@@ -55,6 +62,7 @@ pub struct Operator {
     pub violations: Vec<Violation>,
     /// The nodes that clients know of.
     pub members: Nodes,
+    /// The exclusive orders that have not begun.
     waiting: VecDeque<Order>,
     running: Vec<Running>,
     aof: Option<disque::aof::SyncPolicy>,
@@ -114,12 +122,14 @@ impl Operator {
         cluster.observe();
     }
 
+    /// If `has_changed`, records the number of members, less the `leaving` ones, in the timeline.
     fn count_staying(&mut self, now: u64, has_changed: bool, leaving: u32) {
         if has_changed {
             self.timeline.staying.push((now, self.members.count_ones() - leaving));
         }
     }
 
+    /// Whether an exclusive order can begin now without leaving the fault model.
     fn may_begin(&self, cluster: &Cluster, order: &Order) -> bool {
         let (now, entries) = (cluster.now(), &self.timeline.entries);
         let keeps_data =
@@ -138,10 +148,12 @@ impl Operator {
         is_free && can_start && (!order.kind.loses_data(self.aof) || is_repaired())
     }
 
+    /// Begins an operation or fault, or drops the order if it is impossible in the present cluster.
     fn begin(&mut self, cluster: &mut Cluster, mut order: Order) {
         let Order { kind, node, .. } = order;
         let removes = matches!(kind, Kind::Remove | Kind::NodeLoss);
         let is_member = self.members & (1 << node) != 0;
+        // A join needs a non-member, and every other kind needs a member.
         if is_member == (kind == Kind::Join)
             || (removes && self.members.count_ones() <= 3)
             || !kind.applies_to(self.aof)
@@ -180,6 +192,8 @@ impl Operator {
         if kind == Kind::NodeLoss {
             self.retire(cluster, node);
         }
+        // The census can drop the node's jobs at once only if all of them are lost now. Otherwise its next scan
+        // finds what is left.
         if loses_data && kind != Kind::CrashMidStep && (kind != Kind::PowerLoss || self.aof.is_none()) {
             cluster.census.clear(node, now);
         }
@@ -200,6 +214,7 @@ impl Operator {
             Stage::Draining(_) if cluster.engine(node).is_some_and(|engine| engine.job_count() > 0) => {
                 running.stage = Stage::Draining(now);
                 if self.is_overdue(now, running, "drain-does-not-finish") {
+                    // Call the drain off, so that the run can go on.
                     running.order.kind = Kind::Leave;
                     running.stage = Stage::Until(now);
                 }
@@ -265,6 +280,7 @@ impl Operator {
         nodes_in(self.members).all(|node| cluster.responds(node))
     }
 
+    /// Removes a stopped node from the members for good.
     fn retire(&mut self, cluster: &mut Cluster, node: usize) {
         self.members &= !(1 << node);
         self.count_staying(cluster.now(), true, 0);
@@ -272,6 +288,7 @@ impl Operator {
         cluster.census.clear(node, cluster.world.now);
     }
 
+    /// Whether the operation has exceeded `OPERATION_LIMIT`. If so, also records a violation of the rule `kind`.
     fn is_overdue(&mut self, now: u64, running: &Running, kind: &'static str) -> bool {
         let is_overdue = now > self.timeline.entries[running.entry].from + OPERATION_LIMIT;
         if is_overdue {

@@ -2,6 +2,10 @@
 //! detects it.
 //!
 //! The injection points are chosen independently of the model, so the manual allows some of the injected defects.
+//!
+//! The *model* is the checker in `model/`. A history contains the calls of clients and, for each job, *samples* that
+//! say which nodes stored (`held`) and queued it from some time on. A defect is injected by editing those; nothing
+//! is run again.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -85,6 +89,7 @@ impl Defect {
         }
     }
 
+    /// Injects the defect into the job with this index at the time `at`. Requests that it adds go to `node`.
     fn plant(self, history: &mut History, index: usize, at: u64, node: usize) {
         let job = history.jobs[index].clone();
         let held = job.at(at - 1).held;

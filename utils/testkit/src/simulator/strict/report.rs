@@ -1,4 +1,7 @@
 //! Formats the history of one job for display, and sums the results of many runs.
+//!
+//! A run is *aimed* if it sends most of its requests near the start or end of a fault. A violation of *tier* 1
+//! blocks a release, and one of tier 2 does not.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,6 +21,7 @@ pub fn explain(history: &History, violation: &Violation) -> String {
         jobs.retain(|job| job.attribute("due") == named.attribute("due"));
     }
     let mut lines = vec![(violation.at, format!("VIOLATION {}: {}", violation.kind, violation.text))];
+    // Also show the jobs with other bodies that the violation names.
     let named = history
         .jobs
         .iter()
@@ -25,6 +29,7 @@ pub fn explain(history: &History, violation: &Violation) -> String {
     jobs.extend(named);
     for call in &history.calls {
         let line = show_call(call);
+        // These commands can affect a job without naming it.
         let is_global =
             matches!(call.name(), "QCONF" | "QBIND" | "QUNBIND" | "PAUSE" | "QPURGE" | "MOVE" | "REPLAY")
                 || (call.has("IN") || call.has("KEY")) && call.name() != "SHOW";
@@ -95,10 +100,12 @@ pub struct Totals {
     pub failed: Vec<(u8, bool)>,
     /// The seeds that broke each rule.
     pub by_kind: BTreeMap<(Symptom, &'static str), Vec<u64>>,
+    /// How many jobs ended in each way.
     pub ends: BTreeMap<&'static str, u64>,
     pub disruptions: BTreeMap<&'static str, u64>,
     pub requests: u64,
     pub jobs: u64,
+    /// The total simulated time, in microseconds.
     pub simulated: u64,
 }
 

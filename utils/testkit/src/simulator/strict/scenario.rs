@@ -63,14 +63,18 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     pub command: Command,
+    /// The commands that follow for each job in the reply to `command`.
     pub follow_ups: Vec<FollowUp>,
+    /// On how many connections the session runs at once.
     pub connections: u32,
+    /// How many times in a row each connection sends `command`.
     pub rounds: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowUp {
     pub after_ms: u64,
+    /// `None` is the node that took the session's first command.
     pub node: Option<usize>,
     pub command: Command,
 }

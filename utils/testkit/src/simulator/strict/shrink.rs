@@ -8,6 +8,7 @@ pub fn shrink(mut scenario: Scenario, kind: &str) -> Scenario {
         |scenario: &Scenario| super::run(scenario, None).violations.iter().any(|found| found.kind == kind);
     loop {
         let before = scenario.clone();
+        // Remove runs of steps, from half of the scenario down to single steps.
         let mut chunk = scenario.steps.len().div_ceil(2);
         while chunk > 0 {
             let mut end = scenario.steps.len();
@@ -21,6 +22,7 @@ pub fn shrink(mut scenario: Scenario, kind: &str) -> Scenario {
             }
             chunk /= 2;
         }
+        // Then try each simplification. After a success the list is new, so the same index is tried again.
         let mut next = 0;
         while let Some(simpler) = simplifications(&scenario).into_iter().nth(next) {
             if fails(&simpler) { scenario = simpler } else { next += 1 }
@@ -31,6 +33,7 @@ pub fn shrink(mut scenario: Scenario, kind: &str) -> Scenario {
     }
 }
 
+/// Returns the variants of the scenario that are simpler in one setting or one session.
 fn simplifications(scenario: &Scenario) -> Vec<Scenario> {
     let crashes = scenario
         .steps
