@@ -1,4 +1,8 @@
 //! Batches: workers get all jobs of an ADDJOBS or none, and all if the producer received their IDs.
+//!
+//! This is one of the feature workloads of `mod.rs`. Jobs are numbered consecutively, so a batch begins at a
+//! multiple of `SIZE`. An *exposure* is the set of faults that hit the nodes of some jobs. Its `demand` reports a
+//! failed condition unless the second argument exempts it.
 
 use super::super::rng::Rng;
 use super::{Book, CheckContext, Delivery, Move, Play, TERMS, Verdict};

@@ -2,6 +2,10 @@
 //!
 //! Neither crashes nor partitions exempt a strict queue, whose tokens must also increase in job order. A soft queue is
 //! exempted by a partition, and by two crashes, which can make all replicas of a job unreachable.
+//!
+//! This is one of the feature workloads of `mod.rs`. A job's group is its number modulo `GROUPS`. An *exposure* is
+//! the set of faults that hit the nodes of some jobs. Its `demand` reports a failed condition unless the second
+//! argument exempts it.
 
 use super::super::plan::{Kind, SECOND};
 use super::super::rng::Rng;
@@ -40,6 +44,7 @@ impl Play for Groups {
 
     fn work(&self, delivery: &Delivery, is_calm: bool, rng: &mut Rng) -> Vec<Move> {
         let Delivery { id, token, .. } = delivery;
+        // In the fault phase, workers abandon a tenth of the jobs, and give another tenth back.
         match rng.below(10) {
             0 if !is_calm => Vec::new(),
             1 if !is_calm => vec![Move { line: format!("NACK {id} TOKEN {token}"), about: About::Nothing }],
@@ -50,8 +55,11 @@ impl Play for Groups {
     fn check(&self, cx: &CheckContext<'_>, delivery: &Delivery) -> Verdict {
         let (number, job) = (delivery.number, &cx.book.jobs[delivery.number]);
         for (other, entry) in cx.book.jobs.iter().enumerate().skip(number % GROUPS).step_by(GROUPS) {
+            // Compare with each job of the same group. It is open if no ACKJOB had been sent for it by this
+            // delivery.
             let is_open = other != number && entry.ack_sent_at.is_none_or(|at| at > delivery.sent);
             let is_early = is_open && entry.precedes(job);
+            // Both jobs were delivered within one millisecond.
             let is_beside = is_open
                 && entry.deliveries.iter().any(|its| its.sent.abs_diff(delivery.sent) < SECOND / 1000);
             let is_against_order = |its: &Delivery| {

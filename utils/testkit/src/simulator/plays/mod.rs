@@ -2,6 +2,10 @@
 //! workers, and a checker verifies the feature's guarantee. Each seed runs one such workload.
 //!
 //! The body of each job is its number in the [`Book`], which records the replies that the clients received.
+//!
+//! The operator sends `setup`. Clients then call `produce`, and `check` and `work` for each delivery. After the
+//! fault phase come `wind_up` and `check_at_rest`. A check that fails is *exempted*, which means counted but
+//! allowed, if a fault explains it.
 
 mod batches;
 mod groups;
@@ -194,10 +198,13 @@ impl Entry {
     }
 }
 
+/// The history of a run's feature workload.
 #[derive(Debug, Default)]
 pub struct Book {
     pub jobs: Vec<Entry>,
+    /// The bulk operations, such as purges.
     orders: Vec<Entry>,
+    /// Whether the commands of `Play::wind_up` have been sent.
     pub is_wound_up: bool,
 }
 
@@ -305,9 +312,11 @@ impl CheckContext<'_> {
         Exposure { cx: self, nodes, since: entries().map(|entry| entry.asked_at).min().unwrap_or(0) }
     }
 
+    /// Checks that a confirmed job was delivered from `queue`, unless faults may have destroyed it.
     fn must_be_delivered(&self, number: usize, queue: &str) -> Verdict {
         let (job, mut exposure) = (&self.book.jobs[number], self.exposure(&[number], None));
-        // If a replay creates a job and loses it, no client learns its ID, so its nodes are unknown.
+        // `replay.rs` replays into the queue `again`. If a replay creates a job and loses it, no client learns its
+        // ID, so its nodes are unknown.
         if queue == "again" {
             exposure.nodes = ALL_NODES;
         }
@@ -334,6 +343,7 @@ impl CheckContext<'_> {
     }
 }
 
+/// Returns a violation of the guarantee `promise`, described by `what`, unless `holds` is true.
 fn demand(holds: bool, promise: &'static str, what: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err((promise, what())) }
 }

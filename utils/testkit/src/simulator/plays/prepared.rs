@@ -1,6 +1,10 @@
 //! Prepared jobs: workers get the jobs whose transactions were committed, and no others.
 //!
 //! Transactions with even numbers commit. Every third producer crashes before it reports the outcome to the server.
+//!
+//! This is one of the feature workloads of `mod.rs`. A prepared job waits for ENQUEUE (commit) or CANCEL (rollback).
+//! If neither comes, the server adds a *status check* to `prepared.check`, and the worker that gets it reports the
+//! outcome.
 
 use disque::engine::JobDetails;
 use disque::types::extras::PREPARED;
@@ -32,6 +36,7 @@ impl Play for Prepared {
     }
 
     fn work(&self, delivery: &Delivery, _: bool, _: &mut Rng) -> Vec<Move> {
+        // The last attribute of a status check is the ID of its prepared job.
         let answer =
             (delivery.queue == "prepared.check").then(|| outcome(delivery.number, &delivery.attribute));
         answer.into_iter().chain([delivery.ack()]).collect()

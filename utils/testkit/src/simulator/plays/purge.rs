@@ -1,6 +1,9 @@
 //! QPURGE: a purged job stays purged, and a job that was added later survives.
 //!
 //! A purge compares wall-clock times, so it guarantees nothing for jobs that were added within the clock skew of it.
+//!
+//! This is one of the feature workloads of `mod.rs`. `book.orders` lists the purges. An `Exposure` is the set of
+//! faults since some time. Its `demand` reports a failed condition unless the second argument exempts it.
 
 use super::super::history::ALL_NODES;
 use super::super::plan::{Kind, SECOND};
@@ -41,6 +44,8 @@ impl Play for Purge {
         let (Some(skew), Some(added)) = (skew(cx), cx.book.jobs[delivery.number].confirmed_at) else {
             return Ok(());
         };
+        // A purge that was certainly later than the job, and confirmed a second before this delivery, forbids the
+        // delivery.
         let later = cx.book.orders.iter().filter(|purge| added + skew < purge.asked_at);
         let times: Vec<u64> =
             later.filter_map(|purge| purge.confirmed_at).filter(|at| at + SECOND < delivery.sent).collect();
@@ -61,6 +66,7 @@ impl Play for Purge {
 
     fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
         let Some(skew) = skew(cx) else { return Ok(()) };
+        // The job must survive only if every purge was certainly earlier.
         let is_earlier =
             |purge: &Entry| purge.confirmed_at.is_some_and(|at| at + skew < cx.book.jobs[number].asked_at);
         if cx.book.orders.iter().all(is_earlier) { cx.must_be_delivered(number, "purged") } else { Ok(()) }

@@ -1,5 +1,8 @@
 //! REPLAY: each retained job is replayed as exactly one job, however often and on whichever nodes the replay is stopped
 //! and repeated.
+//!
+//! This is one of the feature workloads of `mod.rs`. The queue `kept` retains its acknowledged jobs, and every
+//! replay copies them to `again` under the same name, so that a repetition skips those that are done.
 
 use disque::engine::JobDetails;
 
@@ -39,6 +42,7 @@ impl Play for Replay {
     }
 
     fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        // A job that was acknowledged in the fault phase (`storm`) was retained before the final replay.
         let was_kept =
             cx.book.jobs[number].acked.iter().any(|(queue, at)| queue == "kept" && *at < cx.plan.storm);
         // A replay's range ends at the current time, which excludes some jobs once a clock has been set back.

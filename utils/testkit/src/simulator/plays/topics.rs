@@ -1,4 +1,7 @@
 //! Topics: each message becomes one job in each bound queue whose filter lets it pass, and none in the others.
+//!
+//! This is one of the feature workloads of `mod.rs`. A topic is a queue with bindings (QBIND), and a message is a
+//! job that is added to it.
 
 use super::super::rng::Rng;
 use super::{Book, CheckContext, Delivery, Move, Play, TERMS, Verdict, demand};
@@ -28,6 +31,7 @@ impl Play for Topics {
     }
 
     fn check_at_rest(&self, cx: &CheckContext<'_>, number: usize) -> Verdict {
+        // An even message must reach `all`, and an odd one both `all` and `odd`.
         self.queues()[..=number % 2].iter().try_for_each(|queue| cx.must_be_delivered(number, queue))
     }
 }
