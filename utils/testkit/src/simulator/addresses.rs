@@ -1,4 +1,7 @@
 //! The addressing of the simulated nodes: where others reach them, and which source address their connections have.
+//!
+//! Every address is `10.0.net.host`, where `host` is the node's number plus 1. `net` is 0, 1 or 2, so that a node
+//! can have up to three addresses.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -16,6 +19,7 @@ pub enum Addresses {
 }
 
 impl Addresses {
+    /// Draws `One` in six of eight cases, and each of the others in one.
     pub fn draw(rng: &mut Rng) -> Addresses {
         rng.pick(&[[Addresses::One; 6].as_slice(), &[Addresses::Two, Addresses::Translated]].concat())
     }

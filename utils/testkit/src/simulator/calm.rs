@@ -1,5 +1,10 @@
 //! The recovery phase. All faults end, the operator repairs the membership, and workers take the remaining jobs. The cluster
 //! must then become idle within a computed time.
+//!
+//! `begin_recovery` runs once, and sets `calm`. The *operator* is a simulated administrator, whose `operate` runs
+//! periodically in both phases. The *ledger* is the invariant checker. A *play* is the workload of one feature
+//! (`plays/`), and the *meeting* is the check in `meeting.rs`. The cluster is *at rest* when no job or client has
+//! work left.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +24,7 @@ const OPERATE_EVERY: u64 = 5 * SECOND;
 const PATIENCE: u64 = 20 * SECOND;
 
 impl World {
+    /// Ends all faults, restarts the nodes, and replaces the clients with one worker per node that takes all jobs.
     pub fn begin_recovery(&mut self) {
         let now = self.now;
         self.trace.note(now, || "CALM".to_owned());
@@ -39,6 +45,7 @@ impl World {
             }
             self.start_node(node);
             if self.nodes[node].is_busy() {
+                // Several faults may have frozen the process, and `resume_node` ends only one.
                 self.nodes[node].paused = 1;
                 self.resume_node(node);
             }
@@ -68,6 +75,9 @@ impl World {
         }
     }
 
+    /// Runs one round of the operator, and schedules the next. In the fault phase it changes policies and introduces
+    /// nodes. In the recovery phase it repairs the membership, and ends the run once the cluster is idle or the time
+    /// is up.
     pub fn operate(&mut self) {
         if !self.calm {
             self.change_policies();
@@ -122,6 +132,7 @@ impl World {
     /// other.
     fn introduce(&mut self) -> bool {
         let unmet = |kind| self.unmet.iter().filter(|(other, _)| *other == kind).count();
+        // A fault in `unmet` only waits for this introduction. Any other active one is meant to keep nodes apart.
         if [Kind::Merge, Kind::Forget].iter().any(|kind| self.ledger.history.lasting(*kind) > unmet(*kind)) {
             return false;
         }
@@ -140,7 +151,9 @@ impl World {
         whole
     }
 
-    /// Introduces missing members, and forgets identities that no longer exist. Returns true if all nodes agreed already.
+    /// Introduces missing members, and forgets identities that no longer exist. Returns true if all nodes agreed
+    /// already. If `all` is false, because two clusters must stay separate for now, it does nothing and returns
+    /// true.
     fn repair_membership(&mut self, all: bool) -> bool {
         let here: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].runs()).collect();
         let ids: BTreeSet<NodeId> = here.iter().filter_map(|node| self.id_of(*node)).collect();
@@ -148,6 +161,7 @@ impl World {
         if !all {
             return true;
         }
+        // At first the nodes get time to repair the membership by themselves.
         let patient = self.calm && self.now < self.calm_since + PATIENCE;
         for node in here.iter().copied() {
             let conf = self.nodes[node].engine.as_ref().expect("it runs").nodes_conf();
@@ -168,7 +182,7 @@ impl World {
         agreed
     }
 
-    /// Whether a node counts all others as reachable.
+    /// Whether a node counts all others as reachable. Always true in the fault phase, which does not require that.
     fn reaches_all(&mut self, node: usize, members: usize) -> bool {
         let info = self.ask(node, &[b"CLUSTER", b"INFO"]).unwrap_or_default();
         let wanted = format!("cluster_reachable_nodes:{}\r\n", members - 1);
@@ -211,6 +225,7 @@ impl World {
         }
     }
 
+    /// Sends the operator's command `line` to a node, and ignores the reply.
     fn say(&mut self, node: usize, line: &str) {
         drop(self.ask(node, &plays::words(line).iter().map(Vec::as_slice).collect::<Vec<_>>()));
     }
@@ -325,6 +340,7 @@ impl World {
         self.rest_at = Some(now);
     }
 
+    /// Reports each node's view of the membership as a violation. Call this when the views disagree.
     fn check_membership(&mut self) {
         for node in 0..self.nodes.len() {
             let Some(engine) = &self.nodes[node].engine else { continue };

@@ -1,5 +1,10 @@
 //! Simulated producers and workers. Like real clients, they send one request at a time per connection, time out, and then
 //! reconnect, possibly to another node.
+//!
+//! A client does no I/O. `people.rs` calls `next` for its next action, and then `replied` or `failed`. The client
+//! reports each request and reply to the *ledger*, the invariant checker. The *plan* holds the settings that the
+//! seed has drawn. Times are simulated microseconds. RC1 is Disque 1.0 RC1, whose protocol some nodes are limited
+//! to.
 
 use std::collections::VecDeque;
 
@@ -56,17 +61,21 @@ enum Intent {
     AckTwice,
     FastAck,
     Nack,
+    /// Disconnect, and abandon all jobs.
     Vanish,
     /// Send WORKING, repeat it this many times, then send ACKJOB.
     Working(u32),
 }
 
+/// A job that a worker has received and not finished.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     id: Id,
     retry: u64,
     intent: Intent,
+    /// When the worker acts on its intent.
     due: u64,
+    /// Whether the worker first reconnects to another node.
     elsewhere: bool,
 }
 
@@ -81,12 +90,15 @@ pub struct Client {
     pub input: Vec<u8>,
     /// The number of its current timer. An earlier timer is ignored when it fires.
     pub turn: u32,
+    /// Whether it waits for a connection or a reply, so that its timer means a timeout.
     pub waits: bool,
     rng: Rng,
     asked: Asked,
+    /// The jobs that it works on.
     hand: VecDeque<Held>,
     /// Its pending commands for the jobs of the feature workload.
     moves: VecDeque<Move>,
+    /// The earliest time of its next new request.
     next_think: u64,
     /// Whether this worker of the recovery phase has deleted the schedule.
     ended_schedule: bool,
@@ -116,6 +128,7 @@ impl Client {
         self.waits && matches!(self.asked, Asked::Get)
     }
 
+    /// Decides the client's next action.
     pub fn next(&mut self, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
         if self.conn.is_none() {
             return Act::Connect;
@@ -155,6 +168,7 @@ impl Client {
         self.make_move(next, now, plan, ledger)
     }
 
+    /// Records and sends a request of the feature workload.
     fn make_move(&mut self, next: Move, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
         ledger.play.sent(&next.about, now);
         self.asked = Asked::Played(next.about);
@@ -260,6 +274,7 @@ impl Client {
         (wish, args)
     }
 
+    /// Decides a worker's next action: it finishes the jobs that it has, and then fetches more.
     fn work(&mut self, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
         if let Some(next) = self.moves.pop_front() {
             return self.make_move(next, now, plan, ledger);
@@ -268,6 +283,7 @@ impl Client {
         if let Some(at) = due {
             return self.act_on(at, now, plan, ledger);
         }
+        // A job that is due more than a minute from now does not keep the worker from fetching.
         let busy = self.hand.iter().filter(|held| held.due < now + 60 * SECOND).count();
         if busy > 0 {
             let next = self.hand.iter().map(|held| held.due).min().expect("there is one");
@@ -289,6 +305,7 @@ impl Client {
         Act::Send(resp::request(&args), plan.patience.max(500 * MS) + wait)
     }
 
+    /// Draws a GETJOB. Returns its arguments, and how long it may block.
     fn get(&mut self, now: u64, plan: &Plan) -> (Vec<Vec<u8>>, u64) {
         let mut args = vec![b"GETJOB".to_vec()];
         let mut wait = 0;
@@ -383,6 +400,7 @@ impl Client {
                 one(b"WORKING")
             }
         };
+        // Plan the next command for this job, or drop the job if that was the last.
         match held.intent {
             Intent::AckTwice => {
                 self.hand[at].intent = Intent::Ack;
@@ -487,6 +505,7 @@ impl Client {
         }
     }
 
+    /// Checks one job of a GETJOB reply, and plans what to do with it.
     fn take(&mut self, job: &Value<'_>, sent: u64, now: u64, plan: &Plan, ledger: &mut Ledger) {
         let [queue, id, body, ..] = job.items() else { panic!("a job has three parts") };
         let part = |value: &Value<'_>| -> Vec<u8> { value.bytes().expect("parts are strings").to_vec() };
@@ -534,6 +553,7 @@ impl Client {
         self.hand.push_back(Held { id, retry: 20 * SECOND, intent: Intent::Ack, due: now, elsewhere: false });
     }
 
+    /// Draws what the worker will do with a job, and when.
     fn intend(&mut self, id: Id, retry: u64, now: u64, plan: &Plan) -> Held {
         let (rng, manners) = (&mut self.rng, plan.manners);
         let honest = Held { id, retry, intent: Intent::Ack, due: now, elsewhere: false };
@@ -570,6 +590,7 @@ impl Client {
         self.input.clear();
         match std::mem::replace(&mut self.asked, Asked::Other) {
             Asked::Add(number) => ledger.unknown(number),
+            // Most workers repeat an ACKJOB that got no reply.
             Asked::Ack(id) if self.rng.permille(700) => {
                 let due = 0;
                 self.hand.push_back(Held { id, retry: SECOND, intent: Intent::Ack, due, elsewhere: false });

@@ -11,6 +11,7 @@ use disque::types::UnixMillis;
 pub const WALL_AT_START: u64 = 1_800_000_000_000_000;
 
 const SECOND: u64 = 1_000_000;
+/// The largest correction of the server time per second, in microseconds.
 const SLEW_STEP: u64 = 500;
 /// Ten days: longer than any world lasts.
 const LONGEST_WAIT: u64 = 864_000 * SECOND;
@@ -20,6 +21,7 @@ pub struct NodeClock {
     /// The world time of the last change of the clock's rate. `mono_at_change` is the monotonic time then.
     changed_at: u64,
     mono_at_change: u64,
+    /// How much too fast the monotonic clock runs, in parts per million.
     drift_ppm: i64,
     suspended: bool,
     /// The wall clock minus the monotonic clock.
@@ -27,6 +29,7 @@ pub struct NodeClock {
     /// The server time when the monotonic clock showed `origin`.
     base: u64,
     origin: u64,
+    /// The monotonic time of the next correction.
     next_slew: u64,
     /// The total size of all jumps of the wall clock.
     set_by: u64,
@@ -56,6 +59,7 @@ impl NodeClock {
         self.next_slew = self.origin + SECOND;
     }
 
+    /// Returns the monotonic time at the world time `now`.
     pub fn mono(&self, now: u64) -> u64 {
         let passed = now - self.changed_at;
         let drifted = passed as i64 + passed as i64 * self.drift_ppm / 1_000_000;
@@ -76,6 +80,7 @@ impl NodeClock {
         self.suspended = suspended;
     }
 
+    /// Moves the wall clock forwards or backwards.
     pub fn jump(&mut self, micros: i64) {
         self.wall_offset += micros;
         self.set_by += micros.unsigned_abs();
@@ -99,6 +104,7 @@ impl NodeClock {
             let axis = self.base + (mono - self.origin);
             let wall = self.wall(now);
             let target = wall.clamp(axis.saturating_sub(SLEW_STEP), axis + SLEW_STEP);
+            // Never go back to an earlier millisecond.
             self.base = target.max(axis - axis % 1000);
             self.origin = mono;
             self.next_slew = mono + SECOND;
@@ -117,6 +123,7 @@ impl NodeClock {
         UnixMillis((self.base + (mono - self.origin)) / 1000)
     }
 
+    /// Records the present monotonic time. Call this before the clock's rate changes.
     fn rebase(&mut self, now: u64) {
         self.mono_at_change = self.mono(now);
         self.changed_at = now;

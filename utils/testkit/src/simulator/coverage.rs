@@ -100,13 +100,15 @@ impl Coverage {
         *self.received.entry(name).or_default() += 1;
     }
 
+    /// Counts a rare event. Names that are not in `MARKS` are ignored.
     pub fn mark(&mut self, name: &str) {
         if let Some(mark) = MARKS.iter().find(|mark| **mark == name) {
             *self.marks.entry(mark).or_default() += 1;
         }
     }
 
-    /// Records that a fault hits a node with jobs in these states, while these messages are in transit.
+    /// Records that a fault hits a node. `jobs` counts the node's jobs in each `JobState`, and `messages` is the set
+    /// of messages in transit, as bits from `message_bit`.
     pub fn struck(&mut self, kind: Kind, jobs: [u64; 4], messages: u32) {
         *self.faults.entry(kind).or_default() += 1;
         for state in (0..4_u8).filter(|state| jobs[usize::from(*state)] > 0) {

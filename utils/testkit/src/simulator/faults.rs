@@ -1,4 +1,10 @@
 //! Injects faults, and ends them.
+//!
+//! `world.rs` calls `fault` for each phase of a planned fault, and the strict mode calls `apply` and `end_fault`
+//! directly. A fault hits the node `a`, or its link to `b`. Its `amount` is a delay, a rate or a bit set of nodes,
+//! depending on the kind. For the other kinds it is a random number whose remainders choose a variant, such as
+//! closing or resetting connections. The *ledger* is the invariant checker, which must learn of each fault and of
+//! what it destroys.
 
 use std::net::SocketAddr;
 
@@ -20,6 +26,7 @@ use super::wire::Purpose;
 use super::world::{Event, Phase, World};
 
 impl World {
+    /// Begins, continues or ends the planned fault with this index. Does nothing once the recovery phase has begun.
     pub fn fault(&mut self, index: usize, phase: Phase) {
         if self.calm {
             return;
@@ -54,6 +61,7 @@ impl World {
         }
     }
 
+    /// Records for the coverage report which job states and messages in transit the fault meets.
     fn cover(&mut self, fault: &Fault) {
         let jobs = self.nodes[fault.a].engine.as_ref().map_or([0; 4], disque::internals::Engine::job_counts);
         let mut messages = 0;
@@ -74,6 +82,8 @@ impl World {
         }
     }
 
+    /// Makes a fault take effect. `index` is its position in the plan, which kinds with several steps need to
+    /// schedule the next.
     pub fn apply(&mut self, index: usize, fault: &Fault) {
         let Fault { a, b, amount, .. } = *fault;
         match fault.kind {
@@ -134,6 +144,8 @@ impl World {
                 self.end_process(a, amount.is_multiple_of(2));
                 self.flip_bits(a);
             }
+            // The lowest bit of `amount` decides whether a rewrite runs. The rest counts the disk calls until the
+            // stop.
             Kind::DiskStop => {
                 if let Some(log) = &mut self.nodes[a].log {
                     if amount.is_multiple_of(2) {
@@ -194,6 +206,7 @@ impl World {
         }
     }
 
+    /// Takes the next step of a repeating fault: cuts or restores a flapping link, or kills or restarts a process.
     fn flap(&mut self, index: usize, fault: &Fault) {
         match fault.kind {
             Kind::Flapping => {
@@ -221,6 +234,7 @@ impl World {
         }
     }
 
+    /// Resets the bus links between `a` and `b`, or, in one of eight cases, all bus links of `a`.
     fn reset_links(&mut self, a: usize, b: usize, amount: u64) {
         let links: Vec<u64> = self.nodes[a].conns.iter().copied().collect();
         for conn in links {
@@ -235,8 +249,9 @@ impl World {
 
     fn delay(&mut self, fault: &Fault, on: bool) {
         let ways = [(fault.a, fault.b), (fault.b, fault.a)];
-        let both = if fault.at.is_multiple_of(2) { 2 } else { 1 };
-        for (from, to) in ways.into_iter().take(both) {
+        // The parity of the start time serves as a coin: the delay affects both directions, or only one.
+        let directions = if fault.at.is_multiple_of(2) { 2 } else { 1 };
+        for (from, to) in ways.into_iter().take(directions) {
             let delay = &mut self.net.delay[from][to];
             *delay = if on { *delay + fault.amount } else { delay.saturating_sub(fault.amount) };
         }
@@ -271,6 +286,7 @@ impl World {
         }
     }
 
+    /// Starts a node's process, unless it runs. While its disk hangs, the start waits for the end of the hang.
     pub fn start_node(&mut self, node: usize) {
         if self.nodes[node].runs() {
             return;
@@ -288,6 +304,7 @@ impl World {
         }
     }
 
+    /// Checks what a new process has loaded from its AOF, and tells its engine whether records were lost.
     fn has_started(&mut self, node: usize) {
         if self.nodes[node].log.is_some() {
             let (damages, tails) = std::mem::take(&mut self.nodes[node].loaded);
@@ -335,6 +352,7 @@ impl World {
         }
     }
 
+    /// Begins or ends a disk fault. Once the disk is healthy, starts the node if it is down and has power.
     fn disk_fails(&mut self, fault: &Fault, on: bool) {
         let disk = &mut self.nodes[fault.a].disk;
         let count = match fault.kind {
@@ -366,6 +384,7 @@ impl World {
         }
     }
 
+    /// Corrupts a few random bits of a node's files, which then need not keep any job.
     fn flip_bits(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         let files = &state.disk.files;
@@ -405,6 +424,7 @@ impl World {
         for (conn, end) in self.take_down(node, End::Process) {
             if gently {
                 if let Some(state) = self.conns.get_mut(&conn) {
+                    // `take_down` has marked this end as closed, and `close` acts only on an open end.
                     state.open[end] = true;
                 }
                 self.close(conn, end);
@@ -472,6 +492,7 @@ impl World {
         let mut ends = Vec::new();
         for conn in conns {
             let Some(state) = self.conns.get_mut(&conn) else { continue };
+            // End 0 opened the connection. A client there may share this host, but it is not the process.
             let end = usize::from(!(state.hosts[0] == node && state.node_at(0).is_some()));
             state.open[end] = false;
             self.drop_held(conn);
@@ -508,6 +529,7 @@ impl World {
         jobs.unwrap_or_default()
     }
 
+    /// Ends one fault that freezes a process. After the last one, the process handles the events that have waited.
     pub fn resume_node(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         state.paused = state.paused.saturating_sub(1);
@@ -529,6 +551,7 @@ impl World {
         }
     }
 
+    /// Sends CLUSTER MEET to `from`, with the address of `to`.
     pub fn meet(&mut self, from: usize, to: usize) {
         let ip = self.plan.addresses.known(to).to_string();
         drop(self.ask(from, &[b"CLUSTER", b"MEET", ip.as_bytes(), b"7711"]));
@@ -573,6 +596,7 @@ impl World {
         }
     }
 
+    /// Makes all other nodes forget `node`. If `amount` is even, it forgets them too.
     fn forget_node(&mut self, node: usize, amount: u64) {
         let Some(id) = self.id_of(node) else { return };
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
@@ -589,6 +613,8 @@ impl World {
         self.nodes[node].engine.as_ref().map(disque::internals::Engine::me)
     }
 
+    /// Restarts a node without its node table, so that it gets a new ID, and has `introducer` meet it. `amount`
+    /// decides whether it also loses its AOF, and whether the others forget its old ID.
     fn return_with_new_id(&mut self, node: usize, introducer: usize, amount: u64) {
         if self.nodes[node].runs() {
             return;
@@ -639,6 +665,7 @@ impl World {
         }
     }
 
+    /// Pauses or resumes a queue. `amount` chooses the queue, the direction, and whether the command is broadcast.
     fn pause_queue(&mut self, fault: &Fault, on: bool) {
         let queue = (fault.amount % self.plan.queues.max(1)) as u8;
         let broadcast = fault.amount & 4 != 0;
@@ -655,6 +682,7 @@ impl World {
             self.broadcast_pauses.insert(queue);
         }
         for node in 0..self.nodes.len() {
+            // Suspend the check of the pause at each node whose state is about to change.
             if node == fault.a || broadcast {
                 self.ledger.pause(node, queue, None, None);
             }

@@ -1,5 +1,10 @@
 //! Schedules the work on each node's AOF, holds back the output that waits for it, and works out what survives when a process
 //! ends.
+//!
+//! A *hold* (`OutputHold`) names the position that the AOF must reach before a reply or message may be sent. The
+//! server's disk threads are simulated as events, one for each `Part`. `process.rs` calls `submit` after each step
+//! of the engine. `faults.rs` calls `record_process_end` and later `check_restored_jobs`, which tell the checker
+//! (the *ledger*) what was lost.
 
 use disque::aof::SyncPolicy;
 use disque::bus::NodesConf;
@@ -24,7 +29,8 @@ pub enum End {
 }
 
 impl World {
-    /// Runs one part of a node's work on its AOF.
+    /// Runs one part of a node's work on its AOF. `life` numbers the process that scheduled it; an event of an
+    /// earlier process is ignored.
     pub fn disk_event(&mut self, node: usize, life: u32, part: Part) {
         let now = self.now;
         let state = &mut self.nodes[node];
@@ -121,6 +127,7 @@ impl World {
         log.helper_busy |= helps;
         let mono = clock.mono(now);
         let timer = (!log.writer_busy).then(|| log.next_time()).flatten();
+        // Convert the writer's time, in milliseconds of the monotonic clock, to world time.
         let timer = timer.map(|at| now + (at.0 * MS).saturating_sub(mono) + MS);
         let rewrite = log.next_rewrite().map(|at| at.max(now + 10 * MS));
         let check = (disk.hangs > 0).then(|| log.watch_writes(true, clock.tick(now))).flatten();
@@ -147,6 +154,7 @@ impl World {
         self.submit(node);
     }
 
+    /// Ends one hang. After the last one, runs the disk work and the process start that have waited.
     pub fn end_disk_hang(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         state.disk.hangs -= 1;
@@ -231,6 +239,7 @@ impl World {
             }
             server.hold = None;
             let (bytes, sent) = (std::mem::take(&mut server.held), server.held_since);
+            // Direction 1 leads from the server to the client.
             self.send(conn, 1, Piece { sent, ..Piece::of(bytes) });
         }
     }
@@ -255,6 +264,7 @@ impl World {
         };
         known.arriving = log.arriving().collect();
         known.keeps_synced = how == End::Process || !state.disk.untrusted;
+        // Decide whether the AOF must still have everything that the node has confirmed.
         known.keeps = !state.clock.was_set()
             && match how {
                 End::Process => log.failure.is_none() || log.policy == SyncPolicy::Always,
@@ -272,6 +282,7 @@ impl World {
         }
     }
 
+    /// Replaces a node's files with what survives a power cut.
     pub fn cut_power_of_disk(&mut self, node: usize) {
         let rng = &mut self.disk_rng;
         let files = self.nodes[node].disk.files.after_power_cut(|below| rng.below(below.max(1)));
@@ -355,6 +366,7 @@ impl World {
             let may_be = !before.keeps || before.arriving.contains(id);
             if may_be && after.active.contains(id) && !after.waiting_once.contains(id) {
                 // Exempt a job that another node placed here, because that node has forgotten it.
+                // A job's ID contains the first eight characters of the ID of the node that created it.
                 let elsewhere = here.is_none_or(|here| here[..8] != id[2..10]);
                 if elsewhere { self.ledger.exempt(id) } else { self.ledger.import_lost(id) }
             }

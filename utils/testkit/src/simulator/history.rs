@@ -24,6 +24,7 @@ pub enum Scope {
 impl Scope {
     pub const EVERYWHERE: Scope = Scope::Nodes(ALL_NODES);
 
+    /// Returns what a fault affects. It must interpret `amount` as `faults.rs` does.
     pub fn of(fault: &Fault) -> Scope {
         let (a, b, side) = (1 << fault.a, 1 << fault.b, fault.amount);
         match fault.kind {
@@ -77,6 +78,7 @@ impl Exemptions {
 /// messages arrive.
 pub const AFTERMATH: u64 = 60 * SECOND;
 
+/// One fault, and when it was active.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     kind: Kind,
@@ -139,10 +141,12 @@ impl History {
         self.felt(nodes, from, to).filter(|span| kinds.contains(&span.kind)).count()
     }
 
+    /// Returns the faults of any time that affect these nodes.
     fn at(&self, nodes: Nodes) -> impl Iterator<Item = &Span> {
         self.spans.iter().filter(move |span| span.scope.affects(nodes))
     }
 
+    /// Returns the faults that affected these nodes between `from` and `to`, including their aftermath.
     fn felt(&self, nodes: Nodes, from: u64, to: u64) -> impl Iterator<Item = &Span> {
         self.at(nodes).filter(move |span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from)
     }

@@ -25,6 +25,10 @@
 //!   frozen (`names.rs`).
 //! * Workers get no more jobs of a limited queue than its rate allows.
 //! * A paused queue accepts or delivers no jobs, according to its pause state.
+//!
+//! A job's *number* is its index in `jobs`, and is written into its body. Times are simulated microseconds, and
+//! `u64::MAX` means not yet. `sent` is when a node wrote a reply, and `now` when the client has it. Terms such as
+//! `ttl / 50` allow 2 % for clock drift. RC1 is Disque 1.0 RC1, whose protocol some nodes are limited to.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +79,9 @@ pub enum Outcome {
 #[derive(Debug)]
 pub struct Job {
     pub wish: Wish,
+    /// When the producer sent ADDJOB.
     pub asked_at: u64,
+    /// When the producer got the job's ID.
     pub told_at: u64,
     pub outcome: Outcome,
     pub id: Option<Id>,
@@ -84,6 +90,7 @@ pub struct Job {
     lease_from: u64,
     /// When a node last answered a WORKING that came too late. The next delivery may have waited for the disk by then.
     renewed_late_at: Option<u64>,
+    /// The node of the last delivery.
     last_node: usize,
     /// A command has asked for another delivery, or otherwise affected the lease, since the last delivery.
     asked_again: bool,
@@ -91,6 +98,7 @@ pub struct Job {
     asked_again_at: Option<u64>,
     /// When the first answer to an ACKJOB was sent.
     pub acked_at: u64,
+    /// ACKJOB was sent, whether or not it was answered.
     pub ack_tried: bool,
     /// DELJOB or FASTACK was sent.
     pub cancelled: bool,
@@ -103,6 +111,7 @@ pub struct Job {
     /// NACK … DEAD was sent before the producer got its reply. Ending a job confirms it, however few replicas it had by
     /// then.
     rejected_early: bool,
+    /// How often its dead letter was delivered.
     letters: u32,
     /// When the first answer to a FASTACK was sent.
     fast_acked_at: u64,
@@ -137,6 +146,7 @@ pub struct Fate {
 }
 
 impl Fate {
+    /// Adds newly reported events to this fate.
     fn take(&mut self, news: Fate) {
         self.copies_lost += news.copies_lost;
         self.disks_lost += news.disks_lost;
@@ -171,6 +181,7 @@ impl Job {
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
     pub adds: u64,
+    /// The ADDJOBs that were answered with an ID.
     pub told: u64,
     pub refused: u64,
     pub unknown: u64,
@@ -179,6 +190,7 @@ pub struct Counts {
     pub operations: u64,
     /// Extra deliveries by cause.
     pub extra: BTreeMap<String, u64>,
+    /// Jobs that were lost to more faults than the guarantee covers.
     pub lost_beyond: u64,
     /// Lost ASYNC jobs for which no node had guaranteed a replica.
     pub lost_unconfirmed: u64,
@@ -212,11 +224,14 @@ pub struct Ledger {
     pub counts: Counts,
     pub violations: Vec<Violation>,
     pub history: History,
+    /// The checker of keys and schedules.
     pub names: Names,
+    /// The history of the feature workload.
     pub play: Book,
     /// Queues that are paused in output at a node, and since when.
     paused_out: BTreeMap<(usize, u8), u64>,
     paused_in: BTreeMap<(usize, u8), u64>,
+    /// The recent deliveries from the queue with a rate limit.
     limited: Meter,
 }
 
@@ -254,6 +269,7 @@ pub fn priority(number: usize, plan: &Plan) -> Option<i64> {
     says_it.then(|| number as i64 / 4 % 5 - 2).filter(|priority| *priority != 0)
 }
 
+/// Reads a job's number from a body that `body` has made.
 fn number_in(body: &[u8]) -> Option<usize> {
     let end = body.iter().position(|byte| *byte == b';')?;
     std::str::from_utf8(body.get(4..end)?).ok()?.parse().ok()
@@ -331,6 +347,8 @@ impl Ledger {
         self.jobs.len() - 1
     }
 
+    /// Records that the producer got the job's ID from `node`, and checks that the queue's input was not paused
+    /// there.
     pub fn told(&mut self, number: usize, id: &[u8], node: usize, sent: u64, now: u64) {
         self.counts.told += 1;
         self.name(number, id, now);
@@ -347,6 +365,7 @@ impl Ledger {
         }
     }
 
+    /// Records an error after which the job must not exist.
     pub fn refused(&mut self, number: usize, now: u64) {
         self.counts.refused += 1;
         self.jobs[number].outcome = Outcome::Refused;
@@ -355,11 +374,13 @@ impl Ledger {
         }
     }
 
+    /// Counts an ADDJOB that may or may not have added its job. The job's outcome is `Unknown` already.
     pub fn unknown(&mut self, _number: usize) {
         self.counts.unknown += 1;
     }
 
-    /// Records and checks one job of a GETJOB reply. Returns the job's number.
+    /// Records and checks one job of a GETJOB reply, whose body is `given`. Returns the job's number, or
+    /// `usize::MAX` if nobody added it.
     pub fn delivered(
         &mut self,
         node: usize,
@@ -489,6 +510,8 @@ impl Ledger {
         }
     }
 
+    /// Checks a delivery before it is recorded: against pauses, expiry, refusal, FASTACK, backoff, delay and earlier
+    /// deliveries.
     fn check_delivery(&mut self, number: usize, node: usize, sent: u64, now: u64) {
         let job = &self.jobs[number];
         let queue = job.wish.queue;
@@ -542,6 +565,7 @@ impl Ledger {
             }
         }
         let job = &self.jobs[number];
+        // The remaining checks concern repeated deliveries, and those after an ACKJOB.
         if job.deliveries == 0 && job.acked_at == u64::MAX {
             return;
         }
@@ -791,6 +815,7 @@ impl Ledger {
         }
     }
 
+    /// Records a successful WORKING, which renews the lease from `sent`.
     pub fn working_confirmed(&mut self, id: &[u8], sent: u64) {
         self.counts.operations += 1;
         if let Some(job) = self.job_mut(id) {
@@ -879,6 +904,7 @@ impl Ledger {
         }
     }
 
+    /// Adds `news` to a job's fate, or keeps it until a client has received this ID.
     fn tell_or_keep(&mut self, id: &[u8], news: Fate) {
         let Ok(id): Result<Id, _> = id.try_into() else { return };
         match self.by_id.get(&id) {
@@ -896,6 +922,7 @@ impl Ledger {
         input.map(|at| self.paused_in.insert((node, queue), at));
     }
 
+    /// Stops checking the pauses at one node, or at all nodes for `None`.
     pub fn unpause_all(&mut self, node: Option<usize>) {
         self.paused_out.retain(|(at, _), _| node.is_some_and(|node| *at != node));
         self.paused_in.retain(|(at, _), _| node.is_some_and(|node| *at != node));
@@ -908,6 +935,7 @@ impl Ledger {
         (0..self.jobs.len()).filter(|number| self.is_pending(*number, now) && kept(number)).count()
     }
 
+    /// Whether a worker must still get the job. A job with less than a minute to live is not required.
     fn is_pending(&self, number: usize, now: u64) -> bool {
         let job = &self.jobs[number];
         if job.outcome != Outcome::Confirmed

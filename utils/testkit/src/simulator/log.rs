@@ -1,6 +1,10 @@
 //! A node's append-only file (AOF), with the server's own journal, writer and rewriter, but without threads. This file repeats
 //! what the event loop, the writer thread and the helper thread do in `src/net/storage/aof` and `src/disk`. `gate.rs` schedules
 //! when each of them runs.
+//!
+//! The *journal* encodes records, and a `Seq` is a byte position in its output. A *hold* (`OutputHold`) names the
+//! position that must be written or synced before a reply or message may be sent. A *rewrite* switches the writer to
+//! a new *log* file, and then *walks* over all jobs to write a new *base* file, which replaces the older files.
 
 use std::collections::VecDeque;
 
@@ -31,6 +35,7 @@ pub struct HeldMessage {
     pub hold: OutputHold,
     pub to: SendTo,
     pub message: Message<'static>,
+    /// The at-most-once jobs that are lost if this message is.
     pub only_here: Vec<Id>,
 }
 
@@ -38,9 +43,13 @@ pub struct HeldMessage {
 #[derive(Debug, Default)]
 struct Inbox {
     bytes: Vec<u8>,
+    /// The new log that the writer is to continue with, after it has taken `bytes`.
     switch: Option<(LogFile<usize>, Option<Overlap>)>,
+    /// The records that follow the switch, and belong in the new log.
     behind: Vec<u8>,
+    /// The number of a rewrite that has finished.
     anchored: Option<u64>,
+    /// A sync that the helper thread has performed, with its result.
     synced: Option<(SyncTask<usize>, std::io::Result<()>)>,
     want_sync: Seq,
 }
@@ -95,6 +104,7 @@ pub struct Log {
     pub writer_busy: bool,
     background_tasks: VecDeque<BackgroundTask>,
     pub helper_busy: bool,
+    /// The running rewrite has failed, so the helper thread skips its remaining tasks.
     helper_failed: bool,
     /// What the writer has published.
     progress: Progress,
@@ -103,17 +113,23 @@ pub struct Log {
     watchdog: Watchdog,
     /// The error of the writer, or a write that is overdue.
     pub failure: Option<Failure>,
+    /// The messages that wait for a write (index 0), and for a sync (index 1).
     held: [VecDeque<HeldMessage>; 2],
     /// Connections of clients whose output waits.
     pub held_conns: Vec<u64>,
     /// The jobs that other nodes have transferred here, each with the position of its record.
     arrivals: Vec<(Id, Seq)>,
     rewrite: Option<Rewrite>,
+    /// Whether a rewrite is wanted.
     asked: bool,
+    /// The earliest time of the next rewrite.
     not_before: u64,
+    /// The backoff after the next failed rewrite.
     pause: u64,
     next_number: u64,
+    /// The AOF's size after the last rewrite or the start. A rewrite is due once that has doubled.
     base_size: u64,
+    /// The size of the AOF's files other than the present log.
     earlier_bytes: u64,
     salts: Rng,
 }
@@ -229,6 +245,7 @@ impl Log {
     pub fn arrives(&mut self, job: Id) {
         let arrivals = std::mem::take(&mut self.arrivals);
         self.arrivals = arrivals.into_iter().filter(|(_, seq)| !self.is_safe(*seq)).collect();
+        // Its record is not appended yet, so any position after the present one stands for it.
         self.arrivals.push((job, Seq(self.journal.seq().0 + 1)));
     }
 
@@ -356,6 +373,7 @@ impl Log {
         changed
     }
 
+    /// Whether the writer no longer trusts the file's contents.
     pub fn is_lost(&self) -> bool {
         matches!(self.seen_health, Health::Lost(_))
     }
@@ -399,6 +417,7 @@ impl Log {
     }
 
     /// Begins a rewrite if one is wanted or due, and possible.
+    /// `axis` is the server time, and `now` the simulation's.
     pub fn consider_rewrite(&mut self, node: NodeId, min_size: u64, axis: UnixMillis, now: u64) {
         let size = self.earlier_bytes + self.writer.log().size;
         if self.rewrite.is_some() {
@@ -446,6 +465,7 @@ impl Log {
         false
     }
 
+    /// Directs further records to the new log of a rewrite, and prepares the walk.
     fn switch(&mut self, log: LogFile<usize>) {
         let Some(rewrite) = &mut self.rewrite else { return };
         self.next_number = log.number + 1;

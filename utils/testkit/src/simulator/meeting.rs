@@ -17,6 +17,7 @@ const BOUND: u64 = 5 * SECOND;
 /// their demand as often, which a coordinator needs after it has forgotten them.
 const BOUND_BY_REPETITION: u64 = 60 * SECOND;
 
+/// The stage of this check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Meeting {
     WorkerWaits,
@@ -35,6 +36,7 @@ impl World {
                 > 0;
         let bound = if self.plan.rc1 != 0 || forgot { BOUND_BY_REPETITION } else { BOUND };
         match self.meeting.clone() {
+            // The worker has not asked yet, or its node has restarted.
             Meeting::WorkerWaits if !waits => self.request_as(WORKER, node, &[b"GETJOB", b"FROM", QUEUE]),
             Meeting::WorkerWaits if is_whole => {
                 let other = (node + 1) % self.plan.nodes;
@@ -43,6 +45,7 @@ impl World {
                     self.meeting = Meeting::BothWait { job: text(id.trim_ascii()), since: self.now };
                 }
             }
+            // The worker is no longer blocked, so it has got the job.
             Meeting::BothWait { job, .. } if !waits => {
                 drop(self.ask(node, &[b"ACKJOB", job.as_bytes()]));
                 self.meeting = Meeting::Over;

@@ -71,6 +71,7 @@ pub use trace::Talk;
 use world::World;
 
 /// Runs a plan to its end. A panic, in the engine or in the simulation itself, is a violation like any other.
+/// `talk` says how to trace the events from the time `from` on.
 pub fn run(plan: Plan, talk: Talk, from: u64) -> Outcome {
     let mut world = None;
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {

@@ -2,6 +2,9 @@
 //!
 //! Two clients add jobs with the same key repeatedly, at each node in turn, and take the jobs of a schedule. The checker
 //! remembers the first job of each key and tick.
+//!
+//! A *key* is the argument of ADDJOB's DEDUP, and a *tick* is one due time of a CRON schedule. A second job is
+//! *exempted*, which means counted but allowed, if a listed fault hit the nodes of the two jobs.
 
 use std::collections::BTreeMap;
 
@@ -91,6 +94,7 @@ pub enum Wish {
     Ticks,
 }
 
+/// Whether the run has these clients. Nodes that speak only the protocol of Disque 1.0 RC1 rule them out.
 pub fn is_played(plan: &Plan) -> bool {
     plan.rc1 == 0
 }

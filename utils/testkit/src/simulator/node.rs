@@ -1,4 +1,7 @@
 //! A machine with a server on it: process, clock, disk, connections.
+//!
+//! The *node table* is the list of members and policies in `nodes.conf`. Times are simulated microseconds, and
+//! `axis` is the time that the engine sees (`clock.rs`).
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -84,6 +87,7 @@ pub struct Node {
     /// The AOF's sync policy. `None` if the node has no AOF.
     pub policy: Option<SyncPolicy>,
     pub log: Option<Log>,
+    /// The pending work on the files that hold spilled bodies.
     pub segments: Segments,
     pub spills: bool,
     /// The jobs that the node had when its process ended, for comparison after the restart.
@@ -95,21 +99,26 @@ pub struct Node {
     pub paused_at: u64,
     /// The events that wait until the frozen process resumes.
     pub held: VecDeque<Event>,
+    /// The connection number of each bus link that this node has opened. `peers` has those that it has accepted, and
+    /// `clients` those of its clients.
     pub links: HashMap<LinkId, u64, FixedState>,
     pub peers: HashMap<PeerLinkId, u64, FixedState>,
     pub clients: HashMap<ClientId, u64, FixedState>,
     /// All connections with an end here.
     pub conns: BTreeSet<u64>,
+    /// When the engine's timers run next, or `u64::MAX` if no wake-up is scheduled.
     pub wake_at: u64,
     /// The time of the last wake-up, and how many there were at that time. This detects a busy loop.
     pub woken_at: u64,
     pub woken: u32,
     pub steps: u64,
+    /// The value of `steps` at which the engine's invariants are next checked.
     pub next_audit: u64,
     /// What the last audit saw of acknowledgements.
     pub seen: Seen,
     /// If set, the process crashes after this many more effects.
     pub dies_after: Option<u32>,
+    /// The ID of the next accepted connection.
     pub next_id: u64,
     pub effects: Effects,
     /// Whether the node has been started. Nodes that join are started later.
@@ -161,6 +170,7 @@ impl Node {
 
     /// Starts a process from the state on the disk.
     pub fn start(&mut self, now: u64) -> Result<(), StartError> {
+        // This ID is used only if the disk has no node table.
         let me = self.new_id();
         let conf = match &self.disk.nodes_conf {
             Some(text) => NodesConf::parse(text)
@@ -233,6 +243,7 @@ impl Node {
         self.engine.is_some()
     }
 
+    /// Whether a fault has frozen the process.
     pub fn is_busy(&self) -> bool {
         self.paused > 0
     }

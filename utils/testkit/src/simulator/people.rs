@@ -1,4 +1,8 @@
 //! Runs the simulated clients: their timers, connections, requests and replies.
+//!
+//! `client.rs` decides what a client does, and this file carries it out. The client is end 0 of its connection. In
+//! the recovery phase (`calm`), only the workers with the role `Drainer` continue. To *exempt* a job tells the
+//! checker that, if it is an at-most-once job, its loss is allowed.
 
 use disque::engine::ClientId;
 use disque::resp::RequestReader;
@@ -12,6 +16,7 @@ use super::world::{Event, World};
 impl World {
     /// A client's timer has fired: it takes its next action, or times out.
     pub fn client_timer(&mut self, client: usize, turn: u32) {
+        // A later timer has replaced this one.
         if self.clients[client].turn != turn {
             return;
         }
@@ -61,6 +66,7 @@ impl World {
         }
     }
 
+    /// Sets the client's timer, which cancels its previous one.
     fn client_timer_in(&mut self, client: usize, wait: u64) {
         self.clients[client].turn += 1;
         let turn = self.clients[client].turn;
@@ -98,6 +104,7 @@ impl World {
         self.client_acts(client);
     }
 
+    /// Handles a timeout or a lost connection, and schedules the client's next attempt.
     pub fn client_failed(&mut self, client: usize, why: &str) {
         let now = self.now;
         self.clients[client].input.clear();
@@ -140,6 +147,7 @@ impl World {
         self.client_timer_in(client, 1);
     }
 
+    /// Counts the rare events in a reply, for the coverage report.
     fn mark_reply(&mut self, client: usize, value: &Value<'_>) {
         match value {
             Value::Error(text) => {
@@ -151,6 +159,7 @@ impl World {
                 for job in
                     jobs.iter().map(Value::items).filter(|job| job.get(3) == Some(&Value::Bulk(b"nacks")))
                 {
+                    // With WITHCOUNTERS, item 4 counts the NACKs and item 6 the additional deliveries.
                     if job[4] != Value::Int(0) {
                         self.coverage.mark("counted as nacked");
                     }

@@ -2,6 +2,8 @@
 //! switch whole kinds of faults off (swarm testing), because a mix of all faults hides the bugs that need many of one kind.
 //!
 //! The faults are a list, so that the shrinker can remove some while everything else stays the same.
+//!
+//! Times are simulated microseconds, unless a name ends in `_ms`. RC1 is Disque 1.0 RC1, the original server.
 
 use disque::aof::SyncPolicy;
 
@@ -176,9 +178,12 @@ pub struct Fault {
 /// How often workers behave in each unusual way, per thousand jobs. The remaining jobs are acknowledged normally.
 #[derive(Clone, Copy, Debug)]
 pub struct Manners {
+    /// The worker disconnects without finishing its jobs.
     pub vanish: u64,
     pub ack_twice: u64,
+    /// The worker acknowledges after its lease has ended.
     pub ack_late: u64,
+    /// The worker sends its command to another node.
     pub ack_elsewhere: u64,
     pub nack: u64,
     pub working: u64,
@@ -213,13 +218,16 @@ pub struct Plan {
     pub second_cluster: usize,
     /// Nodes that speak only the protocol of RC1, as a mask.
     pub rc1: u64,
+    /// The length of the fault phase. The recovery phase follows it.
     pub storm: u64,
     pub node_timeout_ms: u64,
     pub addresses: Addresses,
     /// One-way latency between two nodes in microseconds, as a range from which each pair draws its own.
     pub latency: (u64, u64),
     pub loss_permille: u64,
+    /// How fast or slow a clock may run, in parts per million.
     pub drift_ppm: u64,
+    /// How far a wall clock may be off at the start.
     pub wall_skew: u64,
     pub queues: u64,
     pub producers: usize,
@@ -249,6 +257,7 @@ impl Plan {
         let nodes = if rng.permille(80) { 1 } else { rng.pick(&[2, 3, 3, 3, 3, 4, 4, 5, 5, 5, 7, 9]) };
         let nodes = nodes.min(max_nodes);
         let many = nodes > 1;
+        // One run in ten has no faults at all.
         let calm = rng.permille(100);
         let second_cluster = if many && nodes >= 4 && !calm && rng.permille(60) { nodes / 2 } else { 0 };
         let mut plan = Plan {
@@ -331,8 +340,10 @@ impl Plan {
         }
         let total: u64 = rates.iter().map(|(_, rate)| rate).sum();
         let count = rng.spread(8, 96);
+        // The durations of all faults are divided by this.
         let gentle = rng.pick(&[1, 1, 4]);
         for _ in 0..count {
+            // Choose a kind with a probability that is proportional to its rate.
             let mut at = rng.below(total);
             let kind = rates.iter().find(|(_, rate)| {
                 let found = at < *rate;
@@ -396,6 +407,7 @@ impl Plan {
 }
 
 fn draw_manners(rng: &mut Rng) -> Manners {
+    // Each behaviour is absent from half of all runs.
     let mut some = |most: u64| if rng.permille(500) { 0 } else { rng.between(1, most) };
     Manners {
         vanish: some(100),

@@ -1,5 +1,10 @@
 //! Drives a node's engine as `src/net` does: passes it inputs, and performs its effects. Requests and messages pass as bytes
 //! through the codecs.
+//!
+//! A *step* is one input to the engine, and its *effects* are the replies, messages and writes that it asks for. A
+//! *hold* makes output wait for the AOF (`gate.rs`). `way` 0 leads from the end that opened a connection to the end
+//! that accepted it, and 1 leads back. To *exempt* a job tells the checker (the *ledger*) that, if it is an
+//! at-most-once job, its loss is allowed. RC1 is Disque 1.0 RC1, whose protocol some nodes are limited to.
 
 use std::net::SocketAddr;
 
@@ -26,7 +31,9 @@ pub struct Written {
     conn: u64,
     way: usize,
     bytes: Vec<u8>,
+    /// The types of its messages, as bits, for coverage.
     kinds: u32,
+    /// The at-most-once jobs that are lost if these bytes are.
     only_here: Vec<Id>,
 }
 
@@ -68,6 +75,7 @@ impl World {
         self.nodes[node].disk.started_at = None;
     }
 
+    /// Performs the effects of the step that has just run, and schedules the node's further work.
     pub fn after_step(&mut self, node: usize) {
         let mut effects = std::mem::take(&mut self.nodes[node].effects);
         self.read_bodies(node, &mut effects);
@@ -85,6 +93,8 @@ impl World {
         }
     }
 
+    /// Appends a step's records to the AOF, and performs its effects in order. A `CrashMidStep` fault can end the
+    /// process between two of them.
     fn perform(&mut self, node: usize, effects: &Effects) {
         let mut unsaved = false;
         let hold = self.nodes[node].log.as_mut().and_then(|log| log.append(effects));
@@ -140,6 +150,7 @@ impl World {
         }
     }
 
+    /// Sends a message, or holds it back if it confirms something whose record is not safe yet.
     fn write_message(
         &mut self,
         node: usize,
@@ -151,10 +162,12 @@ impl World {
         let only_here = only_in(&message);
         if let SendTo::Own(link) = to {
             let state = &mut self.nodes[node];
+            // If a spilled body could not be read, the link fails: `after_reads` closes it.
             if !effects.missing_bodies(outgoing).is_empty() || state.segments.broken_links.contains(&link) {
                 return state.segments.broken_links.push(link);
             }
             if let Some(conn) = state.links.get(&link).and_then(|conn| self.conns.get_mut(conn)) {
+                // The message arrives no earlier than its bodies have been read.
                 conn.pipes[0].last_at = conn.pipes[0].last_at.max(state.segments.ready_at);
             }
         }
@@ -241,6 +254,7 @@ impl World {
         self.out.len() - 1
     }
 
+    /// Sends the output that has been collected in `out`.
     pub fn flush_written(&mut self) {
         for written in std::mem::take(&mut self.out) {
             let Written { conn, way, mut bytes, kinds, only_here } = written;
@@ -255,6 +269,8 @@ impl World {
         }
     }
 
+    /// Encodes a reply, and passes it to the operator, a local client or a connection. `unsaved`: this step failed
+    /// to save the node table.
     fn write_reply(
         &mut self,
         node: usize,
@@ -273,11 +289,12 @@ impl World {
         }
         let is_unread = |id: &_| self.nodes[node].segments.failed.iter().any(|body| body.job() == *id);
         let rows = if let Reply::Jobs { rows, .. } = reply { effects.rows(*rows) } else { &[] };
-        if match reply {
+        let has_unread_body = match reply {
             Reply::Job(job) | Reply::JobAndWorker(job) => is_unread(&job.id),
             Reply::JobScanAll { jobs, .. } => jobs.iter().any(|job| is_unread(&job.id)),
             _ => rows.iter().any(|row| is_unread(&row.id)),
-        } {
+        };
+        if has_unread_body {
             // The jobs of QPEEK are not in flight, so the engine ignores them.
             self.nodes[node].segments.unsent.extend(rows.iter().map(HandedJob::of));
             let (bytes, jobs) = Default::default();
@@ -293,6 +310,7 @@ impl World {
             let mut bytes = Vec::new();
             drain(&mut output, &mut bytes);
             let (ready_at, life) = (self.nodes[node].segments.ready_at, self.nodes[node].life);
+            // Schedule an event for that time, because the strict mode looks for finished replies only after events.
             if ready_at > 0 {
                 self.at(ready_at, Event::Disk { node, life, part: Part::Look });
             }
@@ -471,6 +489,8 @@ impl World {
         }
     }
 
+    /// Decodes a frame from `sender`, and passes its messages to the engine. Notices, the short messages about one
+    /// job, are passed in batches.
     fn frame(&mut self, node: usize, sender: usize, via: Via, (frame, sent_at): (&[u8], UnixMillis)) {
         let (mut header, messages) = match internals::decode(frame, sent_at) {
             Ok(decoded) => decoded,
@@ -595,6 +615,7 @@ impl World {
         }
     }
 
+    /// Checks the invariants of a node's engine, and compares its acknowledgements with those at the last audit.
     pub fn audit(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         let Some(engine) = &state.engine else { return };

@@ -1,4 +1,8 @@
 //! Checks that an idle cluster sends few messages. Each run ends with an idle interval, whose messages are counted.
+//!
+//! The operator (`calm.rs`) calls `has_rested` in each round of the recovery phase. The check estimates the usual
+//! traffic, and reports more than twice that. A queue's *coordinator* is the node that matches the *demand* of
+//! waiting workers with the *offers* of nodes that have jobs.
 
 use super::plan::MS;
 use super::world::World;
@@ -14,6 +18,7 @@ pub struct Said {
 
 impl World {
     /// Returns true once the cluster has been idle for a whole interval, and then checks that interval's traffic.
+    /// `rests` says whether it is idle now.
     pub fn has_rested(&mut self, rests: bool) -> bool {
         let said = self.said();
         let Some(before) = self.rests_since.take_if(|_| rests) else {
@@ -32,12 +37,12 @@ impl World {
         let further_queues = self.plan.queues + super::names::QUEUES.len() as u64;
         // An offer that was repeated to another node than the coordinator causes one needless CALL.
         let stale_offers = nodes * others.saturating_sub(1);
-        let words = nodes * pings
+        let usual_others = nodes * pings
             + further_queues * nodes
             + queues * (nodes * others + stale_offers + 2 * (said.requests - before.requests));
         let sums = [
             ("heartbeats", said.heartbeats - before.heartbeats, 2 * nodes * pings),
-            ("other messages", said.others - before.others, words),
+            ("other messages", said.others - before.others, usual_others),
         ];
         for (what, sent, usual) in sums {
             if sent > 2 * usual {

@@ -1,4 +1,7 @@
 //! Checks rate limits. In some plans the first queue has one, and workers must get no more jobs than the manual allows.
+//!
+//! A queue's *coordinator* is the node that enforces its rate, by granting a *permit* for each delivery. Times are
+//! simulated microseconds, and `plan.storm` is the end of the fault phase.
 
 use super::history::History;
 use super::plan::{Kind, Plan, SECOND};
@@ -49,6 +52,8 @@ impl Meter {
         self.check(sent, LONG_SPAN, MOST_ADDED.min(faults * (plan.nodes + plan.workers)))
     }
 
+    /// Checks that the `span` before `end` has no more deliveries than the rate allows, plus one, plus `added` for
+    /// faults.
     fn check(&self, end: u64, span: u64, added: usize) -> Result<(), String> {
         let jobs = self.0.iter().filter(|sent| *sent + span > end).count();
         let most = (span / APART) as usize + 1 + added;

@@ -12,16 +12,19 @@ use super::world::World;
 pub struct Outcome {
     pub seed: u64,
     pub plan: Plan,
+    /// The hash of the event trace. Two runs of one seed must have the same.
     pub hash: u64,
     pub violations: Vec<Violation>,
     pub counts: Counts,
     pub coverage: Coverage,
+    /// The simulated time, in microseconds.
     pub simulated: u64,
     pub events: u64,
     pub messages: u64,
     pub faults: u64,
     /// The time from the end of the fault phase until the cluster was idle.
     pub rest: u64,
+    /// The end of the event trace, if it was recorded.
     pub last_lines: Vec<String>,
 }
 
@@ -55,9 +58,11 @@ pub struct Totals {
     pub faults: u64,
     pub counts: Counts,
     pub coverage: Coverage,
+    /// `Outcome::rest` of each run that passed.
     pub rests: Vec<u64>,
     /// Combines the hashes of all traces, independently of the order in which the seeds ran.
     pub hash: u64,
+    /// How many runs failed, by the kind of their first violation.
     pub violations: BTreeMap<&'static str, u64>,
 }
 

@@ -1,5 +1,8 @@
 //! Finds a smaller plan that still fails in the same way. It ends the fault phase at the failure, then removes ever
 //! smaller groups of faults, and then tries without RC1 nodes, with one queue and without packet loss.
+//!
+//! RC1 nodes are those that speak only the protocol of Disque 1.0 RC1. `Plan::storm` is the length of the fault
+//! phase.
 
 use super::plan::{Plan, SECOND};
 use super::trace::Talk;

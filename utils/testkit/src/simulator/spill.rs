@@ -2,6 +2,10 @@
 //! possible.
 //!
 //! A read completes immediately, but its reply or link is delayed by the disk's latency.
+//!
+//! A *segment* is a file of job bodies that have left memory. A *fetch* is work of the engine that continues once
+//! its bodies are read. For each step of the engine, `process.rs` calls `read_bodies`, performs the effects, and
+//! calls `after_reads`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,6 +30,7 @@ pub struct Segments {
     unused: Option<(Vec<u32>, Seq)>,
     /// Whether unused segments must be kept, because loading skipped references and no rewrite has finished since.
     pub are_kept: bool,
+    /// When `work_on_segments` is scheduled to run next.
     wake_at: u64,
     /// The bodies that the current step could not read. The next two fields name the links and deliveries that fail as a
     /// result.
@@ -46,6 +51,7 @@ pub fn register(disk: &SimDisk, engine: &mut Engine) -> Result<(), String> {
 /// Reads a spilled body for the census, regardless of disk faults.
 pub fn peek(disk: &SimDisk, at: SpilledBody) -> Vec<u8> {
     let file = disk.get(&Names::new(NAME).segment(at.segment)).expect("a segment that is referred to exists");
+    // The body follows eight bytes of checksums.
     file[at.offset as usize + 8..][..at.len as usize].to_vec()
 }
 
@@ -105,6 +111,7 @@ impl World {
         self.plan_segment_work(node);
     }
 
+    /// Schedules `work_on_segments` for the earliest pending work, unless it is already scheduled in time.
     pub fn plan_segment_work(&mut self, node: usize) {
         let now = self.now;
         let Node { engine: Some(engine), log: Some(log), segments, clock, life, .. } = &mut self.nodes[node]
@@ -114,6 +121,7 @@ impl World {
         if !self.plan.spills {
             return;
         }
+        // Spilling stops while the AOF cannot be written.
         engine.segments_mut().set_limits(log.failure.is_none().then(SpillLimits::everything));
         let has_work = !segments.to_write.is_empty() || !segments.fetches.is_empty();
         let may_delete = !segments.are_kept && engine.segments().unused().next().is_some();
@@ -133,6 +141,8 @@ impl World {
         }
     }
 
+    /// Resumes the fetches, writes one segment, deletes unused segments once that is safe, and lets the engine plan
+    /// more.
     pub fn work_on_segments(&mut self, node: usize) {
         for fetch in std::mem::take(&mut self.nodes[node].segments.fetches) {
             self.step(node, Input::Spill(SpillInput::Resume(Box::new(fetch))));

@@ -1,4 +1,8 @@
 //! Moves segments through the simulated network, and opens and closes connections.
+//!
+//! A *segment* (`Piece`) is a run of bytes on a TCP connection; `wire.rs` describes the model. End 0 opened the
+//! connection and end 1 accepted it, and direction `way` leads from end `way` to the other. To *exempt* a job tells
+//! the checker that, if it is an at-most-once job, its loss is allowed.
 
 use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN};
 use disque::engine::{LinkId, PeerLinkId};
@@ -15,6 +19,7 @@ const CONNECT_TRIES: u32 = 7;
 const RETRANSMIT: u64 = 200 * MS;
 
 impl World {
+    /// Draws the travel time of one segment, including jitter, faults and retransmissions.
     fn latency(&mut self, from: usize, to: usize) -> u64 {
         let base = self.net.latency[from][to];
         let jitter = self.net_chance.below(base / 4 + 20);
@@ -33,6 +38,7 @@ impl World {
     pub fn send(&mut self, conn: u64, way: usize, mut piece: Piece) {
         let Some(state) = self.conns.get(&conn) else { return self.lose(piece) };
         let (hosts, broken) = (state.hosts, state.broken);
+        // A reply to a client: the jobs that it names are lost with it.
         if way == 1 && matches!(state.purpose, Purpose::Client { .. }) {
             piece.only_here = ids_in(&piece.bytes);
             piece.only_here.iter().for_each(|id| self.ledger.history.add_holders(*id, 1 << hosts[1]));
@@ -116,6 +122,7 @@ impl World {
         self.recycle(piece.bytes);
     }
 
+    /// Keeps a buffer for reuse, unless it is large or enough are kept.
     pub fn recycle(&mut self, mut bytes: Vec<u8>) {
         if self.spare.len() < 64 && bytes.capacity() < 1 << 16 {
             bytes.clear();
@@ -152,6 +159,8 @@ impl World {
         }
     }
 
+    /// Reschedules the segments that a partition has blocked. A bus link that was blocked for too long is reset
+    /// instead.
     fn unstall(&mut self, conn: u64, way: usize) {
         let now = self.now;
         let Some(state) = self.conns.get_mut(&conn) else { return };
@@ -282,6 +291,8 @@ impl World {
         self.forget_if_closed(conn);
     }
 
+    /// Notifies the engine or the client at one end of a closed connection, and removes the connection from its
+    /// tables.
     fn end_is_gone(&mut self, conn: u64, end: usize) {
         let state = &self.conns[&conn];
         let node = state.node_at(end);
@@ -370,6 +381,7 @@ impl World {
         }
     }
 
+    /// Removes a connection once both ends have closed it. What is still in transit is lost.
     pub fn forget_if_closed(&mut self, conn: u64) {
         let Some(state) = self.conns.get(&conn) else { return };
         if state.open == [false, false] {

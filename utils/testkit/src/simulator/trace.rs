@@ -7,6 +7,7 @@ use super::rng::mix;
 /// How many of the last lines are kept for the report of a failure.
 const KEEP: usize = 120;
 
+/// How much of the trace is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Talk {
     /// Only the hash.
@@ -51,6 +52,7 @@ impl Trace {
         self.hash = mix(hash);
     }
 
+    /// Records a line of text, if text is wanted at this time. Lines do not affect the hash.
     pub fn note(&mut self, now: u64, line: impl FnOnce() -> String) {
         if self.talk == Talk::Silent || now < self.from {
             return;

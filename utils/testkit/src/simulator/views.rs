@@ -1,5 +1,8 @@
 //! Inspects the nodes' jobs from outside. It checks that an end is final, that no node forgets an acknowledgement while another
 //! would still deliver the job, and that some other holder knows of each replica.
+//!
+//! A *holder* is a node that stores a replica. `process.rs` calls `look_at_acks` at each *audit*, the periodic check
+//! of a node. The *ledger* is the checker that knows what clients were told.
 
 use disque::aof::{JobRecord, Record};
 use disque::bus::{NodeFlags, NodeLine};
@@ -23,7 +26,9 @@ const REMEMBERED: u64 = 50 * SECOND;
 /// What a node knows of jobs, or knew when its process ended.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
+    /// The jobs that have not ended.
     pub active: IdSet,
+    /// The jobs whose acknowledgement the node remembers.
     pub acked: IdSet,
     /// The jobs of `acked` of which the node is a holder. A non-holder may leave it to such a node to spread the
     /// acknowledgement.

@@ -6,6 +6,9 @@
 //! arrived, possibly in the middle of a frame. A close delivers what was written, so the bytes of an old connection may arrive
 //! after those of a new one. A machine without power answers nothing. When it is back, it resets the connections that it does
 //! not know.
+//!
+//! End 0 of a connection opened it, and end 1 accepted it. Arrays of two are indexed by end. `streams.rs` moves the
+//! segments.
 
 use std::collections::VecDeque;
 
@@ -19,6 +22,7 @@ use super::ledger::Id;
 /// A segment of a stream that is in transit.
 #[derive(Debug)]
 pub struct Piece {
+    /// When it arrives.
     pub at: u64,
     /// When the node produced these bytes. 0 stands for the time at which they are sent.
     pub sent: u64,
@@ -77,6 +81,7 @@ pub struct Conn {
     pub hosts: [usize; 2],
     /// Whether each end still has it open.
     pub open: [bool; 2],
+    /// Whether the other end has accepted it.
     pub up: bool,
     /// The connection was reset. Its ends may not know that yet, and what they write is discarded.
     pub broken: bool,
@@ -121,6 +126,7 @@ pub struct Net {
     pub latency: Vec<Vec<u64>>,
     /// The latency that faults add in each direction.
     pub delay: Vec<Vec<u64>>,
+    /// The latency that faults add to everything at each host.
     pub slow: Vec<u64>,
     pub loss_permille: u64,
     /// Which machines have power. The others neither send nor receive.

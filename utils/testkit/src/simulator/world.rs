@@ -1,4 +1,8 @@
 //! The simulation's state and its event queue. Events run in order of time, and then in the order in which they were scheduled.
+//!
+//! A run has a fault phase and then a recovery phase (`calm`). The other files of the simulator add methods to
+//! `World`. Times are simulated microseconds. `life` in an event numbers the node's process, so that events of an
+//! earlier process are ignored.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -50,6 +54,7 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Begin,
+    /// The next step of a fault that repeats, such as a flapping link.
     Flap,
     End,
 }
@@ -90,14 +95,19 @@ pub struct World {
     pub out: Vec<super::process::Written>,
     /// Buffers to use again.
     pub spare: Vec<Vec<u8>>,
+    /// The random numbers of the network. Faults and disks have their own, so that one does not shift the draws of
+    /// another.
     pub net_chance: Rng,
     pub fault_chance: Rng,
     pub disk_rng: Rng,
+    /// The invariant checker.
     pub ledger: Ledger,
     pub trace: Trace,
     pub coverage: Coverage,
+    /// Whether the recovery phase has begun.
     pub calm: bool,
     pub calm_since: u64,
+    /// The stage of the check that a waiting worker gets a job from another node.
     pub meeting: Meeting,
     /// Whether the nodes of each initial cluster have all met.
     pub founded: bool,
@@ -107,6 +117,7 @@ pub struct World {
     pub counted: bool,
     /// The message counts at the time when the cluster became idle.
     pub rests_since: Option<Said>,
+    /// When the final checks ran, which ends the run.
     pub rest_at: Option<u64>,
     /// Queues for which a PAUSE was broadcast.
     pub broadcast_pauses: BTreeSet<u8>,
@@ -187,6 +198,8 @@ impl World {
         (world, rng)
     }
 
+    /// Creates all machines, and starts the initial nodes. Returns the random number generator that set their
+    /// clocks.
     fn start_nodes(&mut self, seed: &Rng) -> Rng {
         let hosts = self.plan.nodes + self.plan.joiners;
         let mut rng = seed.split(5);
@@ -214,6 +227,7 @@ impl World {
         rng
     }
 
+    /// Forms the clusters, adds the clients, and schedules the faults, the operator and the recovery phase.
     fn populate(&mut self, mut rng: Rng) {
         self.form_initial_clusters();
         let people = [(Role::Producer, self.plan.producers), (Role::Worker, self.plan.workers)];
