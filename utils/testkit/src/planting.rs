@@ -80,7 +80,9 @@ pub fn plant(files: &[String], root: &Path) -> Result<(), String> {
     edit(&root.join("src/lib.rs"), |text| text.push_str(SWITCH))
 }
 
+/// Inserts each mutated body at the start of the original one, behind a test of the active mutant's number.
 fn insert_bodies(text: &mut String, bodies: BTreeMap<(usize, usize), String>) {
+    // Go backwards, so that an insertion does not move the offsets that remain.
     for ((start, number), body) in bodies.into_iter().rev() {
         text.insert_str(start, &format!("\nif crate::planted() == {number} {{ return {{ {body} }}; }}"));
     }
@@ -89,6 +91,7 @@ fn insert_bodies(text: &mut String, bodies: BTreeMap<(usize, usize), String>) {
 /// Returns the range of the body of the function that contains `part`. The source must be formatted by rustfmt.
 fn body_around(text: &str, part: &str) -> Option<Range<usize>> {
     let at = text.find(part)?;
+    // Try each `fn` before `part`, the nearest first. Its body ends at the first `}` with the same indentation.
     text[..at].rmatch_indices("fn ").find_map(|(keyword, _)| {
         let line = &text[text[..keyword].rfind('\n')? + 1..keyword];
         let indent = &line[..line.len() - line.trim_start().len()];

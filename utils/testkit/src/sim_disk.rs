@@ -47,6 +47,7 @@ enum Change {
     Truncate(usize),
 }
 
+/// A change of the directory. The number is an index into `State::inodes`.
 #[derive(Clone, Debug)]
 enum Naming {
     Set(String, usize),
@@ -56,6 +57,8 @@ enum Naming {
 #[derive(Debug, Default)]
 struct State {
     inodes: Vec<Inode>,
+    /// The visible directory, from names to indexes into `inodes`. `durable_names` is its state at the last sync,
+    /// and `pending_names` lists the changes since.
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
     pending_names: Vec<Naming>,
@@ -148,6 +151,7 @@ impl SimDisk {
     }
 
     /// Returns the disk as it is after a power cut: what was synced survives, and a random part of the rest.
+    /// `draw(n)` must return a random number below `n`.
     pub fn after_power_cut(&self, mut draw: impl FnMut(u64) -> u64) -> SimDisk {
         let state = self.0.borrow();
         let mut names = state.durable_names.clone();
@@ -155,6 +159,7 @@ impl SimDisk {
         for naming in &state.pending_names[..kept] {
             match naming {
                 Naming::Set(name, inode) => {
+                    // A file has one name, so a rename removes the old one.
                     names.retain(|_, other| other != inode);
                     names.insert(name.clone(), *inode);
                 }
@@ -232,6 +237,7 @@ impl Inode {
     fn after_power_cut(&self, draw: &mut impl FnMut(u64) -> u64) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         for change in &self.pending {
+            // 0 drops the change, 1 tears it if it is a write, and 2 keeps it.
             match (draw(3), change) {
                 (0, _) => {}
                 (1, Change::Write { at, bytes: written }) => {
@@ -325,6 +331,8 @@ impl FileLayer for SimDisk {
         let stopped = state.stopped;
         match result {
             Ok(_) => state.inodes[*file].sync(),
+            // A failed sync discards the unsynced data. An interrupted one and a stop of the machine leave it
+            // pending.
             Err(ref error) if !stopped && error.raw_os_error() != Some(EINTR) => {
                 state.inodes[*file].forget();
             }

@@ -1,4 +1,7 @@
 //! Drives an engine so that every body is in a segment before the next step, and every read is complete at once.
+//!
+//! A *segment* is a file of job bodies that have left memory. A *fetch* is work of the engine that continues once
+//! its bodies are read. A test calls `start` once, and `after_step` after each step of the engine.
 
 use disque::aof::{FileLayer as _, Names, SegmentReader};
 use disque::engine::spill::{self, SpillLimits};

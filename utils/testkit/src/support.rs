@@ -147,9 +147,11 @@ impl PortBlocks {
     /// The most blocks that a process keeps. Beyond that, the oldest is released so that other processes find some.
     const MOST: usize = 40;
 
+    /// Returns the next port of the present block, and claims a new block when that is used up.
     fn next(&mut self) -> u16 {
         let Range { start, end } = PortBlocks::PORTS;
         let mut first = self.unused.end;
+        // For the first block, start at one that depends on the process ID, so that processes rarely compete.
         if first == 0 {
             first = start
                 + (std::process::id() % u32::from((end - start) / PortBlocks::LEN)) as u16 * PortBlocks::LEN;
