@@ -1,5 +1,8 @@
-//! The peer's side of the start barrier (`joining.rs`). Answers the probes of a node that has just started. The last
-//! answer follows all the job ends and policies that the node has missed.
+//! Brings a node that has just started up to date. That node serves no client until its peers have done so, which is
+//! called the *start barrier* (`joining.rs`).
+//!
+//! The node sends each peer two *probes*. The first checks that the peer accepts it as a member, and is answered at
+//! once. The last is answered only after the peer has sent all the job ends and policies that the node has missed.
 //!
 //! A job *end* is the message that a job was acknowledged, cancelled or otherwise finished. A *holder* is a node with
 //! a replica, and must confirm each end.
@@ -22,7 +25,8 @@ use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 const ENDS_PER_BATCH: usize = 250;
 /// How many full batches may be unconfirmed. Replicas of new jobs share the link, and more batches would delay them.
 const MAX_UNCONFIRMED_BATCHES: usize = 8;
-/// After this time a batch counts as confirmed, since a holder that must keep a job does not answer.
+/// After this time a batch counts as confirmed, because some ends get no answer: a holder keeps a dead-lettered or
+/// moved job, and does not confirm its end, while it lacks the job that replaces it.
 const CONFIRMATION_TIMEOUT: Millis = Millis(250);
 
 /// The nodes that wait for their last answer, each with the scan for the ends that it has not confirmed.
@@ -60,7 +64,7 @@ impl CatchUps {
 
     /// Handles a probe from a node that has just joined or restarted.
     ///
-    /// `is_last` marks the second kind of probe, whose answer must wait until everything was sent.
+    /// `is_last` marks the last probe, whose answer must wait until everything was sent.
     pub(crate) fn probed(&mut self, local: &mut Local, node: NodeIndex, is_last: bool, out: &mut Effects) {
         local.nodes.note_running(node);
         if is_last {
@@ -86,7 +90,8 @@ impl CatchUps {
             else {
                 return false;
             };
-            // Pause if the node is behind with its confirmations, or has just been sent a full batch.
+            // Send the next batch with `send_ends`, unless the node is behind with its confirmations. Then pause if
+            // the node is behind, or if the batch was full.
             if !pass.may_send_batch(&local.store, node) || send_ends(local, node, pass, out) == ENDS_PER_BATCH
             {
                 self.next_at = local.store.now + Millis(1);
@@ -94,6 +99,8 @@ impl CatchUps {
             let is_done = !pass.scan.is_running() && !policies.is_sending_to(id);
             if is_done {
                 answer(local, node, true, out);
+                // Makes this node report its leased jobs again. The peer may enforce a queue's limits, and has
+                // ignored such reports while it did not know those limits.
                 local.store.emit(Event::PeerHasPolicies);
             } else {
                 local.rt.catching_up.insert(node);
@@ -115,10 +122,12 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
             && (job.is_ack_placeholder() || job.holders().contains(node))
             && !job.replicas().acknowledged().contains(node)
     };
+    // `scan_slots` is the budget that all background scans share for visiting the job table.
     let missed =
         pass.scan.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_PER_BATCH, is_missed);
     let last = missed.get(ENDS_PER_BATCH - 1).map(|index| local.store.jobs[*index].id);
     pass.unconfirmed.extend(last.map(|id| (id, local.store.now)));
+    // `request_confirmation` sends the end.
     missed.iter().for_each(|index| collect::request_confirmation(local, *index, NodeSet::only(node), out));
     missed.len()
 }

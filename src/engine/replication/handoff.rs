@@ -1,6 +1,11 @@
 //! The hand-off protocol: replaces a *source* job by a *successor*, which is its dead letter or the same job in another
 //! queue.
 //!
+//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. *END* is the
+//! message that tells a holder that a job has ended; it is repeated until the holder confirms it. A holder that loses
+//! contact with the owner *bids* for the job, and *takes it over* unless another holder objects. A *legacy* node runs
+//! a version before 0.4, and a *tombstone* briefly remembers a job whose record was removed.
+//!
 //! The owner creates the successor and ends the source in one step. The successor is an ordinary job from the start: it
 //! is logged, deliverable and repaired. One rule protects the replicas:
 //!
@@ -13,10 +18,6 @@
 //! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a
 //! crash or on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own
 //! messages, since they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
-//!
-//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. A
-//! *legacy* node runs a version before 0.4, and a *tombstone* briefly remembers a job whose record was
-//! removed.
 
 use super::ends::collect;
 use super::images::possible_receivers;
@@ -80,6 +81,7 @@ impl Replicator {
         }
         let id = job.id;
         local.store.begin_hand_off(source, HAND_OFF_TIMEOUT);
+        // Send the new stage to the holders. `Counts::NONE` means that it counts as neither a NACK nor a delivery.
         ownership::announce(local, &id, Counts::NONE, out);
         send::flush_outbox(local, out);
         self.create_successor(local, successor, out);
@@ -106,6 +108,8 @@ impl Replicator {
 /// Ends a source whose successor exists, and notifies its holders.
 fn end_source(local: &mut Local, source: JobIndex, why: EndReason, out: &mut Effects) {
     debug_assert!(has_successor(why), "{why:?}");
+    // `acknowledge` marks a job as ended for any reason. `collect` sends END, and deletes the job once all holders
+    // have confirmed it.
     local.store.acknowledge(source, why);
     collect::collect(local, source, out);
 }
@@ -118,6 +122,8 @@ pub(crate) fn is_in_transit(local: &Local, source: &JobId) -> bool {
     local.store.jobs.find_ended(source).is_some_and(|index| {
         let job = &local.store.jobs[index];
         let awaited = job.holders().without(job.replicas().acknowledged());
+        // A `reachable` node is neither leaving, suspected nor failed, and a `linked` one is connected now. A `full`
+        // node accepts no replicas, and an `avoided` one has been slow to answer.
         let responsive = local.nodes.reachable().intersection(local.nodes.linked());
         !awaited
             .intersection(responsive)
@@ -154,6 +160,7 @@ pub(super) fn send_successor_ahead(
     let mut plan = EndPlan::default();
     if nodes.is_empty()
         || job.is_at_most_once()
+        // A placeholder only records the acknowledgement of a job that this node does not hold.
         || job.is_ack_placeholder()
         // A job whose end reason is unknown may have a successor.
         || !job.end_reason().is_none_or(has_successor)
@@ -165,12 +172,17 @@ pub(super) fn send_successor_ahead(
         plan.must_keep_source = nodes;
         let (legacy, confirmed) =
             (nodes.intersection(local.nodes.legacy()), local.store.jobs[successor].replicas().confirmed());
+        // An earlier confirmation of the successor is not relied on in two cases. A repeated END goes to holders that
+        // have not confirmed the end, which they withhold while they lack the successor. And a legacy node cannot be
+        // told to keep the source. Resetting the confirmations makes `add_replicas` send the successor again.
         if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
             local.store.jobs.reset_confirmation(successor, nodes);
             // This node may have learned of some holders of the source only after it created the successor.
             local.store.add_holders(successor, nodes);
             let missing = u32::from(local.store.jobs[successor].replicate())
                 .saturating_sub(local.store.jobs[successor].holders().len());
+            // Remember the source in case the successor's body is on disk and cannot be read back: the holders may
+            // have that body only under the source's ID.
             unreadable::note_source(local, successor, id);
             replica_sender::add_replicas(local, successor, missing, out);
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
@@ -194,15 +206,18 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
     for bound in jobs {
         local.store.jobs.reset_confirmation(bound, new);
         let job = &local.store.jobs[bound];
+        // Replicas on nodes that are marked as failed do not count.
         let confirmed = job.replicas().confirmed().intersection(local.nodes.alive());
         if confirmed.len() < u32::from(job.replicate()) && !confirmed.contains_all(nodes) {
             lacking = lacking.union(nodes.without(confirmed));
             local.store.add_holders(bound, nodes);
+            // Choose no further holders, and only send the job to those that have not confirmed it.
             replica_sender::add_replicas(local, bound, 0, out);
         }
     }
     if !lacking.intersection(new).is_empty() {
-        // The holders drop the source only at the next END, which must therefore not wait for a long backoff.
+        // The holders drop the source only at the next END, which must therefore not wait for a long backoff. The
+        // backoff grows with `end_repeats`, and `marks` gives write access to that counter.
         let mut job = local.store.jobs.marks(index);
         let repeats = job.end_repeats().min(1);
         job.set_end_repeats(repeats);
@@ -220,6 +235,8 @@ fn find_bound_jobs(store: &mut Store, index: JobIndex) {
         _ => return,
     };
     let successor = successor_of(&id, why);
+    // `Distributed` is the end reason of a job that has fanned out. A successor that ended otherwise has no bound
+    // jobs.
     if known_end(store, &successor).is_none_or(|why| why == EndReason::Distributed) {
         let queues = store.queues.policies.bound_queues().take(MAX_QUEUES_SEARCHED);
         store.outcomes.topic_successors.search(&store.jobs, id, why, queues);
@@ -250,7 +267,9 @@ pub(super) fn is_kept_for_another(
 ) -> bool {
     why.is_some_and(has_successor) && {
         let job = &local.store.jobs[index];
-        // `keep_until_replaced` records the instructing node as an owner that does not announce.
+        // An owner normally *announces* its changes to the holders. `keep_until_replaced` records the instructing
+        // node as the owner without that flag, which tells a kept source from one whose owner has only announced the
+        // hand-off. The instruction counts while that node is `current` (not legacy), connected and not suspected.
         let is_other =
             |node| node != sender && local.nodes.current().contains(node) && local.nodes.is_answering(node);
         job.stage() == Stage::HandingOff
@@ -312,6 +331,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
             .jobs
             .find(&successor_of(&store.jobs[index].id, why))
             .map(|successor| &store.jobs[successor]);
+        // The *term* grows with each change of owner, so the owner in the first term is the creator.
         let creator = successor
             .filter(|successor| successor.phase != Phase::Ended && successor.is_in_first_term())
             .and_then(Job::owner);
@@ -326,15 +346,20 @@ pub(crate) fn is_replaced(store: &Store, id: &JobId) -> bool {
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(|why| is_known(store, successor_of(id, why)))
 }
 
-/// Whether this node has a record or a tombstone of the job.
+/// Whether this node has a record or a tombstone of the job. Unlike `Store::remembers`, this ignores outcomes, the
+/// completion records that can stay long after a job's end.
 fn is_known(store: &Store, id: JobId) -> bool {
     store.jobs.find(&id).is_some() || store.was_removed(&id)
 }
 
 /// Whether a job is certainly a dead letter or a moved job. Only audits use this.
 pub(super) fn is_successor(store: &Store, job: &Job) -> bool {
-    // A random ID looks derived if the job lives for 45 days or more. Jobs with keys and status checks have derived IDs too.
+    // An ID encodes its job's TTL, and a derived ID always encodes the maximum, about 45 days. So a random ID looks
+    // derived if its job lives that long.
     let (extras, life) = (store.jobs.extras(job), job.expires_at().since(job.ctime.millis()));
     let has_derived_id = job.id.may_be_derived() && life < Millis::from_secs(44 * 86_400);
+    // Jobs with deduplication keys and status checks can have derived IDs too, and are excluded. `is_derived` does
+    // not look at the ID: it is true for dead letters and status checks, so the last condition rejects only the
+    // latter.
     has_derived_id && extras.get(KEY).is_none() && (extras.get(DEAD_LETTER).is_some() || !is_derived(extras))
 }

@@ -15,6 +15,7 @@ pub(crate) struct KeyIndex(BTreeSet<(KeyMark, JobId)>);
 
 /// Returns the fixed-size mark that identifies the job's key, if the job has a key.
 pub(crate) fn mark_of(extras: &Extras<'_>) -> Option<KeyMark> {
+    // The field starts with the mark, a hash of the queue's name and the key. The key itself follows.
     extras.get(KEY)?.first_chunk().copied().map(KeyMark)
 }
 

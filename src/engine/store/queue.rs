@@ -4,9 +4,13 @@
 //! which job is next and whether it may be delivered. A plain FIFO queue keeps its jobs in [`Lanes`], and any other
 //! queue in a [`Discipline`].
 //!
-//! The waiting clients are the queue's *line*. The jobs of a *group* are delivered one after another, and in
-//! a cluster the nodes *vote* before one of them is *granted* to a worker (`groups.rs`). A *permit* is the
-//! right to deliver one job under a rate or in-flight limit.
+//! The waiting clients are the queue's *line*. A *permit* is the right to deliver one job under a rate or in-flight
+//! limit. A *purge* (QPURGE) deletes jobs in the background, and the queue delivers nothing while its next job is a
+//! purged one (`purging.rs`).
+//!
+//! The jobs of a *group* are delivered one after another (`groups.rs`). A group's first waiting job, its *head*,
+//! passes through *stages*: the jobs before it end, a worker wants it, the nodes *vote* on it, and it is *granted* to
+//! the worker. A *barrier* is a job that waits until all earlier jobs of its group have ended.
 
 pub(crate) mod allocator;
 pub(crate) mod capacity;
@@ -189,7 +193,8 @@ impl Queue {
         self.rare.get_or_insert_default().moved_in += 1;
     }
 
-    /// Counts a new job that another node queues, and which that node counts as only moved.
+    /// Counts a new job that this node, while leaving, has passed to another node. The receiver counts it as moved in
+    /// and not as added, so this node counts the addition.
     pub(crate) fn count_passed_on(&mut self) {
         self.rare.get_or_insert_default().passed_on += 1;
     }
@@ -198,6 +203,7 @@ impl Queue {
     /// be summed over nodes.
     pub(crate) fn throughput(&self) -> (u64, u64) {
         let again = self.rare.as_ref().map_or(0, |rare| rare.queued_again);
+        // `jobs_out` includes the jobs that went to other nodes, which are not deliveries.
         (self.arrivals().added + again, self.jobs_out.saturating_sub(self.moved().went))
     }
 
@@ -223,6 +229,7 @@ impl Queue {
     /// Returns how many jobs were added, and how many returned after a NACK or a timeout.
     pub(crate) fn arrivals(&self) -> Comings {
         let Some(rare) = &self.rare else { return Comings { added: self.jobs_in, ..Comings::default() } };
+        // `jobs_in` includes jobs that are not new, and lacks the new jobs that were passed to another node.
         let added = self.jobs_in.saturating_sub(rare.queued_again + rare.moved_in) + rare.passed_on;
         Comings { added, nacked: rare.nacked, timed_out: rare.timed_out }
     }
@@ -243,6 +250,7 @@ impl Queue {
         self.policy = policy;
         match &mut self.discipline {
             Some(discipline) => {
+                // Purges are stored in the policy, so an unfinished purge must follow the change.
                 discipline.purging.iter_mut().for_each(|purging| purging.follow_policy(&self.policy));
                 discipline.set_rules(rules, jobs);
                 discipline.note_next(jobs);
@@ -301,6 +309,7 @@ impl Queue {
         match self.len() {
             0 => "none",
             _ if self.policy.pause.output => "pause",
+            // The next job is purged and about to be removed. That stops deliveries, but is no group or limit.
             _ if self.purged_next().is_some() => "none",
             _ if self.transferable_count() == 0 => "groups",
             _ if self.holdups().over_limits > 0 => "limits",
@@ -343,7 +352,8 @@ impl Queue {
         (until <= now).then_some(job)
     }
 
-    /// The first waiting job of a group.
+    /// Returns a group's first waiting barrier if `is_barrier`, and otherwise the first of its other waiting jobs.
+    /// Barriers have a head of their own, so that they do not block later jobs.
     pub(crate) fn head_of(&self, group: GroupId, is_barrier: bool) -> Option<Head> {
         self.discipline.as_ref()?.groups.head(group, is_barrier)
     }
@@ -353,7 +363,8 @@ impl Queue {
         self.discipline.iter_mut().for_each(|discipline| discipline.set_stage(head, stage, jobs));
     }
 
-    /// Updates a group after its jobs were added or ended outside of this queue.
+    /// Updates a group's head after jobs of the group were added or have ended. Jobs that do not wait in the queue,
+    /// such as leased ones, can hold back the head too.
     pub(crate) fn follow_group(&mut self, group: GroupId, jobs: &JobTable) {
         self.discipline.iter_mut().for_each(|discipline| discipline.follow_group(group, jobs));
     }
@@ -391,7 +402,9 @@ impl Queue {
         self.discipline.as_ref()?.excess(jobs)
     }
 
-    /// Returns the jobs to drop before those of [`Queue::excess`], because no space can be made for them.
+    /// Returns the jobs to drop before those of [`Queue::excess`]: jobs larger than `max-bytes`, and new jobs that
+    /// would displace others and then be dropped anyway. Clears the list of new arrivals, but removes no job from the
+    /// queue.
     pub(crate) fn take_unfitting(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
         self.discipline.as_mut().map_or(Vec::new(), |discipline| discipline.take_unfitting(jobs))
     }
@@ -413,6 +426,7 @@ impl Queue {
     #[cold]
     #[inline(never)]
     fn push_by_priority(&mut self, jobs: &mut JobTable, job: JobIndex) -> bool {
+        // `PLACE` is a job's sequence number in its group, so only grouped jobs have it.
         let is_plain = !TagSet::of(jobs.extras_at(job)).has_any(&[PRIORITY, PLACE]);
         if is_plain && self.discipline.as_ref().is_some_and(|discipline| discipline.is_needless()) {
             self.discipline = None;
@@ -490,6 +504,7 @@ impl Queue {
 
     /// Whether nothing but the idle timeout keeps the queue from being removed.
     pub(crate) fn is_unused(&self) -> bool {
+        // `ask_at` is the time of the next review of whether to ask other nodes for jobs, or to offer them some.
         let asks = self.traffic.as_ref().is_some_and(|traffic| traffic.ask_at.is_some());
         let is_counting = self.limiter().is_some_and(|limiter| !limiter.is_idle());
         let is_paused = self.policy.pause != PauseState::NONE;
@@ -512,7 +527,8 @@ impl Queue {
         self.lanes.audit(jobs)
     }
 
-    /// Lets the currently waiting jobs stay even if they exceed the capacity.
+    /// Lets the currently waiting jobs stay even if they exceed the capacity. Called when the excess comes from a job
+    /// that is not new, since only new jobs displace others, or when the next job to drop is exempt from overflow.
     pub(crate) fn tolerate_excess(&mut self) {
         self.discipline.iter_mut().for_each(|discipline| discipline.tolerate_excess());
     }

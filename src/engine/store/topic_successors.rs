@@ -1,11 +1,13 @@
-//! Remembers the bound queues of ended jobs whose successor (a dead letter or a moved job) was added to a topic.
+//! Remembers which jobs have replaced a job that was dead-lettered or moved into a topic.
 //!
-//! A job that is added to a topic *fans out*: each queue that is *bound* to the topic gets a job of its own. The IDs
-//! of successors and of fanned-out jobs are computed from the ID of their source. A *holder* is a node with a replica
-//! of the source.
+//! The replaced job is the *source*, and its dead letter or moved job is the *successor*. A successor in a topic
+//! *fans out* and ends at once: each queue that is *bound* to the topic gets a *bound job* of its own. The
+//! successor's ID is computed from the source's ID, and a bound job's ID from the successor's ID and the queue's
+//! name.
 //!
-//! Such a successor fans out and ends at once. A holder that has missed it keeps the source job until it has the
-//! fanned-out jobs, and only this table maps the source to those jobs. An entry lasts as long as the source's record.
+//! A *holder*, a node with a replica of the source, keeps the source until it has the bound jobs. This node must
+//! therefore be able to send them after the successor is gone, and only this table maps the source to them. An entry
+//! lasts as long as the source's record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +46,8 @@ impl TopicSuccessors {
         let successor = successor_of(&source, why);
         let found = jobs.find(&successor).and_then(|index| jobs.extras_at(index).get(TARGETS));
         let Some(targets) = found else { return };
-        // The jobs of one MOVE share their list.
+        // The jobs of one MOVE have equal lists, and can share one allocation. Only the first entry is compared,
+        // since a miss costs no more than a copy.
         let existing = self.0.values().next().map(|entry| &entry.targets);
         let targets = existing.filter(|list| list[..] == *targets).cloned().unwrap_or_else(|| targets.into());
         self.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
@@ -72,8 +75,8 @@ impl TopicSuccessors {
         }
     }
 
-    /// Returns the unfinished jobs into which the successor of `source` has fanned out, and those of `nodes` that were
-    /// not served yet. Marks `nodes` as served.
+    /// Records that `nodes` are being sent the bound jobs of `source`. Returns the bound jobs that are unfinished,
+    /// and the nodes among `nodes` that no earlier call has recorded.
     pub(crate) fn bound(
         &mut self,
         jobs: &JobTable,

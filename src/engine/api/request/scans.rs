@@ -6,7 +6,8 @@ use crate::types::Filter;
 /// How much work a scan does in one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanBudget {
-    /// About this many elements. Zero visits a single slot, and a negative count visits everything.
+    /// About this many elements. Zero visits a single slot of the queue or job table, which may be vacant. A negative
+    /// count visits everything.
     Count(i64),
     /// Everything in one call.
     BusyLoop,

@@ -29,10 +29,13 @@ impl Delivery {
         self.pull_among(local, local.coordinators.peers(), queue_id, out);
     }
 
-    /// Sends NEEDJOBS to those of `nodes` that speak the current protocol, unless this node cannot use more jobs.
+    /// Sends NEEDJOBS to those of `nodes` that are `current`, which means that they run version 0.4 or later. Sends
+    /// nothing if this node cannot use more jobs.
     fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
         let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.current()));
         let queue = local.store.queues.open(queue_id, now);
+        // `begin` schedules the next pull, even if this one is not sent. It returns how many jobs local workers have
+        // taken since the previous pull.
         let taken = queue.traffic_mut(now).pulls.begin(now);
         let count = rules::pull_size(Pull {
             has_length_limit: queue.policy().has_length_limit(),
@@ -91,6 +94,7 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let now = local.store.now;
+        // `line` holds the blocked workers, and `has_workers` tells whether a worker has taken a job lately.
         let has_jobs_but_no_workers = |queue: &Queue| {
             queue.line.is_empty()
                 && queue.has_next_for(Taker::Node)
@@ -99,13 +103,16 @@ impl Delivery {
         let found = local.store.queues.find_queue(name);
         if let Some((queue_id, _)) = found.filter(|(_, queue)| has_jobs_but_no_workers(queue)) {
             self.transfer_jobs(local, queue_id, sender, count.clamp(1, MAX_JOBS) as usize, out);
+            // Have the queue's supply and demand re-evaluated at the end of the step, since it has fewer jobs now.
             local.store.agenda.ready.push(queue_id);
         }
     }
 }
 
-/// Returns the ID of the named queue if it has no jobs here. Returns `None` for a new name that exceeds the capacity.
-/// The caller must open the queue.
+/// Returns the ID of the named queue if it has no jobs here. Registers an unknown name, or returns `None` if this
+/// node has no capacity for another queue.
+///
+/// The ID may not have a queue yet, so the caller must call `queues.open`, which creates it.
 fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     match store.queues.find_queue(name) {
         Some((queue_id, queue)) => queue.is_empty().then_some(queue_id),
