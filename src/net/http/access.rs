@@ -82,6 +82,7 @@ pub(super) fn check_program(
     const NO_TOKEN: &str =
         "NOAUTH send the server's password (requirepass), or user:password, as Authorization: Bearer";
     match caller {
+        // The caller is the default user, which needs no password on this server.
         Some(caller) if caller.password.is_none() => {
             check_local_program(request, caller.peer).map(|()| caller)
         }

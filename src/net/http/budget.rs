@@ -10,7 +10,8 @@ use bytes::Bytes;
 const FREE_BYTES: usize = 64 * 1024;
 const MIN_LIMIT: u64 = 32 << 20;
 
-/// The limit for all buffers together. It is twice `maxmemory-clients`, because JSON is larger than the largest job.
+/// Returns the limit for all buffers together. `client_memory` is `maxmemory-clients`, which also caps the size of a
+/// job. The limit is twice that, because a job grows when it is encoded as JSON.
 pub(super) fn limit(client_memory: u64) -> usize {
     usize::try_from(client_memory.saturating_mul(2).max(MIN_LIMIT)).unwrap_or(usize::MAX)
 }
@@ -43,7 +44,10 @@ impl Buffer {
         self
     }
 
-    /// Takes the bytes out, to be converted and dropped before the task yields. Leaves the buffer empty, without its own limit.
+    /// Takes the bytes out, and resets `max_len` to unlimited.
+    ///
+    /// The bytes no longer count against the budget. So the caller must parse or re-encode them, and drop them,
+    /// before its task yields.
     pub(super) fn take(&mut self) -> Vec<u8> {
         self.used.fetch_sub(std::mem::take(&mut self.charged), Ordering::Relaxed);
         self.max_len = usize::MAX;

@@ -80,7 +80,7 @@ pub(super) enum Side {
 /// so without probes it would stay open for ever if the peer's machine vanished.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 /// How long sent bytes may stay unacknowledged. Must be well below the time for which the IDs of deleted jobs are
-/// remembered.
+/// remembered, or a delayed replica could arrive after that time and revive its job.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many bytes one link may write in one event-loop iteration.
@@ -124,7 +124,8 @@ impl Link {
         }
     }
 
-    /// Whether the link is connected, so that messages can be sent.
+    /// Whether the link is recorded as established, so that messages can be sent. Unlike `is_connected`, this does
+    /// not ask the socket.
     pub(super) fn is_up(&self) -> bool {
         !matches!(self.side, Side::Own { connect_by: Some(_), .. })
     }

@@ -19,7 +19,8 @@ use crate::net::process::os_text;
 impl Security {
     /// Returns the edits made to `aclfile` since this node last read or saved it. Used at startup.
     ///
-    /// An unchanged line never undoes an ACL command, and neither does the file of a new node.
+    /// Only edits are applied, because ACL commands may have changed the users since the file was written. Applying
+    /// the whole file would undo those commands.
     pub(in crate::net) fn edits_of_aclfile(
         &mut self,
         engine: &Engine,
@@ -27,16 +28,19 @@ impl Security {
     ) -> Result<UsersChange, String> {
         let (text, file) = read_users(config)?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
-        // Differences that an unfinished ACL SAVE has made are not edits.
+        // Differences that an unfinished ACL SAVE has made are not edits. `saved` is what it was writing. A changed
+        // line is an edit only if the save had other rules, and a missing line only if the save had that user.
         if let Some(saved) = interrupted_save(config) {
             edits.set.retain(|name, rules| saved.get(name) != Some(rules));
             edits.removed.retain(|name| saved.contains_key(name));
         }
-        // Nor is a line an edit if only the meaning of its categories has changed between releases.
+        // A category, such as `+@read`, names a set of commands, and some sets have changed between releases. An
+        // unchanged line can therefore look edited. This call drops such edits, or reduces them to removing the
+        // commands that the category has lost.
         migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
         self.check_empty_file(&text, &edits, config)?;
-        // On a node that knows no users yet, the file `yields`: it loses against every ACL command in the
-        // cluster.
+        // Of two changes to a user, the later one normally wins throughout the cluster. The file of a node that knows
+        // no users yet `yields` instead: it loses against every ACL command, so that a new node undoes none.
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
     }
 
@@ -99,8 +103,8 @@ impl Security {
         self.users_version != engine.stored().users_version()
     }
 
-    /// Adopts the engine's users. Returns the names of the changed users, and the pending requests of the
-    /// connections that lose their permissions.
+    /// Adopts the engine's users, and closes the connections that may not continue under them. Returns the names of
+    /// the changed users, and the IDs under which the engine must cancel the pending requests of those connections.
     #[cold]
     #[must_use]
     pub(in crate::net) fn adopt_users(

@@ -1,5 +1,6 @@
-//! A thread that measures the AOF's free disk space and manages the ballast: space preallocated in the lock file, which
-//! is freed when the disk is full. Both calls block while a network volume hangs, so they cannot run on the event loop.
+//! A thread that measures the AOF's free disk space and manages the ballast: space preallocated in the lock file,
+//! which is freed when the disk is full. The system calls for both tasks block while a network volume hangs, so they
+//! cannot run on the event loop.
 
 use std::io;
 
