@@ -15,9 +15,11 @@ pub(crate) const MAX_SEARCH_TEXT: usize = 4096;
 /// Conditions that a job must all meet. An empty field is no condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Criteria<'a> {
-    /// A job ID, or a text in the extras or in the first 256 bytes of the body.
+    /// A job ID, or a text in the first 256 bytes of the body or in the *extras*, the job's optional fields such as
+    /// its attributes.
     pub(crate) find: &'a [u8],
-    /// A job ID, or a text in the extras or anywhere in the body, in any case and also behind JSON escapes.
+    /// A job ID, or a text in the extras or anywhere in the body. Case is ignored, and the text also matches where
+    /// JSON escapes spell it.
     pub(crate) contains: &'a [u8],
     /// The text of a [`Filter`](super::Filter).
     pub(crate) filter: &'a [u8],
