@@ -6,7 +6,7 @@ use super::{Colour, span, terminal};
 use crate::resp::Reply;
 use crate::types::quoting::is_printable;
 
-/// Writes one line per pair. Values are quoted only where they would be ambiguous, since the name implies the type.
+/// Writes one line per pair. A text is quoted only if it could be misread without quotes (see `bare`).
 pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colour) {
     let names: Vec<_> = pairs.iter().map(|(name, _)| bare(name.bytes().unwrap_or_default()) + ":").collect();
     let width = names.iter().map(String::len).max().unwrap_or(0);

@@ -68,12 +68,13 @@ fn node(place: &Place) -> NodeRow {
             aof,
             format!("{} ({} blocked)", count("connected_clients"), count("blocked_clients")),
             rate(place.rate("total_commands_processed")),
+            // The other nodes that it is linked to, out of those that it knows.
             last.map_or("-".to_string(), |sample| format!("{}/{}", sample.links.0, sample.links.1)),
         ],
     }
 }
 
-/// The cells of a queue.
+/// The cells of a queue, in the order of `QUEUE_HEADER` in `screen.rs`.
 pub(super) fn queue_cells(row: &QueueRow) -> Vec<String> {
     let total = &row.total;
     vec![
@@ -87,6 +88,7 @@ pub(super) fn queue_cells(row: &QueueRow) -> Vec<String> {
         total.dead.to_string(),
         total.nodes.to_string(),
         if total.groups == 0 { String::new() } else { total.groups.to_string() },
+        // The column "Held by": what keeps the jobs from workers, which is groups, limits or a pause.
         if total.paused == 0 {
             total.held_by.unwrap_or_default().to_string()
         } else {
