@@ -32,7 +32,8 @@ pub(super) enum ReplyKind {
     Nothing,
     /// A count, such as the number of acknowledged jobs or a length.
     Number(i64),
-    /// The last request gets no more replies, even if more were expected.
+    /// The last request gets no more replies, even if more were expected. NATS ends a fetch this way when it runs out
+    /// of jobs.
     End,
     /// A keep-alive ping from the server, which must be answered but is not a reply.
     ServerPing,
@@ -54,6 +55,8 @@ pub(super) fn reply(peer: Peer, bytes: &[u8], spans: &mut Vec<JobSpan>) -> Resul
     spans.clear();
     match peer.protocol() {
         Protocol::Resp => {
+            // The layout of a job in this server's replies: a bare string, a stream entry, or that of GETJOB. The
+            // null server's replies contain no jobs.
             let form = match peer {
                 Peer::RedisLists => Form::Bare,
                 Peer::RedisStreams => Form::Entry,

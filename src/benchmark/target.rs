@@ -36,7 +36,8 @@ pub(super) struct Target {
     /// The number of jobs or pings to measure. If set, it replaces `duration`.
     pub(super) count: Option<u64>,
     pub(super) duration: Duration,
-    /// The backlog: how many jobs wait in front of those of the cycle.
+    /// The backlog (`--waiting`): how many jobs stay queued while the `cycle` and `queues` workloads add, fetch and
+    /// acknowledge jobs.
     pub(super) waiting: u64,
     pub(super) display: Display,
 }
@@ -57,6 +58,7 @@ impl Target {
             .expect("the options were validated");
         adapter.file_store = options.file_store;
         (adapter.get_batch, adapter.ack_batch) = (options.get_batch, options.ack_batch);
+        // Latency is measured from a timestamp in each body.
         adapter.stamped = matches!(workload, Workload::Latency { .. });
         let mut target = Target {
             admin: AdminConnection::open(&addresses[0], options.peer)?,
