@@ -33,7 +33,7 @@ pub struct Family<'a> {
     /// Between these times the job was admitted, if at all.
     pub sent: u64,
     pub finished: u64,
-    /// The ID in the reply. With a key it may be that of another family's job.
+    /// The ID in the reply. With a deduplication key, the reply may name the job of another family that has the key.
     pub id: Option<&'a str>,
     /// The family's jobs, as indexes into `Model::jobs`.
     pub jobs: Vec<usize>,
@@ -47,6 +47,8 @@ impl<'a> Family<'a> {
         body: &'a str,
         options: &'a [String],
     ) -> Family<'a> {
+        // The generator gives a job at most one ATTR pair. Filters can also test the field of a JSON body, so the
+        // model treats that field as one more attribute.
         let attribute =
             options.iter().position(|word| word == "ATTR").and_then(|at| options.get(at + 1..at + 3));
         let attributes = attribute
@@ -152,17 +154,24 @@ pub fn join<'a>(
         let tick = Some(job.attribute("due").unwrap_or_default());
         let known = families.iter().position(|family| family.body == job.body && family.tick == tick);
         at = known.unwrap_or_else(|| {
+            // No request brackets a tick, so the job's own times do. `created` is by its node's clock, which may be
+            // off by `SKEW`, and `born()` is when the simulator first saw the job at a node.
             let (sent, finished) = (job.created.min(job.born()).saturating_sub(super::SKEW), job.born());
             families.push(Family { tick, sent, finished, ..families[at].clone() });
             families.len() - 1
         });
-        // "A key or a schedule's time has one job per side", and one side may have begun earlier and finished later.
+        // Each side of a network partition can add a job for the same tick, and the job that is seen second may have
+        // been created first.
         families[at].sent = families[at].sent.min(job.created.saturating_sub(super::SKEW));
-        // A topic can retain and drop the schedule's own job before any node has shown it.
+        // The schedule's own job may never have been seen. If its queue is a *topic*, which copies its jobs to
+        // *bound* queues, the job can end at once, and the topic may *retain* it for a later REPLAY. A descendant can
+        // thus be much younger than the family, and `sent` moves back to the tick's due time. For a job without
+        // `due`, the schedule's first CRON RUN stands in for that time.
         let name = families[at].call().word(2);
         let is_run = |call: &&Call| (call.name(), call.word(1), call.word(2)) == ("CRON", "RUN", name);
         let first_run = || history.calls.iter().find(is_run).map(|call| call.sent);
-        // "Topics can retain jobs too", and their replay lands in the topic itself once it has no bindings.
+        // A job in another queue than the schedule's is a descendant. One in the same queue may be a descendant after
+        // a REPLAY, which adds its jobs to the topic itself once that has no bound queues.
         let is_replay =
             |call: &Call| call.name() == "REPLAY" && call.word(1) == job.queue && call.sent <= job.born();
         if let Some(due) = job.attribute("due").map_or_else(first_run, time_of)

@@ -1,8 +1,9 @@
-//! Which policy values and bindings a queue may have had at any node during some time. A value is certain if there is only one.
+//! Works out from a run's requests which policy values and bindings a queue may have had between two times.
 //!
-//! The model does not know when a change reached each node, or whether a crash lost it, so each query returns all
-//! possible values. A policy's *name* is a queue name or a prefix with `*`. A *binding* (QBIND) makes a queue a
-//! topic, whose jobs are copied to the bound queue. Quotations are from the manual in `docs/`.
+//! The *model*, which checks a finished run against the manual, does not know when a change reached each node, or
+//! whether a crash lost it. So each query returns all possible values, and a value is *certain* if there is only one.
+//! A policy's *name* is a queue name or a prefix with `*`. A *binding* (QBIND) makes a queue a topic, whose jobs are
+//! copied to the bound queue. Times count from the start of the run. Quotations are from the manual in `docs/`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -47,7 +48,7 @@ impl<'a> Values<'a> {
         self.0[0].filter(|_| self.0.iter().all(|value| *value == self.0[0]))
     }
 
-    /// Returns the possible values other than the default.
+    /// Returns the possible values that have been set, that is, all but the default.
     pub fn set(&self) -> impl Iterator<Item = &'a str> {
         self.0.iter().flatten().copied()
     }
@@ -112,7 +113,8 @@ impl<'a> Policies<'a> {
                 }
                 ("PAUSE", queue) if !call.has("state") && !is_timed(call) => {
                     push(queue, "pause", Some(call.word(2)), call.has("bcast"));
-                    // It removes the value if no wildcard pauses the queue.
+                    // The server stores `none` if a wildcard pauses the queue, and otherwise removes the value. The
+                    // model does not decide which, and records both as possible.
                     if call.has("none") {
                         push(queue, "pause", None, call.has("bcast"));
                     }
@@ -142,7 +144,8 @@ impl<'a> Policies<'a> {
 
     /// The values set under exactly this name.
     pub fn own(&self, name: &str, field: &str, from: u64, to: u64) -> Values<'a> {
-        // A QCONF DEL of all fields is not counted on to remove these.
+        // A QCONF DEL that names no field keeps tenant quotas, bindings and the time up to which QPURGE has deleted
+        // jobs. So it never counts as having removed these.
         let is_exempt = field.starts_with("tenant-") || field.starts_with("bind/") || field == "purged-until";
         let concerns =
             |change: &&Change<'_>| change.name == name && (change.field == field || change.field == "*");
@@ -159,7 +162,11 @@ impl<'a> Policies<'a> {
         for change in changes.iter().filter(|change| change.call.sent <= to) {
             // Without `bcast`, "the state applies to this node until that field is next set".
             let is_local = change.call.name() == "PAUSE" && !change.call.has("bcast");
-            // A change remains possible unless one of those certainly came after it.
+            // A change remains possible unless a change in force certainly came after it. `later` did so if:
+            // - its node knew of `change` when `later` was sent (for a local pause, `None` selects the time by which
+            //   all nodes would know of it), or
+            // - it was sent to the same node afterwards.
+            // The exception is QCONF DEL, which sets no field and so is not counted on to end a local pause.
             let replaces = |later: &&&Change<'_>| {
                 (self.known_from(change, Some(later.call.node).filter(|_| !is_local)) <= later.call.sent
                     || (later.call.node == change.call.node && later.call.sent > change.call.sent))
@@ -216,7 +223,9 @@ impl<'a> Policies<'a> {
 
     /// Whether the queue may have been removed for lack of workers by then, with its bindings and jobs.
     pub fn may_be_idle(&self, queue: &str, by: u64) -> bool {
+        // `idle-delete` applies only to a queue that is bound to a topic.
         let bound = self.changes.iter().find(|change| change.field.strip_prefix("bind/") == Some(queue));
+        // The run starts at time 0, so `by` is also the longest time for which the queue can have been idle.
         bound.is_some_and(|bound| bound.call.sent <= by)
             && self.shortest_idle_time(queue, by).is_some_and(|idle| idle <= by)
     }
@@ -227,6 +236,9 @@ impl<'a> Policies<'a> {
     }
 
     /// Returns where a job that enters `topic` may go. Every binding whose name matches the topic applies.
+    ///
+    /// Bindings match by `names`, which is stricter than the `matches` of policies: a `.dead` or `.check` queue
+    /// matches only a pattern that extends into that suffix.
     pub fn routes(&self, topic: &str, attributes: &[(String, String)], from: u64, to: u64) -> Routes<'a> {
         let mut routes = Routes { may_stay: true, ..Routes::default() };
         for change in self
