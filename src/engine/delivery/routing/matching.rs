@@ -21,7 +21,7 @@ use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::demand::{DemandMessage, QueueLoad};
+use crate::engine::store::queue::demand::{DemandUpdate, QueueLoad};
 use crate::types::{NodeId, NodeIndex};
 
 impl Delivery {
@@ -67,14 +67,14 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
-        report: DemandMessage,
+        report: DemandUpdate,
         repetition: usize,
         out: &mut Effects,
     ) {
         let message = match report {
-            DemandMessage::Seek { jobs, in_all } => Matching::Seek { jobs, in_all },
-            DemandMessage::Withdraw(jobs) => Matching::Withdraw { jobs },
-            DemandMessage::Offer(jobs) => Matching::Offer { jobs },
+            DemandUpdate::Seek { jobs, in_all } => Matching::Seek { jobs, in_all },
+            DemandUpdate::Withdraw(jobs) => Matching::Withdraw { jobs },
+            DemandUpdate::Offer(jobs) => Matching::Offer { jobs },
         };
         let (coordinator, now) = (local.coordinator(queue_id), local.store.now);
         let is_unavailable = coordinator

@@ -71,7 +71,7 @@ impl RateMeter {
 
 /// A message from a node to the queue coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DemandMessage {
+pub(crate) enum DemandUpdate {
     /// The node wants `jobs` more jobs. With `in_all` the number is a total, because the node wanted none before.
     Seek { jobs: u32, in_all: bool },
     /// The node wants this many fewer jobs.
@@ -265,7 +265,7 @@ impl Demand {
         &mut self,
         load: QueueLoad,
         now: UnixMillis,
-    ) -> (Option<DemandMessage>, Option<UnixMillis>) {
+    ) -> (Option<DemandUpdate>, Option<UnixMillis>) {
         self.note_workers(load.waiting, now);
         let (wanted, surplus) = (self.wanted(load.waiting, load, now), self.surplus(load, now));
         let still_wanted = self.wanted(self.expected, load, now);
@@ -277,26 +277,26 @@ impl Demand {
                 return (None, Some(now + LOCAL_SUPPLY_WINDOW + Millis(1)));
             }
             // Prefetched jobs are requested in batches, not one by one.
-            let seek = DemandMessage::Seek { jobs: more, in_all: self.asked == 0 };
+            let seek = DemandUpdate::Seek { jobs: more, in_all: self.asked == 0 };
             (load.waiting > self.asked || more > wanted / 2).then_some(seek)
         } else if self.asked > 2 * still_wanted {
             // Demand is withdrawn only when it has fallen below half, and an offer is raised only when it has
             // doubled.
-            Some(DemandMessage::Withdraw(self.asked - still_wanted))
+            Some(DemandUpdate::Withdraw(self.asked - still_wanted))
         } else if surplus > 0 && surplus >= 2 * self.offered {
-            Some(DemandMessage::Offer(surplus))
+            Some(DemandUpdate::Offer(surplus))
         } else if load.jobs == 0 && self.offered > 0 && self.promised == 0 {
-            Some(DemandMessage::Offer(0))
+            Some(DemandUpdate::Offer(0))
         } else {
             None
         };
         match message {
-            Some(DemandMessage::Seek { .. }) => self.asked = wanted,
-            Some(DemandMessage::Withdraw(_)) => self.asked = still_wanted,
-            Some(DemandMessage::Offer(jobs)) => self.offered = jobs,
+            Some(DemandUpdate::Seek { .. }) => self.asked = wanted,
+            Some(DemandUpdate::Withdraw(_)) => self.asked = still_wanted,
+            Some(DemandUpdate::Offer(jobs)) => self.offered = jobs,
             None => {}
         }
-        if matches!(message, Some(DemandMessage::Seek { .. } | DemandMessage::Offer(1..))) {
+        if matches!(message, Some(DemandUpdate::Seek { .. } | DemandUpdate::Offer(1..))) {
             self.sent_at = now;
         } else if message.is_some() && !self.is_known() {
             // The next worker or job does not inherit the backoff.
@@ -355,7 +355,7 @@ mod tests {
 
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
-    fn review(demand: &mut Demand, jobs: u32, waiting: u32, after: u64) -> Option<DemandMessage> {
+    fn review(demand: &mut Demand, jobs: u32, waiting: u32, after: u64) -> Option<DemandUpdate> {
         demand.review(QueueLoad { jobs, waiting, extra: 0 }, NOW + Millis(after)).0
     }
 
@@ -365,17 +365,14 @@ mod tests {
         for (fetch_time, worker_grace_period) in [(0, 5), (20, 80), (200, 200)] {
             let mut demand = Demand::new(NOW);
             demand.fetch_time = Millis(fetch_time);
-            assert_eq!(review(&mut demand, 0, 1, 0), Some(DemandMessage::Seek { jobs: 1, in_all: true }));
+            assert_eq!(review(&mut demand, 0, 1, 0), Some(DemandUpdate::Seek { jobs: 1, in_all: true }));
             assert_eq!(review(&mut demand, 0, 0, 100), None);
             assert_eq!(review(&mut demand, 0, 1, 101), None, "it is back, and what was said holds");
             assert_eq!(review(&mut demand, 0, 0, 200), None);
             let (message, next) = demand
                 .review(QueueLoad { jobs: 0, waiting: 0, extra: 0 }, NOW + Millis(199 + worker_grace_period));
             assert_eq!((message, next), (None, Some(NOW + Millis(200 + worker_grace_period))));
-            assert_eq!(
-                review(&mut demand, 0, 0, 200 + worker_grace_period),
-                Some(DemandMessage::Withdraw(1))
-            );
+            assert_eq!(review(&mut demand, 0, 0, 200 + worker_grace_period), Some(DemandUpdate::Withdraw(1)));
         }
     }
 
