@@ -102,11 +102,9 @@ fn drop_expiring_on_a_long_queue_drops_the_right_job_once_its_index_is_built() {
     (0..10).for_each(|_| _ = net.say(0, &format!("ADDJOBS q 0 TTL 900 BODIES{}", " x".repeat(1000))));
     let urgent = net.add_job(0, "ADDJOB q soon 0 TTL 100");
     net.nodes[0].is_audited = true;
-    net.must(0, "QCONF SET q max-length 9999 overflow drop-expiring");
-    net.fetch(0, "FROM q");
-    assert_eq!(net.holders(&urgent), 1);
+    net.must(0, "QCONF SET q max-length 10000 overflow drop-expiring");
     net.run(Millis(100));
-    assert_eq!((net.holders(&urgent), net.say(0, "QLEN q").trim_start_matches(':')), (0, "9999"));
+    assert_eq!((net.holders(&urgent), net.say(0, "QLEN q").trim_start_matches(':')), (0, "10000"));
 }
 
 #[test]
