@@ -70,7 +70,7 @@ fn under_load(count: usize) -> (f64, f64, f64) {
 
 #[test]
 fn what_a_job_costs_does_not_grow_with_the_cluster() {
-    for count in [3, 10, 25, 50] {
+    for count in [3, 10, 25, 50].into_iter().filter(|count| *count <= 25 || crate::budget::is_full()) {
         let (messages, bytes, per_job) = under_load(count);
         println!(
             "{count} nodes, {PER_SECOND} jobs each: {messages:.0} messages and {bytes:.0} bytes per node and second, \

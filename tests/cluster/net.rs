@@ -18,6 +18,7 @@ use disque::internals::{
 };
 use disque::types::{JobId, Millis, NodeId, UnixMillis};
 
+use crate::budget::is_full;
 use crate::talk;
 
 pub const START: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -57,6 +58,7 @@ pub struct Node {
     old: Option<Features>,
     /// Whether each step is audited, which takes time in proportion to the jobs and queues.
     pub is_audited: bool,
+    steps: u64,
     peers: BTreeMap<LinkId, Option<Features>>,
     /// How far its clock is ahead of that of the test.
     pub skew: Millis,
@@ -179,6 +181,7 @@ impl Net {
             rc1: false,
             old: None,
             is_audited: true,
+            steps: 0,
             peers: BTreeMap::new(),
             skew: Millis(0),
             clients: BTreeMap::new(),
@@ -384,7 +387,12 @@ impl Net {
         let now = self.now + self.nodes[place].skew;
         self.nodes[place].engine.step(now, input, &mut effects);
         self.perform(place, &effects);
-        if self.nodes[place].is_audited
+        // An audit reads every job. So unless everything is tried, a node with many jobs is audited less often.
+        let node = &mut self.nodes[place];
+        node.steps += 1;
+        let is_due = node.steps.is_multiple_of(1 + node.engine.job_count() as u64 / 16);
+        if node.is_audited
+            && (is_due || is_full())
             && let Err(why) = self.nodes[place].engine.audit()
         {
             panic!("node {place}: {why}");
