@@ -114,6 +114,8 @@ impl Features {
     pub(crate) const SILENCE: Features = Features(1 << 24);
     /// Coordinates no queues for now, because it has crashed repeatedly.
     pub(crate) const UNSTABLE: Features = Features(1 << 25);
+    /// Coordinates no queues for now, because it has restarted with many jobs and is learning which have ended.
+    pub(crate) const CATCHING_UP: Features = Features(1 << 26);
     /// Evaluates the extended criteria of job searches, and reports failure groups and the activity of queues.
     pub(crate) const CRITERIA: Features = Features(1 << 28);
     /// Sends several jobs for one `GETJOB NOHANG COUNT`.

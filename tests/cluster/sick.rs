@@ -1,7 +1,7 @@
 //! Nodes that are frozen, full or behind a hung disk. All nodes have default settings.
 
 use disque::engine::Persistence;
-use disque::internals::Control;
+use disque::internals::{Control, Message};
 use disque::types::Millis;
 
 use crate::combined::support::{each, field, pairs};
@@ -209,6 +209,29 @@ fn a_limited_queue_keeps_flowing_beside_a_crash_loop_and_keeps_to_its_rate() {
         });
         assert!(after.iter().all(|jobs| *jobs <= 11) && after[14] >= 8, "{after:?}");
     });
+}
+
+#[test]
+fn a_node_that_catches_up_for_long_holds_up_no_queue() {
+    let mut net = cluster(3);
+    (0..3).for_each(|place| net.nodes[place].is_audited = false);
+    (0..10)
+        .for_each(|_| _ = net.say(SICK, &format!("ADDJOBS old 0 REPLICATE 1 BODIES{}", " x".repeat(1000))));
+    QUEUES.iter().for_each(|queue| _ = net.must(0, &format!("QCONF SET {queue} rate 100/s")));
+    net.kill(SICK);
+    net.run(Millis(5000));
+    // The peers keep answering, but their last answer never arrives.
+    net.lose =
+        Some(Box::new(|_, _, message| matches!(message, Message::ProbeReply { follows_policies: true, .. })));
+    let back = net.restart_from_file(SICK);
+    net.nodes[back].is_audited = false;
+    net.run(Millis(1000));
+    for queue in QUEUES {
+        net.add_job(0, &format!("ADDJOB {queue} x 1000 REPLICATE 1"));
+        let (_, took) = timed(&mut net, 1, &format!("GETJOB FROM {queue}"));
+        assert!(took <= Millis(300), "{queue}: {took:?}");
+    }
+    assert!(net.nodes[back].engine.is_starting());
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! | lagging | a ping or another request to it times out | Requests that can do without its answer do not wait for it. |
 //! | avoided | it lags, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
-//! | unstable | it announces that it has crashed repeatedly | It coordinates queues only if no stable node can. |
+//! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can. |
 //! | down | it is silent for a majority of the nodes | Its jobs are taken over. |
 //!
 //! A node stays unstable for a probation period, whose end it announces itself. The avoidance after an unconfirmed
@@ -98,6 +98,8 @@ pub(super) struct Lag {
     /// When this node last resumed after a stall of its own process.
     resumed_at: UnixMillis,
     probation: Probation,
+    /// Whether this node has restarted with many jobs, and is still at its start barrier.
+    is_catching_up: bool,
 }
 
 impl Default for Lag {
@@ -116,6 +118,7 @@ impl Default for Lag {
             sent_report: SilenceReport::default(),
             resumed_at: UnixMillis(0),
             probation: Probation::None,
+            is_catching_up: false,
         }
     }
 }
@@ -192,22 +195,37 @@ impl Cluster {
         self.lag.probation = Probation::BeforeFirstTick;
     }
 
-    pub(in crate::engine) fn is_on_probation(&self) -> bool {
-        self.lag.probation != Probation::None
+    /// Sets whether this node announces that it is catching up. All members are pinged when that ends.
+    pub(in crate::engine) fn set_catching_up(&mut self, is_catching_up: bool) {
+        if std::mem::replace(&mut self.lag.is_catching_up, is_catching_up) && !is_catching_up {
+            self.ping_soon(self.members());
+        }
+    }
+
+    /// Returns the feature bits by which this node announces that others should coordinate its queues.
+    pub(in crate::engine) fn reasons_not_to_coordinate(&self) -> Features {
+        let crashes = if self.lag.probation == Probation::None { Features::NONE } else { Features::UNSTABLE };
+        if self.lag.is_catching_up { crashes.and(Features::CATCHING_UP) } else { crashes }
     }
 
     /// Returns the members whose last heartbeat, on any link, said that they are in a crash loop.
     pub(in crate::engine) fn unstable_members(&self) -> NodeSet {
-        let is_unstable = |features: Features| features.contains(Features::UNSTABLE);
-        self.members().filter(|node| self.table[node].last_features.is_some_and(is_unstable))
+        self.members_that_last_announced(Features::UNSTABLE)
+    }
+
+    fn members_that_last_announced(&self, feature: Features) -> NodeSet {
+        self.members()
+            .filter(|node| self.table[node].last_features.is_some_and(|last| last.contains(feature)))
     }
 
     /// Returns the nodes, possibly including this one, that are passed over as coordinators because they are in a
-    /// crash loop. Each announces that in every heartbeat, so all nodes that reach it agree.
+    /// crash loop or catching up. Each announces that in every heartbeat, so all nodes that reach it agree.
     pub(in crate::engine) fn unstable_coordinators(&self) -> NodeSet {
-        match self.unstable_members() {
+        match self.unstable_members().union(self.members_that_last_announced(Features::CATCHING_UP)) {
             _ if !self.lag.all_support_silence => NodeSet::EMPTY,
-            others if self.is_on_probation() => others.union(NodeSet::only(NodeIndex::MYSELF)),
+            others if self.reasons_not_to_coordinate() != Features::NONE => {
+                others.union(NodeSet::only(NodeIndex::MYSELF))
+            }
             others => others,
         }
     }

@@ -32,6 +32,8 @@ use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 const PEER_TIMEOUT: Millis = Millis(1000);
 /// After a stall of this length, peers may have closed their links or taken jobs over.
 const LONG_STALL: Millis = Millis(2000);
+/// A node that restarts with this many jobs may take seconds to catch up, so others coordinate its queues meanwhile.
+const MANY_JOBS: usize = 10_000;
 /// The maximum number of deferred messages. Further ones are dropped, and their senders repeat them.
 const MAX_DEFERRED: usize = 10_000;
 /// Probes are repeated at this interval, because a peer ignores them until its own handshake is done.
@@ -107,6 +109,8 @@ impl Joining {
     pub(crate) fn node_started(&mut self, local: &mut Local) {
         if !local.nodes.is_alone() || local.nodes.has_untried_seeds() {
             self.begin(local, local.nodes.is_alone());
+            // The queues that a node coordinates get no jobs from other nodes until its barrier opens.
+            local.nodes.set_catching_up(self.holds_jobs() && local.store.jobs.len() >= MANY_JOBS);
         }
     }
 
@@ -189,6 +193,7 @@ impl Joining {
             return Vec::new();
         }
         (self.wait, local.rt.is_joining) = (None, false);
+        local.nodes.set_catching_up(false);
         local.rt.joined_at = (!local.nodes.is_alone()).then_some(now);
         local.store.release(std::mem::take(&mut self.reservation));
         let connected = self.held.drain(..).filter(|held| local.rt.blocked.remove(held.client).is_some());

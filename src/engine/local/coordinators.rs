@@ -63,7 +63,7 @@ impl Coordinators {
         self.others_on_side().union(NodeSet::only(NodeIndex::MYSELF))
     }
 
-    /// Returns the other nodes on this node's side. An unstable node (one in a crash loop) is a side of its own, so
+    /// Returns the other nodes on this node's side. An unstable node (in a crash loop, or catching up) is a side of its own, so
     /// that its crashes and restarts change nothing for the others.
     pub(crate) fn others_on_side(&self) -> NodeSet {
         if self.unstable.contains(NodeIndex::MYSELF) {

@@ -111,9 +111,7 @@ impl Engine {
         // `FULL` means that this node accepts no replicas for now.
         let space =
             if has_capacity_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
-        // A node is on probation after repeated crashes, and coordinates no queues meanwhile.
-        let stability = if self.local.nodes.is_on_probation() { Features::UNSTABLE } else { Features::NONE };
-        let union = features.and(space).and(stability);
+        let union = features.and(space).and(self.local.nodes.reasons_not_to_coordinate());
         self.local.nodes.header(&self.local.rt.settings, union)
     }
 
