@@ -36,7 +36,7 @@ CHECK_FIELDS = ("node", "code", "cause", "since", "remedy")
 CHECK_NOTES = {Condition.REFUSING_REPLICAS.value}
 METRIC = re.compile(r'^disque_condition\{[^}]*\bcode="([a-z-]+)"[^}]*\} 1$', re.MULTILINE)
 INFO_LINE = re.compile(r"^condition_([a-z_-]+):", re.MULTILINE)
-LOG_LINE = re.compile(r'condition started.*\bcode="?([a-z-]+)')
+LOG_LINE = re.compile(r'condition (started|ended).*\bcode="?([a-z-]+)')
 
 POLL_SECONDS = 0.5
 REPLY_SECONDS = 2
@@ -75,7 +75,13 @@ def info_codes(node: DisqueNode) -> set[str]:
 
 
 def log_codes(node: DisqueNode, offset: int) -> set[str]:
-    return set(LOG_LINE.findall(node.process.log.read_bytes()[offset:].decode(errors="replace")))
+    """Returns the conditions that the log reports as begun after `offset`, or as begun and not ended before it."""
+    log = node.process.log.read_bytes()
+    earlier, later = (LOG_LINE.findall(part.decode(errors="replace")) for part in (log[:offset], log[offset:]))
+    last_events = {code: event for event, code in earlier}
+    return {code for code, event in last_events.items() if event == "started"} | {
+        code for event, code in later if event == "started"
+    }
 
 
 def remaining_trouble(nodes: Sequence[DisqueNode]) -> str | None:
