@@ -363,15 +363,15 @@ fn a_node_that_takes_nothing_holds_up_nobody_and_catches_up() {
     let nodes = cluster(3, "--cluster-link-sendbuf-limit 1mb");
     let frozen = freeze(&nodes[2].server);
     let mut client = nodes[0].connect();
-    let body = "b".repeat(100_000);
+    let body = "b".repeat(500_000);
+    client.send(&["ADDJOB", "q", "x", "0", "REPLICATE", "3", "ASYNC", "RETRY", "600"]);
+    assert!(matches!(client.reply(), Value::Status(_)));
     let mut cut = false;
     for _ in 0..400 {
-        client.send(&["ADDJOB", "q", &body, "0", "REPLICATE", "3", "ASYNC", "RETRY", "600"]);
-        let added = client.reply();
-        if !matches!(added, Value::Status(_)) {
-            assert!(text(&added).starts_with("NOREPL"), "{added:?}");
-            break;
-        }
+        // An ASYNC job would pass over the node once it lags. This job needs it, so it is always sent there.
+        client.send(&["ADDJOB", "q", &body, "1", "REPLICATE", "3"]);
+        let refused = client.reply();
+        assert!(text(&refused).starts_with("NOREPL"), "{refused:?}");
         cut |= info_number(&mut client, "cluster_links_cut_overflow") > 0;
         assert!(info_number(&mut client, "cluster_links_output_bytes") < 4 << 20);
         if cut {
