@@ -163,6 +163,24 @@ impl<'a> Model<'a> {
             && policy("in-flight").lowest().is_none_or(|limit| may_be_in_flight < limit)
             && (job.group.is_none()
                 || others().filter(|other| other.group == job.group).all(|other| is_waiting(&other)))
+            && !self.may_wait_for_topic(job, to)
+    }
+
+    /// Whether a job in a topic may have been ahead of this one in its group until about `to`. A delayed or prepared job reserves its
+    /// position in each bound queue until it fans out.
+    fn may_wait_for_topic(&self, job: &Tracked<'a>, to: u64) -> bool {
+        let is_bound = |other: &Tracked<'a>| {
+            let family = self.family(other);
+            let routes = self.policies.routes(&other.queue, &family.attributes, family.sent, other.born());
+            routes.may.contains(job.queue.as_str())
+        };
+        job.group.is_some()
+            && self.jobs.iter().any(|other| {
+                (other.group == job.group && other.queue != job.queue)
+                    && other.born() <= job.born()
+                    && other.gone().saturating_add(IDLE_BOUND) >= to
+                    && is_bound(other)
+            })
     }
 
     /// Returns the extra wait that a disruption may cause for a job with these holders. `None` if the job may wait for
