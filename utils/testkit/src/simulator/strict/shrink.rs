@@ -42,7 +42,8 @@ fn simplifications(scenario: &Scenario) -> Vec<Scenario> {
     let mut all = vec![
         Scenario { nodes: (scenario.nodes - 1).max(3), ..scenario.clone() },
         // Without an AOF a crash loses data, which a scenario with single replicas does not allow for.
-        Scenario { aof: scenario.aof.filter(|_| crashes), ..scenario.clone() },
+        // Spilling needs an AOF too.
+        Scenario { aof: scenario.aof.filter(|_| crashes || scenario.spills), ..scenario.clone() },
         Scenario { spills: false, ..scenario.clone() },
         Scenario { skew: 0, ..scenario.clone() },
     ];
