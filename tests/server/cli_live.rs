@@ -84,6 +84,25 @@ fn stat_keeps_a_node_that_is_gone_in_view_and_says_so() {
 }
 
 #[test]
+fn stat_drops_a_node_that_was_removed_from_the_cluster() {
+    let [first, mut second] = pair();
+    let mut stat = disque(&first, &["--stat", "--json", "-r", "600", "-i", "0.05"]).spawn().expect("it runs");
+    let mut reports = BufReader::new(stat.stdout.take().expect("piped"))
+        .lines()
+        .map(|line| json_lines(&line.expect("a line")).remove(0));
+    let nodes = |report: &Json| report["nodes"].as_array().expect("a list").clone();
+    let before = nodes(&reports.next().expect("a report"));
+    let id = before[1]["id"].as_str().expect("an ID");
+    second.child.kill().expect("it runs");
+    second.child.wait().expect("it is ours");
+    first.connect().run(&format!("CLUSTER FORGET {id}"));
+    let is_dropped = reports.any(|report| nodes(&report).len() == 1);
+    stat.kill().expect("it is ours");
+    stat.wait().expect("it is ours");
+    assert!(is_dropped);
+}
+
+#[test]
 fn watch_shows_one_queue_of_all_nodes() {
     let servers = pair();
     servers.iter().for_each(|server| drop(server.connect().run("ADDJOB mail x 0 REPLICATE 1")));

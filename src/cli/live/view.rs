@@ -1,5 +1,6 @@
-//! Polls all nodes of a cluster. A node that fails stays in the list, and is retried at each poll.
+//! Polls all nodes of a cluster. A node that fails stays in the list while it is a member, and is retried at each poll.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use super::queues::Queue;
@@ -76,6 +77,18 @@ impl View {
             }
         });
         self.add_new_nodes();
+        self.drop_removed_nodes();
+    }
+
+    /// Drops the unreachable nodes that no reachable node lists as a member any more.
+    fn drop_removed_nodes(&mut self) {
+        let reachable: Vec<&Node> = self.places.iter().filter_map(|place| place.node.as_ref()).collect();
+        if reachable.is_empty() {
+            return;
+        }
+        let members: BTreeSet<String> =
+            reachable.into_iter().flat_map(Node::others).map(|member| member.id.clone()).collect();
+        self.places.retain(|place| place.node.is_some() || members.contains(&place.id));
     }
 
     /// Adds the nodes that have joined. They are first polled in the next round.
