@@ -3,10 +3,10 @@
 //
 //   utils/page/screenshots.mjs [path of disque-server [directory for the pictures]]
 //
-// Needs Chromium. Starts servers of its own on free ports, gives them a load, and stops them. Takes six minutes, in which the
-// charts fill.
+// Needs Chromium and pngquant. Starts servers of its own on free ports, gives them a load, and stops them. Takes six minutes,
+// in which the charts fill.
 
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createConnection, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -82,6 +82,28 @@ function load(nodes, queues) {
   return async () => { on = false; await running }
 }
 
+/** An error in the form in which the Python worker sends it. */
+const STACK_TRACE = `ValueError: there is no template named goodbye
+Traceback (most recent call last):
+  File "tasks.py", line 21, in newsletter
+    text = render(template, to)
+  File "templates.py", line 9, in render
+    raise ValueError(f"there is no template named {name}")`
+
+/** Adds the two jobs of docs/tutorial.md, and ends them as its Python worker does. */
+async function tutorial(node) {
+  const add = async (job) => (await node.run(['ADDJOB', 'invoice', JSON.stringify(job), 0, 'MAXDELIVERIES', 3])).match(/D-\S+/)[0]
+  const take = () => node.run(['GETJOB', 'NOHANG', 'FROM', 'invoice'])
+  const good = await add({ order: 17, country: 'de' })
+  await take()
+  await node.run(['ACKJOB', good])
+  const bad = await add({ order: 18, country: 'at' })
+  for (let attempt = 1; attempt <= 3; attempt += 1) {
+    while (!(await take()).includes(bad)) await pause(50)
+    await node.run(['NACK', bad, 'REASON', 'ValueError: no tax rate for at'])
+  }
+}
+
 /** Jobs that failed, that were given up, and that wait for their time. */
 async function trouble(node) {
   const mail = (n) => JSON.stringify({ to: `user-${n}@example.com`, template: n % 5 === 0 ? 'goodbye' : 'welcome', n })
@@ -95,9 +117,12 @@ async function trouble(node) {
   }
   const taken = await ids(['GETJOB', 'NOHANG', 'COUNT', 22, 'FROM', 'newsletter'])
   for (const [n, id] of taken.entries()) {
-    if (n % 3 === 0) await node.run(['NACK', id, 'DEAD', 'REASON', 'ValueError: there is no template named goodbye'])
+    if (n % 3 === 0) await node.run(['NACK', id, 'DEAD', 'REASON', STACK_TRACE])
     else if (n % 3 === 1) await node.run(['NACK', id, 'DELAY', 400 + 9 * n, 'REASON', 'SMTPServerDisconnected: Connection unexpectedly closed'])
   }
+  const refunds = await ids(...[17, 18, 23].map((order) => ['ADDJOB', 'refunds', JSON.stringify({ order }), 0]))
+  await node.run(['GETJOB', 'NOHANG', 'COUNT', 3, 'FROM', 'refunds'])
+  await node.run(...[17, 18, 23].map((order, n) => ['NACK', refunds[n], 'DEAD', 'REASON', `LookupError: order ${order} not found`]))
   await node.run(...Array.from({ length: 9 }, (_, n) => ['ADDJOB', 'invoices', mail(n), 0, 'DELAY', 600 + 300 * n]))
 }
 
@@ -112,7 +137,7 @@ function workers(nodes, queues) {
 
 const browser = await startBrowser('chromium')
 async function picture(name, tab) {
-  const png = await tab.screenshot()
+  const png = execFileSync('pngquant', ['--nofs', '--strip', '-'], { input: await tab.screenshot() })
   writeFileSync(join(pictures, `${name}.png`), png)
   console.log(`${name}.png: ${png.length} bytes`)
 }
@@ -130,7 +155,8 @@ try {
   mkdirSync(pictures, { recursive: true })
 
   const lone = await Server.start()
-  await picture('page-empty', await show(lone.url, '', { width: 1100, height: 520 }))
+  await tutorial(lone)
+  await picture('page-tutorial', await show(lone.url, '#queue=invoice&state=dead', { width: 1200, height: 670 }))
 
   const nodes = []
   while (nodes.length < 3) nodes.push(await Server.start('--maxmemory', '64mb'))
@@ -157,36 +183,14 @@ try {
   const retrying = await show(url, '#state=retrying', { ...size, height: 620, scheme: 'dark' })
   await retrying.value('Array.from(document.querySelectorAll("#jobs input")).slice(1, 4).forEach((box) => box.click())')
   await picture('page-retrying', retrying)
-  await picture('page-failures', await show(url, '#failures', { ...size, height: 360 }))
+  await picture('page-failures', await show(url, '#failures', { ...size, height: 420 }))
   await picture('page-workers', await show(url, '#workers', { ...size, height: 480 }))
-  await picture('page-topics', await show(url, '#topics', size))
-  await picture('page-policy', await show(url, '#queue=invoices&policy', size))
   await picture('page-phone', await show(url, '', phone))
-  await picture('page-phone-dead', await show(url, '#queue=newsletter&state=dead', { ...phone, scheme: 'dark' }))
-  const asking = await show(url, '#queue=newsletter&state=dead', size)
-  await asking.value('document.querySelector("#orders [data-order=queue]").click()')
-  await picture('page-question', asking)
-  const job = await show(url, '#state=dead', size)
+  const job = await show(url, '#queue=newsletter&state=dead', { ...size, height: 1100 })
   await job.value('document.querySelector("#jobs .row").click()')
   await job.until('document.querySelector("#alike button") !== null')
   await picture('page-job', job)
   await stop()
-
-  nodes[2].child.kill('SIGKILL')
-  const down = await show(url, '#nodes', size)
-  await down.until('document.querySelector("#nodes .bad") !== null')
-  await picture('page-node-down', down)
-
-  const many = await Server.start()
-  const names = Array.from({ length: 1000 }, (_, n) => `tenant-${String((n * 37) % 1000).padStart(3, '0')}:orders`)
-  await many.run(...names.flatMap((name, n) => Array.from({ length: 1 + ((n * 7919) % 23) }, () => ['ADDJOB', name, 'x', 0])))
-  for (let n = 0; n < 10; n += 1) await many.run(...Array.from({ length: 10000 }, (_, m) => ['ADDJOB', 'imports', `{"row":${n * 10000 + m}}`, 0, 'DELAY', 3600 + m]))
-  const begin = Date.now()
-  const crowd = await show(many.url, '#state=delayed', size)
-  console.log(`100,000 delayed jobs: ${await crowd.value('document.querySelector("#jobs-shown").innerText')}, after ${Date.now() - begin} ms`)
-  const spent = await crowd.value('(async () => { const begin = performance.now(); await (await fetch("api/jobs?state=delayed&limit=50&find=99999")).json(); return performance.now() - begin })()')
-  console.log(`a search through them: ${Math.round(spent)} ms`)
-  await picture('page-1000-queues', await show(many.url, '', size))
 } finally {
   await browser.stop()
   for (const { child } of servers) child.kill('SIGKILL')
