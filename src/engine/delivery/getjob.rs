@@ -45,6 +45,12 @@ impl Delivery {
         let mut queues = std::mem::take(&mut self.queue_buffer);
         queues.clear();
         queues.extend(request.queues.iter().filter_map(|name| local.store.queues.find(name)));
+        // Every named queue counts as in use for `idle-delete`, even if the client gets its jobs from another one.
+        for queue_id in &queues {
+            if let Some(queue) = local.store.queues.queue_mut(*queue_id) {
+                queue.note_worker_activity();
+            }
+        }
         // The order of the queues is a priority, so the client must not skip a queue whose job only lacks a permit.
         if request.queues.len() > 1
             && request.wait != Wait::No

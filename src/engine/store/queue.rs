@@ -369,6 +369,12 @@ impl Queue {
         self.discipline.iter_mut().for_each(|discipline| discipline.follow_group(group, jobs));
     }
 
+    /// Records that a worker has asked for a job.
+    #[inline]
+    pub(crate) fn note_worker_activity(&mut self) {
+        self.discipline.iter_mut().for_each(|discipline| discipline.was_asked = true);
+    }
+
     /// Whether a worker is waiting, or has asked for a job since the last call. Requests are reliably recorded only for
     /// queues with `idle-delete`.
     pub(crate) fn take_worker_activity(&mut self) -> bool {
