@@ -32,9 +32,13 @@ impl Delivery {
         // A node that has just joined may not know the limit yet. The sender repeats its request until both nodes have
         // the same policy.
         let Some(limiter) = queue.limiter_mut() else { return };
+        // A request of an earlier round gets an empty grant. If the node has left that round, it then repeats its current
+        // request. Otherwise the outdated usage would count against `in-flight` until the node's next request.
+        let empty_grant = Given { node: from, round: request.round, total: request.received };
+        let empty_grant = limiter.allocator.is_of_earlier_round(from, request).then_some(empty_grant);
         limiter.allocator.record_request(from, request, local.store.now);
         // The previous grant may have been lost.
-        if let Some(grant) = limiter.allocator.unconfirmed_for(from) {
+        if let Some(grant) = limiter.allocator.unconfirmed_for(from).or(empty_grant) {
             self.send_permits(local, queue_id, grant, out);
         }
         self.grant_permits(local, queue_id, out);

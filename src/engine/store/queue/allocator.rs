@@ -92,6 +92,12 @@ pub(crate) struct Allocator {
 }
 
 impl Allocator {
+    /// Whether a request belongs to an earlier round than the node's account. Either it was delayed on a link that the
+    /// node has since replaced, or the node's clock went back.
+    pub(crate) fn is_of_earlier_round(&self, node: NodeId, request: Ask) -> bool {
+        self.accounts.get(&node).is_some_and(|account| request.round < account.request.round)
+    }
+
     /// Records a node's request.
     pub(crate) fn record_request(&mut self, node: NodeId, request: Ask, now: UnixMillis) {
         if request.received > MAX_RECEIVED {

@@ -197,9 +197,12 @@ impl Limiter {
             self.reports_left.max((self.limits_in_flight && self.last_request.used > 0).into());
     }
 
-    /// Takes the new permits of a grant. Ignores a grant of another round, or one that was already received.
+    /// Takes the new permits of a grant, unless it was already received. A grant of another round shows that the
+    /// coordinator has an outdated request, so the current one is repeated.
     pub(crate) fn take(&mut self, given: Given) {
-        if given.round == self.last_request.round && given.total > self.received {
+        if given.round != self.last_request.round {
+            self.reports_left = self.reports_left.max(1);
+        } else if given.total > self.received {
             let new_permits = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
             self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
