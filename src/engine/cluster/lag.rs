@@ -6,7 +6,7 @@
 //! | lagging | a ping or another request to it times out | Requests that can do without its answer do not wait for it. |
 //! | avoided | it lags, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
-//! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can. |
+//! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can, or if half of the nodes are unstable. |
 //! | down | it is silent for a majority of the nodes | Its jobs are taken over. |
 //!
 //! A node stays unstable for a probation period, whose end it announces itself. The avoidance after an unconfirmed
@@ -220,14 +220,16 @@ impl Cluster {
 
     /// Returns the nodes, possibly including this one, that are passed over as coordinators because they are in a
     /// crash loop or catching up. Each announces that in every heartbeat, so all nodes that reach it agree.
+    ///
+    /// No node is passed over unless the others are a majority. Their share of a small `in-flight` limit would be zero.
     pub(in crate::engine) fn unstable_coordinators(&self) -> NodeSet {
-        match self.unstable_members().union(self.members_that_last_announced(Features::CATCHING_UP)) {
-            _ if !self.lag.all_support_silence => NodeSet::EMPTY,
-            others if self.reasons_not_to_coordinate() != Features::NONE => {
-                others.union(NodeSet::only(NodeIndex::MYSELF))
-            }
-            others => others,
+        let mut nodes =
+            self.unstable_members().union(self.members_that_last_announced(Features::CATCHING_UP));
+        if self.reasons_not_to_coordinate() != Features::NONE {
+            nodes = nodes.union(NodeSet::only(NodeIndex::MYSELF));
         }
+        let are_minority = 2 * nodes.len() < self.members().len() + 1;
+        if self.lag.all_support_silence && are_minority { nodes } else { NodeSet::EMPTY }
     }
 
     /// Returns the members that are down: silent for a majority of the nodes.
