@@ -8,8 +8,8 @@
 //!   leases of all nodes.
 //! * A coordinator whose side grows keeps its smaller share for [`SHARE_GROWTH_DELAY`], because the other side may still
 //!   have its own coordinator.
-//! * A node that was unstable keeps its share until it would have noticed a partition, because the node that stood in
-//!   for it may not have learned that it coordinates again.
+//! * A node that was unstable keeps its share until all members have answered it, or until it would have noticed a
+//!   partition, because the node that stood in for it may not have learned that it coordinates again.
 //! * A node that reaches two coordinators counts for the one that ranks higher for the queue, since it asks that one.
 //!
 //! [`allowance_of`] collects the inputs, and [`decide`] is a pure function of them.
@@ -54,6 +54,8 @@ struct Inputs<'a> {
     /// or are unstable. An unstable node has restarted, so its former process grants nothing.
     accounted_for: NodeSet,
     former_sides: &'a [FormerSide],
+    /// When this node last ceased to be unstable, if all members have answered it since.
+    confirmed_stable_at: Option<UnixMillis>,
     /// Whether the rate depends on what a previous coordinator has granted.
     needs_pace: bool,
     /// The last time at which this node may have missed leases. `None` without an `in-flight` limit.
@@ -93,10 +95,17 @@ pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
             .union(local.nodes.exited(now))
             .union(local.nodes.unstable_coordinators()),
         former_sides: if members.is_empty() { &[] } else { local.coordinators.former_sides() },
+        confirmed_stable_at: confirmed_stable_at(local),
         needs_pace: !has_granted || pace::record_id(&local.store, queue_id).is_some(),
         leases_unknown_at: if limits.limits_in_flight() { leases_unknown_at(local) } else { None },
     };
     decide(&inputs, ranks_first_among)
+}
+
+/// Returns when this node last ceased to be unstable, if all members have answered a ping since. That ping told them.
+fn confirmed_stable_at(local: &Local) -> Option<UnixMillis> {
+    let stable_at = local.coordinators.former_sides().iter().rfind(|side| side.was_unstable)?.until;
+    local.nodes.answered_since(stable_at).contains_all(local.nodes.members()).then_some(stable_at)
 }
 
 /// Returns the last time at which this node may have missed leases. When a node exits, its leases have yet to be taken
@@ -114,7 +123,8 @@ fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> A
     let mut wait_until = inputs.leases_unknown_at.map_or(UnixMillis(0), |at| at + REPORT_TIME);
     for former in inputs.former_sides {
         let may_have_stand_in = former.was_unstable && inputs.now < former.loss_is_mutual_at;
-        if inputs.now.since(former.until) < SHARE_GROWTH_DELAY || may_have_stand_in {
+        let may_have_rival = inputs.now.since(former.until) < SHARE_GROWTH_DELAY || may_have_stand_in;
+        if may_have_rival && !(former.was_unstable && inputs.confirmed_stable_at == Some(former.until)) {
             // `former.nodes` does not include this node.
             share_nodes = share_nodes.min(former.nodes.len() + 1);
         }
