@@ -35,8 +35,14 @@ impl<'a> Model<'a> {
                 is_named(family, &["DELJOB", "CANCEL"])
                     || self.is_purged(family.queue, index, family.sent, placed)
             };
+            // "The job has one copy, so any fault can lose it", also a crash in the step that added it.
+            let is_lost_at_once = || {
+                let has_no_retry = family.option("RETRY") == Some("0");
+                has_no_retry && self.timeline.has_fault(1 << family.call().node, family.sent, family.finished)
+            };
             if is_confirmed
                 && family.jobs.is_empty()
+                && !is_lost_at_once()
                 // The census does not see an ASYNC job that its node is still placing elsewhere.
                 && !(family.has("ASYNC") && is_ended())
                 && !self.has_arrived(index, family.queue, (family.sent, family.finished), None)
@@ -288,8 +294,9 @@ impl<'a> Model<'a> {
             self.has_landed(job.family, queue, (job.admitted(), job.gone()), Some(job)) || may_be_lost(queue)
         };
         // "A policy change takes effect on its own side": the other side has made the same dead letter, and has fanned it out.
-        let is_bound_elsewhere = job.dead_from.is_some()
-            && self.timeline.has_fault(ALL_NODES, job.born(), job.born())
+        let is_split = job.dead_from.is_some() && self.timeline.has_fault(ALL_NODES, job.born(), job.born());
+        // "A node that has not received the binding yet" queues a new job, which may fan out afterwards.
+        let is_bound_elsewhere = (is_split || routes.may_stay)
             && self.members(job.family).any(|next| {
                 routes.may.contains(next.queue.as_str())
                     && (job.admitted()..=job.gone()).contains(&next.born())
@@ -450,11 +457,13 @@ impl<'a> Model<'a> {
             let replaces = other.has("REPLACE")
                 && other.option("DEDUP") == key
                 && other.queue == job.queue
-                && index != job.family;
+                // Each side of a partition may have prepared a job for one tick of a schedule.
+                && (index != job.family || (other.source == Source::Schedule && other.has("PREPARED")));
             // A prepared job replaces another at its commit.
             let (sent, finished) = match other.has("PREPARED") {
                 true => {
-                    let commits = || self.members(index).flat_map(|job| job.effective(&["ENQUEUE"]));
+                    let rivals = || self.members(index).filter(|rival| rival.index != job.index);
+                    let commits = || rivals().flat_map(|rival| rival.effective(&["ENQUEUE"]));
                     let Some(first) = commits().map(|call| call.sent).min() else { return false };
                     (first, commits().map(|call| call.finished).max().unwrap_or(first))
                 }

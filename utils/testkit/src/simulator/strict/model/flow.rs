@@ -9,7 +9,7 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
-use super::super::history::{Call, Reply, duration, ms, rate_interval};
+use super::super::history::{Call, Reply, Sample, duration, ms, rate_interval};
 use super::families::Source;
 use super::{Delivery, Model, SKEW, Tracked};
 
@@ -220,7 +220,13 @@ impl<'a> Model<'a> {
 
     /// Whether nothing has ended or replaced the job by its deadline.
     pub(super) fn must_be_queued(&self, job: &Tracked<'a>, deadline: u64) -> bool {
-        deadline < self.history.end && job.gone() > deadline + SECOND && self.end_of(job, deadline).is_none()
+        // A power loss can bring back a job that had ended, and had no replica at the deadline.
+        let Sample { at, held, .. } = job.at(deadline);
+        let had_ended = held == 0 && self.end_of(job, at).is_some();
+        deadline < self.history.end
+            && job.gone() > deadline + SECOND
+            && !had_ended
+            && self.end_of(job, deadline).is_none()
     }
 
     /// Checks that the job is queued between `since` and its deadline, unless a command postpones it.

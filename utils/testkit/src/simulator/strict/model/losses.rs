@@ -57,11 +57,24 @@ impl<'a> Model<'a> {
         let is_unsynced = |fault: &Disruption| fault.kind == Kind::Blackout && fault.from >= job.born();
         // "To resume an interrupted replay, repeat it": its job did not have its replicas yet.
         let is_interrupted = job.may_be_from(Origin::Replay) && !job.was_queued();
+        // A schedule repeats a tick whose job and record were not synced.
+        let is_repeated = family.source == Source::Schedule
+            && self.members(job.family).any(|next| next.queue == job.queue && next.born() >= gone);
         if job.deliveries.is_empty()
-            && (is_interrupted || job.origins.iter().any(is_back) || self.members(job.family).any(is_omitted))
+            && (is_interrupted
+                || is_repeated
+                || job.origins.iter().any(is_back)
+                || self.members(job.family).any(is_omitted))
             && self.timeline.during(job.born(), job.born() + SECOND / 10).any(is_unsynced)
         {
             return Some("undone by a blackout");
+        }
+        // The successor was lost with the node that had just created it, and the other holders still have its source.
+        if job.origins.iter().any(is_back)
+            && job.holders(gone).count_ones() == 1
+            && self.timeline.data_losses(job.holders(gone), job.born(), gone) > 0
+        {
+            return Some("lost before it replaced its source");
         }
         // A successor counts once it has its replicas. Its source is kept until then, or until the successor's TTL is over.
         let mut sources = job.origins.iter().filter_map(|entry| entry.source);

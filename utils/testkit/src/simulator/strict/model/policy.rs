@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::super::disruption::Timeline;
+use super::super::disruption::{Disruption, Kind, Timeline};
 use super::super::history::{Call, History, duration};
 use super::matches;
 use super::timed_pauses::{TimedPauses, is_timed};
@@ -97,7 +97,11 @@ impl<'a> Policies<'a> {
         for call in history.calls.iter().filter(|call| call.may_have_run()) {
             let mut push = |name, field: &str, value, is_global: bool| {
                 let settled = history.timeline.settled(call.sent);
-                let is_lost = history.timeline.may_forget(1 << call.node, call.sent, settled);
+                let is_removed = |entry: &Disruption| entry.kind == Kind::Remove && entry.node == call.node;
+                // A change is lost with its node, unless another node has received it.
+                let is_lost = history.timeline.may_forget(1 << call.node, call.sent, settled)
+                    || (history.timeline.has_fault(1 << call.node, call.sent, call.sent)
+                        && history.timeline.during(call.sent, settled).any(is_removed));
                 let is_certain = is_global && call.succeeded() && !is_lost;
                 changes.push(Change { name, field: field.to_owned(), value, call, settled, is_certain });
             };

@@ -16,6 +16,9 @@ use super::{Model, Tracked, names};
 const IDLE_BOUND: u64 = 2 * SECOND;
 /// How long a busy worker may pass a job over.
 const BUSY_BOUND: u64 = 6 * SECOND;
+/// How long a node in a crash loop must stay up (ten seconds), the others take to learn of that (one), and the
+/// coordinator then waits (two), until the node's share of each limit is used again.
+const PROBATION: u64 = 13 * SECOND;
 /// A worker counts as busy while its fetches are at most this far apart.
 const BUSY_GAP: u64 = 400 * MS;
 
@@ -158,12 +161,25 @@ impl<'a> Model<'a> {
         let split =
             interval * self.timeline.staying.iter().map(|(_, nodes)| u64::from(*nodes)).max().unwrap_or(1);
         let pause = if self.timeline.is_quiet(from.saturating_sub(split), from) { interval } else { split };
+        // The share of a node in a crash loop "goes unused". The other nodes are a majority.
+        let usable =
+            |limit: usize| if self.may_be_in_crash_loop(from, to) { limit.div_ceil(2) } else { limit };
         !others().any(has_turn)
             && to > from + IDLE_BOUND + pause
-            && policy("in-flight").lowest().is_none_or(|limit| may_be_in_flight < limit)
+            && policy("in-flight").lowest().is_none_or(|limit| may_be_in_flight < usable(limit))
             && (job.group.is_none()
                 || others().filter(|other| other.group == job.group).all(|other| is_waiting(&other)))
             && !self.may_wait_for_topic(job, to)
+    }
+
+    /// Whether a node that had restarted and then crashed may still have been on probation until shortly before `to`.
+    fn may_be_in_crash_loop(&self, from: u64, to: u64) -> bool {
+        let entries = &self.timeline.entries;
+        entries.iter().filter(|crash| crash.kind.is_crash() && crash.from <= from).any(|crash| {
+            let has_restarted =
+                |earlier: &Disruption| earlier.from < crash.from && earlier.affects(crash.nodes);
+            to <= crash.until.saturating_add(PROBATION + IDLE_BOUND) && entries.iter().any(has_restarted)
+        })
     }
 
     /// Whether a job in a topic may have been ahead of this one in its group until about `to`. A delayed or prepared job reserves its

@@ -16,10 +16,12 @@ impl<'a> Model<'a> {
             for (number, delivery) in job.deliveries.iter().enumerate() {
                 let due = self.latest_return(job, number);
                 let deadline = self.queueing_deadline(job, due);
-                let was_queued = job
+                let has_returned = job
                     .samples
                     .iter()
                     .any(|sample| sample.queued != 0 && sample.at > delivery.at && sample.at <= deadline);
+                // A second node may have queued the job before this delivery, and have kept it in its queue.
+                let was_queued = has_returned || job.at(deadline).queued != 0;
                 let was_delivered = job.deliveries.get(number + 1).is_some_and(|next| next.at <= deadline);
                 if !was_queued && !was_delivered && self.must_be_queued(job, deadline) {
                     let text = format!(
@@ -40,6 +42,8 @@ impl<'a> Model<'a> {
         let delivery = &job.deliveries[number];
         let received = delivery.call.finished.min(self.history.end);
         let mut due = self.after_backoff(job, received + job.lease(delivery), None);
+        // The earliest time at which the lease may have ended, and a backoff begun.
+        let mut leased_until = delivery.at + job.lease(delivery);
         for call in job.effective(&["WORKING", "NACK", "DEQUEUE"]) {
             // The job had to be back before this call, so the call cannot excuse a delay.
             if call.sent > self.queueing_deadline(job, due) {
@@ -48,7 +52,15 @@ impl<'a> Model<'a> {
             let finished = call.finished.min(self.history.end);
             let next = match call.name() {
                 "NACK" => self.after_backoff(job, finished, Some(call)),
-                _ => self.after_backoff(job, finished + call.option("FOR").map_or(job.retry, duration), None),
+                _ => {
+                    let lease = call.option("FOR").map_or(job.retry, duration);
+                    // "The new lease then lasts at least until the backoff ends."
+                    let is_late = call.name() == "WORKING" && finished >= leased_until;
+                    if call.sent >= delivery.at {
+                        leased_until = call.sent + lease;
+                    }
+                    self.after_backoff(job, (finished + lease).max(if is_late { due } else { 0 }), None)
+                }
             };
             if self.ends_lease(job, delivery, call) {
                 due = next;
