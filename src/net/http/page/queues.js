@@ -1,6 +1,6 @@
 // The queues of the cluster: the table, and numbers of all together.
 
-import { coded, count, el, make, rate, shown, span } from './words.js';
+import { coded, count, counted, el, make, rate, shown, span } from './words.js';
 import { chart, perSecond, range } from './charts.js';
 import { patch } from './patch.js';
 import { plot } from './plots.js';
@@ -43,7 +43,7 @@ export function draw({ now, queues, total, found, totals, nodes }, lines) {
   }
   patch(el('queues').tBodies[0], ...rows);
   const filtered = view.find === '' ? '' : ` with “${view.find}”`;
-  setText('shown', queues.length < found ? `${count(queues.length)} of ${count(found)} queues${filtered}` : `${count(found)} queues${filtered}` + (found < total ? ` of ${count(total)}` : ''));
+  setText('shown', queues.length < found ? `${count(queues.length)} of ${count(found)} queues${filtered}` : `${counted(found, 'queue')}${filtered}` + (found < total ? ` of ${count(total)}` : ''));
   el('more').hidden = queues.length >= found || view.limit >= MOST;
   for (const button of document.querySelectorAll('[data-sort]')) {
     const on = button.dataset.sort === view.sort;
