@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
+KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
@@ -36,6 +37,10 @@ CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "a worker's late success leaves a grouped job open": (
             "on a busy machine, the worker's renewal takes the job back between the test's NACK and its GETJOB"
         ),
+    },
+    ("b4779a2d", "test_celery_deployments.py"): {
+        "test_celery_deployments.Restarts.test_prefetched_tasks_are_given_back": KILLS_TOO_EARLY,
+        "test_celery_deployments.Restarts.test_tasks_that_a_thread_pool_still_has_are_not_given_back": KILLS_TOO_EARLY,
     },
     ("b4779a2d", "test_pool.py"): {
         "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (

@@ -151,6 +151,8 @@ def long():
         results = [app.send_task("long"), *(app.send_task("echo", [number]) for number in range(3))]
         eventually(lambda: self.log().count("] received") == 4 and "has begun" in self.log(), "all are fetched")
         for node in nodes:
+            self.client(node).add("other", "makes the deliveries durable", replicate=1)
+        for node in nodes:
             node.kill()
         eventually(lambda: "3 messages wait" in self.log(), "they cannot be given back")
         for node in nodes:
