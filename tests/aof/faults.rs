@@ -117,7 +117,7 @@ fn any_call_may_fail_with_enospc() {
 #[test]
 fn any_call_may_be_interrupted_or_write_less_than_asked() {
     let policies = [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::No];
-    for policy in policies.into_iter().take(tries(30) as usize) {
+    for policy in policies.into_iter().take(tries(3) as usize) {
         assert!(run_with(Fault::Error(EINTR), policy).is_empty(), "nobody notices");
         assert!(run_with(Fault::Short, policy).is_empty(), "nobody notices");
     }

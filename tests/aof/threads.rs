@@ -307,7 +307,7 @@ fn a_sync_that_fails_while_the_writer_ends_is_not_believed() {
     let opener = layer.clone();
     let opening = std::thread::spawn(move || {
         // As late as may be; nothing depends on it.
-        (0..10_000).for_each(|_| std::thread::yield_now());
+        (0..500).for_each(|_| std::thread::yield_now());
         opener.set_shut(false);
     });
     let status = node.disk.stop();

@@ -17,7 +17,7 @@ use crate::talk::job_in;
 
 const NODES: usize = 4;
 const BOUND: [&str; 3] = ["a", "b", "c"];
-const SEEDS: u64 = 3;
+const SEEDS: u32 = 3;
 
 /// Numbers that follow from a seed.
 struct Rng(Rc<Cell<u64>>);
@@ -214,7 +214,7 @@ impl Storm {
 
 #[test]
 fn jobs_that_belong_together_keep_their_promises_under_random_faults() {
-    for seed in 0..SEEDS {
+    for seed in 0..u64::from(crate::budget::tries(SEEDS)) {
         let mut storm = Storm::begin(seed);
         for _ in 0..300 {
             storm.act();

@@ -58,7 +58,7 @@ enum Translation {
 /// Nodes whose addresses and links disagree asked each other about that without end: each question made the other ask.
 #[test]
 fn translated_addresses_do_not_make_nodes_talk_more() {
-    for (count, starts) in [(3, 20), (5, 20), (20, u64::from(tries(3)))] {
+    for (count, starts) in [(3, 20), (5, u64::from(tries(20))), (20, u64::from(tries(3)))] {
         let (plain, _) = at_rest(count);
         for translation in [Translation::Outwards, Translation::BothWays] {
             for start in 0..starts {

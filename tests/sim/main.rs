@@ -59,7 +59,8 @@ fn no_promise_is_broken_under_the_seeds_of_every_run() {
     if let Ok(seed) = std::env::var("DISQUE_SIM_SEED") {
         return replay(seed.parse().expect("DISQUE_SIM_SEED is a number"));
     }
-    let seeds = u64::from(tries(SEEDS));
+    // These runs are long, so a plain `cargo test` tries only a twentieth.
+    let seeds = u64::from(if is_full() { SEEDS } else { SEEDS / 20 });
     let totals = totals(seeds);
     println!("{}", totals.summary());
     assert!(totals.failed.is_empty(), "seeds {:?}: replay with DISQUE_SIM_SEED", totals.failed);

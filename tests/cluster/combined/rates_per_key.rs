@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use disque::types::Millis;
 
 use super::support::{cluster, each, pairs};
+use crate::budget::sample;
 use crate::net::Net;
 
 const SECONDS: usize = 10;
@@ -42,14 +43,17 @@ fn assert_rates(counts: &BTreeMap<String, usize>, keys: usize, rate: usize) {
 
 #[test]
 fn each_of_many_keys_gets_nine_tenths_of_its_rate() {
-    each(pairs(&["here", "elsewhere", "spread"], &[(4, 5), (100, 1)]), |(placement, (count, rate))| {
-        let mut net = keys(count, rate, |key| match placement {
-            "here" => 1,
-            "elsewhere" => 0,
-            _ => key % 3,
-        });
-        assert_rates(&work(&mut net), count, rate);
-    });
+    each(
+        sample(pairs(&["here", "elsewhere", "spread"], &[(4, 5), (100, 1)])),
+        |(placement, (count, rate))| {
+            let mut net = keys(count, rate, |key| match placement {
+                "here" => 1,
+                "elsewhere" => 0,
+                _ => key % 3,
+            });
+            assert_rates(&work(&mut net), count, rate);
+        },
+    );
 }
 
 /// Another node names its 1,000 oldest queues, and as many others in turn.

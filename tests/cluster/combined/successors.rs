@@ -8,6 +8,7 @@ use disque::internals::{Control, Message};
 use disque::types::Millis;
 
 use super::support::{cluster, each, pairs};
+use crate::budget::sample;
 use crate::net::{Net, Place};
 use crate::talk::job_in;
 
@@ -198,7 +199,7 @@ fn nodes_with_body(net: &Net) -> usize {
 
 #[test]
 fn a_successor_reaches_a_worker_at_once_whatever_the_third_holder_does() {
-    each(settings(), |setting| {
+    each(sample(settings()), |setting| {
         let mut case = Case::new(setting);
         let worker = case.net.tell(OWNER, &format!("GETJOB FROM {}", case.worker_queue));
         case.begin();
@@ -256,22 +257,22 @@ fn check_outcome(case: &mut Case, event: Event, step: usize) {
 
 #[test]
 fn a_restart_of_the_owner_after_any_message_loses_no_replica() {
-    each(settings(), |setting| check_each_message(setting, Event::OwnerRestarts));
+    each(sample(settings()), |setting| check_each_message(setting, Event::OwnerRestarts));
 }
 
 #[test]
 fn the_loss_of_the_owner_after_any_message_loses_no_other_replica() {
-    each(settings(), |setting| check_each_message(setting, Event::OwnerIsLost));
+    each(sample(settings()), |setting| check_each_message(setting, Event::OwnerIsLost));
 }
 
 #[test]
 fn a_link_that_breaks_after_any_message_loses_no_replica() {
-    each(settings(), |setting| check_each_message(setting, Event::LinkBreaks));
+    each(sample(settings()), |setting| check_each_message(setting, Event::LinkBreaks));
 }
 
 #[test]
 fn an_expiry_or_a_cancellation_after_any_message_leaves_one_job_or_none() {
-    each(pairs(&settings(), &[Event::TtlEnds, Event::Cancel]), |(setting, event)| {
+    each(sample(pairs(&settings(), &[Event::TtlEnds, Event::Cancel])), |(setting, event)| {
         check_each_message(setting, event)
     });
 }

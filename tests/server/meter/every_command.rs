@@ -13,6 +13,7 @@ use disque::resp::Value;
 use super::JSON;
 use super::forms::{Focus, Form, Shape, Values};
 use crate::acl::{all_text, is_denied, log_in};
+use crate::budget::sample;
 use crate::http::Http;
 use crate::memory_relief::{ids_of, pipeline};
 use crate::support::{Connection, decode, request, skip_without};
@@ -308,7 +309,7 @@ fn try_commands(part: usize) {
     for spec in COMMANDS.iter().skip(part).step_by(4) {
         forms.extend(node.forms(spec, &mut invalid));
     }
-    for form in forms {
+    for form in sample(forms) {
         let mut has_changed = true;
         for shape in form.shapes() {
             if has_changed {

@@ -1,6 +1,6 @@
 //! How many seeds, random histories, mutations and crash points the randomized tests try.
 //!
-//! A plain `cargo test` tries a tenth, to stay fast. `DISQUE_TESTS=full cargo test`, as in `.ci/release`, tries all.
+//! A plain `cargo test` tries only a part, to stay fast. `DISQUE_TESTS=full cargo test`, as in `.ci/release`, tries all.
 
 /// Whether everything is tried.
 pub fn is_full() -> bool {
@@ -10,4 +10,10 @@ pub fn is_full() -> bool {
 /// Returns how many of `all` cases to try in this run.
 pub fn tries(all: u32) -> u32 {
     if is_full() { all } else { all.div_ceil(10) }
+}
+
+/// Returns the enumerated cases to try in this run: all of them, or every fifth. Five shares no factor with the
+/// lengths of most lists that are combined, so each value of each list still occurs.
+pub fn sample<T>(cases: Vec<T>) -> Vec<T> {
+    cases.into_iter().step_by(if is_full() { 1 } else { 5 }).collect()
 }
