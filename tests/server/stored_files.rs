@@ -116,6 +116,8 @@ fn an_unreadable_segment_costs_one_connection_and_holds_up_no_other_job() {
         let mut first = server.connect();
         first.send_raw(b"GETJOB FROM q\r\nQUIT\r\n");
         assert_eq!(decode(&first.rest()), None);
+        // The connection can close just before the reader thread has reported the failure to the engine.
+        wait_until("the failed read is reported", || info_number(&mut client, "spill_read_errors") > 0);
         let mut numbers = take(&mut client, "q", 2800);
         let log = fs::read_to_string(dir.path().join("log")).expect("there is a log");
         let name = path.file_name().expect("it is a file").to_string_lossy();
