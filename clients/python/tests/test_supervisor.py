@@ -86,6 +86,15 @@ signal.signal(signal.SIGUSR1, lambda *_: print("signalled"))"""
         process.send_signal(signal.SIGUSR1)
         self.assertEqual(process.stdout.readline(), "signalled\n")
 
+    def test_a_signal_during_the_import_reaches_the_application_afterwards(self):
+        code = """
+import signal
+signal.signal(signal.SIGUSR1, lambda *_: open("signalled", "w").close())
+os.kill(os.getppid(), signal.SIGUSR1)
+"""
+        self.command(code=code)
+        self.enqueue("block", name="signalled").result(PATIENCE)
+
     def test_a_new_process_knows_the_nodes_that_an_earlier_one_has_discovered(self):
         self.node, survivor, _ = self.cluster()
         # The first process ends before it polls a second time, as a busy one may.

@@ -12,6 +12,7 @@ import selectors
 import signal
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from ._child import FATAL, STOP_SIGNALS, Channel, Message, StopRequests, log
@@ -42,6 +43,8 @@ class Child:
     jobs: dict[tuple[str, int], Message] = field(default_factory=dict)
     heard_at: float = field(default_factory=time.monotonic)
     has_loaded: bool = False
+    #: The signals for the application that came before it had reported that it has loaded.
+    pending_signals: set[int] = field(default_factory=set)
     #: Its start hooks have run.
     is_ready: bool = False
     #: It has a job that only its exit can stop. It keeps fetching until its replacement is ready.
@@ -114,6 +117,8 @@ class Supervisor:
         for child in self._children:
             if child.has_loaded:
                 os.kill(child.pid, number)
+            else:
+                child.pending_signals.add(number)
 
     def _reload_if_changed(self) -> None:
         if self.has_code_changed:
@@ -171,6 +176,9 @@ class Supervisor:
                     child.channel.send("nodes", nodes=self._nodes)
             case "loaded":
                 child.has_loaded = self._has_loaded = True
+                with suppress(ProcessLookupError):
+                    while child.pending_signals:
+                        os.kill(child.pid, child.pending_signals.pop())
             case "retiring":
                 child.is_retiring = True
             case "hung":
