@@ -43,7 +43,7 @@ class Child:
     jobs: dict[tuple[str, int], Message] = field(default_factory=dict)
     heard_at: float = field(default_factory=time.monotonic)
     has_loaded: bool = False
-    #: The signals for the application that came before it had reported that it has loaded.
+    #: Signals for the application, held until the process reports that it has loaded.
     pending_signals: set[int] = field(default_factory=set)
     #: Its start hooks have run.
     is_ready: bool = False

@@ -102,7 +102,8 @@ pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
     decide(&inputs, ranks_first_among)
 }
 
-/// Returns when this node last ceased to be unstable, if all members have answered a ping since. That ping told them.
+/// Returns when this node last ceased to be unstable, if all members have answered a ping since.
+/// Every ping says whether its sender is unstable, so they know of the change, unless they answered an earlier ping.
 fn confirmed_stable_at(local: &Local) -> Option<UnixMillis> {
     let stable_at = local.coordinators.former_sides().iter().rfind(|side| side.was_unstable)?.until;
     local.nodes.answered_since(stable_at).contains_all(local.nodes.members()).then_some(stable_at)
