@@ -1,5 +1,5 @@
-//! Administrative requests that affect the whole server: CONFIG, ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls from
-//! the HTTP thread.
+//! Administrative requests that affect the whole server: ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls from the HTTP
+//! thread.
 //!
 //! `slot` identifies a client's connection. `self.step` passes an input to the engine and performs its
 //! effects.
@@ -10,13 +10,12 @@ use std::time::Duration;
 use super::step::Requester;
 use crate::admin::internal::InfoSource;
 use crate::command::internal::{CommandError, integer};
-use crate::config::{Configuration, SetError, Setting, SettingSet};
+use crate::config::Configuration;
 use crate::engine::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
 use crate::engine::{Persistence, UsersChange};
-use crate::net::connections::{Cause, Closing, client_budget};
+use crate::net::connections::{Cause, Closing};
 use crate::net::http::{Call, Mailbox, Overview, Readiness, Report, Table};
-use crate::net::process::{self, os_text};
 use crate::net::reactor::Ending;
 use crate::net::security::{AclChange, SaveStep, secrets};
 use crate::net::server::Server;
@@ -25,157 +24,11 @@ use crate::net::telemetry::OwnerStats;
 use crate::resp::Value;
 use crate::types::{Args, Millis};
 
-/// The TLS parameters. They are validated together, because a key is useless without its certificate.
-const TLS: [Setting; 7] = [
-    Setting::TlsCluster,
-    Setting::TlsHttp,
-    Setting::TlsCertFile,
-    Setting::TlsKeyFile,
-    Setting::TlsCaCertFile,
-    Setting::TlsAuthClients,
-    Setting::TlsProtocols,
-];
-/// The parameters of the cluster bus's authentication and encryption, which are also applied together.
-const SEAL: [Setting; 4] =
-    [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
-
 const TABLE_NOT_SAVED: &str = "The change holds, but the node table cannot be saved; the log says why";
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
 
 impl Server {
-    pub(super) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
-        let word = args.at(1).to_ascii_lowercase();
-        match (word.as_slice(), args.len()) {
-            (b"get", 3..) => {
-                let pairs = self.config.get_all(args.iter().skip(2)).into_iter();
-                let pairs = pairs.map(|(name, value)| (Value::bulk(name), Value::Bulk(value))).collect();
-                self.connections.reply(slot, Value::Map(pairs));
-            }
-            (b"set", 4..) if args.len().is_multiple_of(2) => {
-                let words: Vec<&[u8]> = args.iter().skip(2).collect();
-                match self.config_set(words.as_chunks().0) {
-                    Ok(()) => self.connections.reply_ok(slot),
-                    Err(error) => self.connections.refuse(slot, format!("ERR {error}").as_bytes()),
-                }
-            }
-            (b"resetstat", 2) => {
-                self.telemetry.reset_stats();
-                self.peers.reset_stats();
-                self.connections.reply_ok(slot);
-            }
-            (b"rewrite", 2) => match self.config_file.rewrite(&self.storage.config_to_keep(&self.config)) {
-                Ok(()) => self.connections.reply_ok(slot),
-                Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
-            },
-            (b"get" | b"set" | b"resetstat" | b"rewrite", _) => {
-                self.connections
-                    .refuse(slot, &[b"ERR Wrong number of arguments for CONFIG ", args.at(1)].concat());
-            }
-            _ => self
-                .connections
-                .refuse(slot, b"ERR CONFIG subcommand must be one of GET, SET, RESETSTAT, REWRITE"),
-        }
-    }
-
-    /// Runs CONFIG SET. The values are first validated on a copy of the configuration, so an invalid one changes
-    /// nothing. They are then applied in order: if the operating system refuses one, the earlier ones stay in effect.
-    fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
-        let mut changed = self.config.clone();
-        let mut parameters = SettingSet::default();
-        for [name, value] in pairs {
-            parameters.insert(changed.set(name, value)?);
-        }
-        secrets::check_change(&changed, parameters).map_err(|reason| SetError::SecretFile { reason })?;
-        let concerned = |those: &[Setting]| those.iter().any(|one| parameters.contains(*one));
-        if concerned(&TLS) {
-            self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
-        }
-        if concerned(&SEAL) {
-            self.configure_bus_encryption(&changed).map_err(|reason| SetError::SecretFile { reason })?;
-        }
-        pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
-    }
-
-    /// Sets one parameter, and passes the new configuration to every subsystem that depends on it.
-    fn config_set_one(&mut self, name: &[u8], value: &[u8]) -> Result<(), SetError> {
-        let mut changed = self.config.clone();
-        let parameter = changed.set(name, value)?;
-        self.try_apply(parameter, &changed)?;
-        let engine = changed.engine();
-        let tell_engine = engine != self.config.engine();
-        self.config = changed;
-        self.config_file.note_change(parameter);
-        self.telemetry.configure(&self.config);
-        self.security.configure(&self.config, &mut self.connections);
-        let budget = client_budget(&self.config);
-        self.connections.set_budget(budget);
-        self.effects.set_reply_limit(budget);
-        if parameter == Setting::MaxMemory {
-            process::warn_of_memory_limit(self.config.maxmemory.0);
-        }
-        self.http.iter().for_each(|http| http.configure(&self.config));
-        self.update_http_logins(&[]);
-        if let Some(warning) = self.config.lacks_http_port(parameter) {
-            tracing::warn!("{warning}");
-        }
-        // `are_told` is true once any ACL user was added or changed.
-        if parameter == Setting::RequirePass && self.security.users().are_told() {
-            self.password_changed();
-        }
-        self.storage.change_sync_policy(&self.config);
-        if matches!(
-            parameter,
-            Setting::ClusterFastTakeover | Setting::ClusterTakeoverTimeout | Setting::ClusterRestartHold
-        ) {
-            self.configure_takeovers();
-        }
-        if tell_engine {
-            self.step(Input::Control(Control::Settings(engine)));
-        }
-        tracing::info!(parameter = parameter.name(), "configuration changed");
-        Ok(())
-    }
-
-    fn configure_takeovers(&mut self) {
-        self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
-        self.step(Input::Control(Control::TakeoverTimeout(self.config.cluster_takeover_timeout)));
-        self.step(Input::Control(Control::RestartHold(self.config.cluster_restart_hold)));
-    }
-
-    /// Applies a change that the operating system may refuse.
-    fn try_apply(&mut self, parameter: Setting, changed: &Configuration) -> Result<(), SetError> {
-        match parameter {
-            Setting::Dir => self
-                .storage
-                .check_new_dir(&self.engine, changed.dir.path())
-                .and_then(|()| std::env::set_current_dir(changed.dir.path()).map_err(|error| os_text(&error)))
-                .map_err(|reason| SetError::ChangingDirectory { reason }),
-            Setting::MaxClients => match process::reserve_descriptors(changed.maxclients) {
-                Ok(granted) if granted >= changed.maxclients => Ok(()),
-                Ok(possible) => Err(SetError::TooManyClients { possible }),
-                Err(_) => Err(SetError::TooManyClients { possible: self.config.maxclients }),
-            },
-            Setting::AppendOnly => self.switch_aof(changed),
-            Setting::LogLevel => {
-                self.telemetry.log().set_level(changed.loglevel);
-                Ok(())
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn switch_aof(&mut self, changed: &Configuration) -> Result<(), SetError> {
-        if !changed.appendonly {
-            self.turn_off_aof();
-            return Ok(());
-        }
-        self.turn_on_aof(Purpose::Permanent).map_err(|error| {
-            tracing::error!(%error, "the append-only file cannot be turned on");
-            SetError::AppendOnly
-        })
-    }
-
-    fn turn_on_aof(&mut self, purpose: Purpose) -> Result<(), AofError> {
+    pub(super) fn turn_on_aof(&mut self, purpose: Purpose) -> Result<(), AofError> {
         if let Some(persistence) =
             self.storage.turn_on(purpose, &mut self.engine, &self.config, &self.reactor)?
         {
@@ -363,7 +216,7 @@ impl Server {
         self.cancel(withdrawn);
     }
 
-    fn password_changed(&mut self) {
+    pub(super) fn password_changed(&mut self) {
         let default = Arc::clone(self.security.users().default_user());
         let withdrawn = self.security.recheck_connections(&default, &self.config, &mut self.connections);
         self.update_http_logins(&[]);
@@ -371,7 +224,7 @@ impl Server {
     }
 
     /// Loads the TLS files that `config` names, for new connections and links. If one is unusable, nothing changes.
-    fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
+    pub(super) fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
         self.security.load_certificates(config, &mut self.peers, self.reactor.registry())?;
         self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
         Ok(())
@@ -407,7 +260,7 @@ impl Server {
         }
     }
 
-    fn configure_bus_encryption(&mut self, config: &Configuration) -> Result<(), String> {
+    pub(super) fn configure_bus_encryption(&mut self, config: &Configuration) -> Result<(), String> {
         self.peers.apply_secret(config, self.reactor.registry())?;
         // Nodes share their users only over a bus that requires the cluster secret.
         self.step(Input::Control(Control::BusClosed(self.peers.requires_secret())));
@@ -584,7 +437,7 @@ impl Server {
     }
 
     /// Passes the current password and the `changed` users to the HTTP thread.
-    fn update_http_logins(&self, changed: &[Box<[u8]>]) {
+    pub(super) fn update_http_logins(&self, changed: &[Box<[u8]>]) {
         self.http.iter().for_each(|http| http.update_logins(changed, &self.security, &self.config));
     }
 }

@@ -6,12 +6,14 @@
 //! * `requests.rs`: takes a client's requests to the engine;
 //! * `step.rs`: performs effects, and handles input from links and disks;
 //! * `admin.rs`: runs the commands and HTTP calls that involve several subsystems;
+//! * `config.rs`: runs CONFIG;
 //! * `diagnosis.rs`: detects this node's health conditions.
 //!
 //! The engine does no I/O. Each call of `step` gives it one input, and performs the effects that it returns,
 //! such as replies and messages. Clients, and links to other nodes, are identified by slot numbers.
 
 mod admin;
+mod config;
 mod diagnosis;
 mod requests;
 mod step;
