@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -46,8 +47,15 @@ impl SmallDisk {
         assert!(Command::new("mount").args(args).arg(self.path()).status().expect("mount runs").success());
     }
 
-    /// Takes all but so many bytes of the free space.
-    fn fill_except(&self, left: usize) {
+    /// Takes all but so many bytes of the free space of an 8 MiB disk, on which the server of `client` has its AOF.
+    fn fill_except(&self, left: usize, client: &mut Connection) {
+        // The server preallocates 1/32 of the disk in the background, which would change the free space after `stat`.
+        wait_until("the ballast is allocated", || {
+            // An idle server does not measure its disk.
+            client.run("PING");
+            let lock = fs::metadata(self.path().join("disque.aof.lock")).expect("the AOF is locked");
+            lock.blocks() * 512 >= (8 << 20) / 32
+        });
         let blocks =
             Command::new("stat").args(["-f", "-c", "%a %S"]).arg(self.path()).output().expect("stat runs");
         let blocks = String::from_utf8_lossy(&blocks.stdout);
@@ -250,7 +258,7 @@ fn jobs_that_the_node_adds_itself_wait_for_room() {
         assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
     }
     // A part of the reserve stays, so that the log can be written.
-    disk.fill_except(128 << 10);
+    disk.fill_except(128 << 10, &mut client);
     wait_until("the disk is low", || text(&client.run("ADDJOB probe x 0")).starts_with("MISCONF"));
     targets.iter().for_each(|queue| _ = client.run(&format!("PAUSE {queue} none")));
     let then = format!("ACKJOB {id} THEN ADDJOB next x 0");
@@ -374,7 +382,7 @@ fn a_nearly_full_disk_fails_the_check_and_keeps_the_node_ready_for_workers() {
     let http = Http::start(&["--appendonly", "yes", "--dir", &disk.path().to_string_lossy()]);
     let mut client = http.server.connect();
     wait_until("it is ready", || http.get("/health/ready").code == 200);
-    disk.fill_except(128 << 10);
+    disk.fill_except(128 << 10, &mut client);
     wait_until("the disk is low", || text(&client.run("ADDJOB probe x 0")).starts_with("MISCONF"));
     assert_eq!(
         ["", "?exclude=memory"].map(|query| http.get(&format!("/health/ready{query}")).code),
