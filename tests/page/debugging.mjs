@@ -49,6 +49,14 @@ async function nextRefresh() {
   await tab.until('document.body.dataset.looked === "yes"');
 }
 
+/** Waits for the result of a bulk action, for as long as the numbers of jobs in the tabs keep changing. */
+async function awaitBulkAction() {
+  while ((await tab.value(texts('#told'))) === '') {
+    const counts = JSON.stringify(await tab.value(texts('#tabs')));
+    await tab.until(`${texts('#told')} !== '' || ${texts('#tabs')} !== ${counts}`);
+  }
+}
+
 async function screenshot(name) {
   if (process.env.SCREENSHOTS) writeFileSync(`${process.env.SCREENSHOTS}/${name}.png`, await tab.screenshot());
 }
@@ -197,6 +205,7 @@ for (const [size, id, cause, left] of [[{}, smtpId, 'SMTPRecipientsRefused', /^T
     await screenshot(`job-${cause}`);
     await activate('#alike button');
     await activate('#question .yes');
+    await awaitBulkAction();
     await shows('#told', `Redrive: ${jobs} jobs.`);
     await go('#queue=mail&failures');
     await shows('#failures td.name a', left);
