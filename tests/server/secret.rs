@@ -120,6 +120,17 @@ fn a_file_with_another_secret_is_read_on_a_signal_and_a_bad_one_changes_nothing(
 }
 
 #[test]
+fn a_config_set_that_fails_leaves_the_secret_as_it_was() {
+    let dirs: [Scratch; 2] = std::array::from_fn(|_| Scratch::new());
+    let nodes = dirs.each_ref().map(|dir| node(dir, &format!("--cluster-secret {SECRET}")));
+    let mut client = nodes[0].connect();
+    let reply = client.run(&format!("CONFIG SET dir missing cluster-secret {OTHER}"));
+    assert!(matches!(reply, Value::Error(_)), "{reply:?}");
+    meet(&mut client, &nodes[1]);
+    wait_until("the nodes still share a secret", || members(&mut client) == 2);
+}
+
+#[test]
 fn a_wrong_meet_merges_no_clusters_with_different_names() {
     let dirs: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
     let named = |number: usize, name: &str| node(&dirs[number], &format!("--cluster-name={name}"));

@@ -133,6 +133,22 @@ fn only_clients_with_a_certificate_of_the_authority_get_in() {
 }
 
 #[test]
+fn a_config_set_that_fails_leaves_the_tls_settings_as_they_were() {
+    let (server, port) = start(&["--tls-ca-cert-file", &file("authority.crt")]);
+    let mut operator = server.connect();
+    let before = operator.run("CONFIG GET tls-*");
+    for pairs in [
+        "dir missing tls-auth-clients no",
+        "tls-auth-clients no dir missing",
+        "tls-auth-clients no cluster-secret-file missing",
+    ] {
+        assert!(matches!(operator.run(&format!("CONFIG SET {pairs}")), Value::Error(_)), "{pairs}");
+        assert!(!is_served(&mut connect(port)), "{pairs}");
+        assert_eq!(operator.run("CONFIG GET tls-*"), before, "{pairs}");
+    }
+}
+
+#[test]
 fn versions_that_were_not_asked_for_are_refused() {
     let (server, port) = start(&["--tls-auth-clients", "no", "--tls-protocols", "TLSv1.3"]);
     assert!(!is_served(&mut connect_as(port, None, &[&rustls::version::TLS12])));

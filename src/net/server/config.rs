@@ -61,21 +61,49 @@ impl Server {
 
     /// Runs CONFIG SET. The values are first validated on a copy of the configuration, so an invalid one changes
     /// nothing. They are then applied in order: if the operating system refuses one, the earlier ones stay in effect.
+    /// Those of [`TLS`] and [`SEAL`] change only if the whole command succeeds.
     fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
         let mut changed = self.config.clone();
         let mut parameters = SettingSet::default();
-        for [name, value] in pairs {
-            parameters.insert(changed.set(name, value)?);
+        let (mut encryption_pairs, mut other_pairs) = (Vec::new(), Vec::new());
+        for pair @ [name, value] in pairs {
+            let parameter = changed.set(name, value)?;
+            parameters.insert(parameter);
+            if TLS.contains(&parameter) || SEAL.contains(&parameter) {
+                encryption_pairs.push(pair);
+            } else {
+                other_pairs.push(pair);
+            }
         }
         secrets::check_change(&changed, parameters).map_err(|reason| SetError::SecretFile { reason })?;
-        let concerned = |those: &[Setting]| those.iter().any(|one| parameters.contains(*one));
-        if concerned(&TLS) {
+        if includes_any(parameters, &TLS) {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
-        if concerned(&SEAL) {
-            self.configure_bus_encryption(&changed).map_err(|reason| SetError::SecretFile { reason })?;
+        let mut result = Ok(());
+        if includes_any(parameters, &SEAL) {
+            result =
+                self.configure_bus_encryption(&changed).map_err(|reason| SetError::SecretFile { reason });
         }
-        pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
+        let mut pairs = other_pairs.into_iter().chain(encryption_pairs);
+        result
+            .and_then(|()| pairs.try_for_each(|[name, value]| self.config_set_one(name, value)))
+            .inspect_err(|_| self.restore_encryption(parameters))
+    }
+
+    /// Reloads the certificates and the cluster secret after a CONFIG SET of `parameters` has failed. Otherwise,
+    /// connections would be admitted by other settings than CONFIG GET shows.
+    fn restore_encryption(&mut self, parameters: SettingSet) {
+        let config = self.config.clone();
+        if includes_any(parameters, &TLS)
+            && let Err(error) = self.load_certificates(&config)
+        {
+            tracing::error!(%error, "the TLS settings cannot be restored after a failed CONFIG SET");
+        }
+        if includes_any(parameters, &SEAL)
+            && let Err(error) = self.configure_bus_encryption(&config)
+        {
+            tracing::error!(%error, "the cluster secret cannot be restored after a failed CONFIG SET");
+        }
     }
 
     /// Sets one parameter, and passes the new configuration to every subsystem that depends on it.
@@ -156,4 +184,8 @@ impl Server {
             SetError::AppendOnly
         })
     }
+}
+
+fn includes_any(parameters: SettingSet, group: &[Setting]) -> bool {
+    group.iter().any(|parameter| parameters.contains(*parameter))
 }
