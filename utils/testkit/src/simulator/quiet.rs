@@ -30,6 +30,9 @@ impl World {
         // Each node sends one ping per second, and one to each other node every half node timeout. Each gets an answer and a
         // digest of the policies.
         let pings = 1 + span / (1000 * MS) + others * (1 + span / (self.plan.node_timeout_ms * MS / 2));
+        // Each pair of nodes also exchanges a ping once per interval, and the pings above count for that. The interval is
+        // a second, and "beyond eight nodes, that second grows by 125 ms per node" (docs/internals/protocol/bus.md).
+        let pings_for_pairs = others * span / (2 * (125 * nodes).max(1000) * MS);
         // A node reports each worker's demand for each of its queues, and repeats that while the worker waits.
         let queues =
             self.plan.queues + super::plays::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
@@ -41,7 +44,7 @@ impl World {
             + further_queues * nodes
             + queues * (nodes * others + stale_offers + 2 * (said.requests - before.requests));
         let sums = [
-            ("heartbeats", said.heartbeats - before.heartbeats, 2 * nodes * pings),
+            ("heartbeats", said.heartbeats - before.heartbeats, 2 * nodes * pings.max(pings_for_pairs)),
             ("other messages", said.others - before.others, usual_others),
         ];
         for (what, sent, usual) in sums {
