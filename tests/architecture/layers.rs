@@ -265,7 +265,8 @@ fn the_server_type_only_connects_the_owners() {
     let files: std::collections::BTreeSet<&String> = code.iter().map(|(file, _)| file).collect();
     let fields = net_fields("Server", "server/").len();
     assert!(fields <= 12, "{fields} fields");
-    assert!((1..=4).contains(&files.len()), "its methods are in {files:?}");
+    assert!(!files.is_empty());
+    assert!(files.iter().all(|file| file.starts_with("server/")), "its methods are in {files:?}");
 }
 
 #[test]
