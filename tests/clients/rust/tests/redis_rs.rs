@@ -3,9 +3,10 @@
 //! Each test starts servers of its own, from the program that DISQUE_SERVER names.
 
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use redis::aio::ConnectionLike;
@@ -27,31 +28,36 @@ struct Server {
 
 impl Server {
     fn start(args: &[&str]) -> Server {
+        static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
         let program = std::env::var("DISQUE_SERVER").expect("DISQUE_SERVER names the server program");
         // Another process may take the port between the choice and the start; then another one is chosen.
         for _ in 0..20 {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("there are free ports");
             // Below the ports that the system gives to outgoing connections, and so is the one for nodes, 10000 above.
             let port = 10_000 + listener.local_addr().expect("it is bound").port() % 12_000;
-            let dir = std::env::temp_dir().join(format!("disque-redis-rs-{port}"));
+            let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+            let dir = std::env::temp_dir().join(format!("disque-redis-rs-{}-{attempt}", std::process::id()));
+            let log = dir.join("log");
             std::fs::create_dir_all(&dir).expect("the temporary directory is writable");
-            let mut child = Command::new(&program)
+            let child = Command::new(&program)
                 .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"])
                 .arg(&dir)
+                .arg("--logfile")
+                .arg(&log)
                 .args(args)
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()
                 .expect("the server can be started");
+            let mut server = Server { port, child, dir };
             let until = Instant::now() + PATIENCE;
-            while Instant::now() < until && child.try_wait().expect("it is ours").is_none() {
-                if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok() {
-                    return Server { port, child, dir };
+            while Instant::now() < until && server.child.try_wait().expect("it is ours").is_none() {
+                // Ask the log, because a connection also succeeds if another server has the port.
+                if std::fs::read_to_string(&log).is_ok_and(|log| log.contains("ready to accept connections")) {
+                    return server;
                 }
                 std::thread::sleep(Duration::from_millis(1));
             }
-            let _ = child.kill();
-            let _ = child.wait();
         }
         panic!("no server could be started");
     }
