@@ -53,7 +53,8 @@ impl Server {
             let until = Instant::now() + PATIENCE;
             while Instant::now() < until && server.child.try_wait().expect("it is ours").is_none() {
                 // Ask the log, because a connection also succeeds if another server has the port.
-                if std::fs::read_to_string(&log).is_ok_and(|log| log.contains("ready to accept connections")) {
+                if std::fs::read_to_string(&log).is_ok_and(|log| log.contains("ready to accept connections"))
+                {
                     return server;
                 }
                 std::thread::sleep(Duration::from_millis(1));
@@ -127,7 +128,11 @@ fn jobs_go_through_their_life() {
         assert_eq!((rows[0].4, rows[0].6), (1, 0), "{protocol}");
         let shown: HashMap<String, Value> = run(&mut connection, &format!("SHOW {id}"));
         assert_eq!(shown["state"], Value::BulkString(b"active".to_vec()), "{protocol}");
-        assert_eq!((&shown["nacks"], &shown["body"]), (&Value::Int(1), &Value::BulkString(b"body".to_vec())), "{protocol}");
+        assert_eq!(
+            (&shown["nacks"], &shown["body"]),
+            (&Value::Int(1), &Value::BulkString(b"body".to_vec())),
+            "{protocol}"
+        );
         let state: HashMap<String, Value> = run(&mut connection, "QSTAT q");
         assert_eq!(state["len"], Value::Int(0), "{protocol}");
         assert_eq!(run::<u64>(&mut connection, &format!("ACKJOB {id}")), 1);
