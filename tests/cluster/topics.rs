@@ -8,6 +8,7 @@ use disque::bus::{Features, Notice};
 use disque::internals::Message;
 use disque::types::Millis;
 
+use crate::combined::support::{each, pairs};
 use crate::net::{Net, Place};
 
 const QUEUES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -261,4 +262,43 @@ fn a_node_of_an_earlier_version_gets_whole_replicas() {
     net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
     assert_eq!(bodies.get(), 100);
     assert_fourth_node_serves_all_alone(&mut net);
+}
+
+/// Three nodes, of which the last has missed that the only binding of `news` was removed, and gets no digests.
+fn with_missed_unbind(topic: &str) -> Net {
+    let mut net = Net::cluster(3);
+    net.must(0, &format!("QBIND {topic} a"));
+    net.run(Millis(2000));
+    net.lose = Some(Box::new(|from, to, message| match message {
+        Message::Policies { .. } => (from, to) == (1, 2),
+        Message::PolicyDigests { .. } => from == 2 || to == 2,
+        _ => false,
+    }));
+    net.must(1, &format!("QUNBIND {topic} a"));
+    net.run(Millis(100));
+    assert_ne!(net.say(2, "QBINDINGS"), net.say(0, "QBINDINGS"));
+    net
+}
+
+#[test]
+fn a_holder_that_missed_an_unbind_does_not_fan_out_a_job_that_it_takes_over() {
+    let commands = ["ADDJOB news x 1000 REPLICATE 3", "ADDJOBS news 1000 REPLICATE 3 BODIES x y"];
+    each(pairs(&["news", "new*"], &commands), |(topic, command)| {
+        let mut net = with_missed_unbind(topic);
+        net.must(0, command);
+        net.kill(0);
+        net.kill(1);
+        net.run(Millis(10_000));
+        assert_eq!(net.take(2, "a"), None);
+        assert!(net.take(2, "news").is_some());
+    });
+}
+
+#[test]
+fn removed_bindings_precede_only_the_first_job_on_a_link() {
+    let mut net = with_missed_unbind("news");
+    net.add_job(0, "ADDJOB news x 1000 REPLICATE 3");
+    let before = net.delivered["POLICIES"];
+    (0..10).for_each(|_| _ = net.add_job(0, "ADDJOB news x 1000 REPLICATE 3"));
+    assert_eq!(net.delivered["POLICIES"], before);
 }

@@ -4,9 +4,12 @@
 //! The *policy map* holds the settings of all queues and the schedules, one *row* per field. A deleted value leaves a
 //! *tombstone*. The *driver*, the event loop that calls the engine, writes the file.
 
+use std::collections::BTreeSet;
+
 use super::Local;
 use super::users::UserRows;
 use crate::bus::NodesConf;
+use crate::engine::api::input::LinkId;
 use crate::engine::api::{Effect, Effects, PauseState};
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
@@ -42,6 +45,8 @@ pub(crate) struct Policies {
     pub(crate) replacements: u64,
     /// The members that have reported the same policies as this node's since those last changed.
     pub(crate) agreeing: NodeSet,
+    /// The names whose removed bindings were sent on a link since the policies last changed.
+    pub(crate) sent_removed_bindings: BTreeSet<(LinkId, Vec<u8>)>,
 }
 
 impl Policies {
@@ -56,6 +61,7 @@ impl Policies {
     /// Schedules a save and applies the new policy, after the values for `name` have changed in the map.
     pub(crate) fn changed(&mut self, store: &mut Store, name: &[u8]) {
         self.agreeing = NodeSet::EMPTY;
+        self.sent_removed_bindings.clear();
         self.save_soon(store);
         store.policy_changed(name);
     }

@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 use super::images::{Report, image_of, possible_receivers};
 use super::pending::{ReplicaWait, Requester};
 use super::replica_receiver::Confirm;
-use super::{Replicator, batch_parts, placement, replica_receiver, replica_sender, replica_wait};
+use super::{
+    Replicator, batch_parts, placement, removed_bindings, replica_receiver, replica_sender, replica_wait,
+};
 use crate::bus::Sibling;
 use crate::bus::internal::Message;
 use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};
@@ -320,6 +322,7 @@ fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) 
     if receivers.is_empty() {
         return;
     }
+    removed_bindings::send_ahead(local, *first, receivers, out);
     let image = image_of(
         local,
         *first,

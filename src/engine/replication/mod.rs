@@ -32,7 +32,7 @@
 //! # Reading order
 //!
 //! 1. Adding a job: `create.rs`, `pending.rs`, `replica_wait.rs`, `replica_sender.rs`, `placement.rs`, `images.rs`,
-//!    `replica_receiver.rs` and `holders.rs`.
+//!    `replica_receiver.rs`, `holders.rs` and `removed_bindings.rs`.
 //! 2. Ending it: `ends/`, then `cancel.rs`, `outcome.rs` and `responsibility.rs`.
 //! 3. Changing its owner: `ownership/`.
 //! 4. Replacing it by a successor: `handoff.rs`.
@@ -68,6 +68,7 @@ pub(crate) mod pending;
 pub(crate) mod placement;
 pub(crate) mod quorum;
 pub(crate) mod recovery;
+mod removed_bindings;
 pub(crate) mod repair;
 pub(crate) mod replica_receiver;
 pub(crate) mod replica_sender;

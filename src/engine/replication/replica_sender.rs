@@ -8,7 +8,7 @@
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};
-use super::{batch_parts, body_reference, legacy, offers};
+use super::{batch_parts, body_reference, legacy, offers, removed_bindings};
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
@@ -154,6 +154,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
     let disks = if moves_from_disk { local.nodes.members_with(DISK_FEATURES) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(possible_receivers(local, index));
+    removed_bindings::send_ahead(local, index, receivers, out);
     let report_receivers = if needs_report(local, index) {
         receivers.intersection(local.nodes.current())
     } else {

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::images::{Report, image_of};
-use super::{Replicator, holders, replica_sender};
+use super::{Replicator, holders, removed_bindings, replica_sender};
 use crate::bus::internal::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Outgoing};
@@ -153,6 +153,7 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
     reads.whole(&local.store.jobs[index]);
     if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
         holders::learn_holders(local, index, &[to], out);
+        removed_bindings::send_ahead(local, index, NodeSet::only(node), out);
         let image = image_of(
             local,
             index,

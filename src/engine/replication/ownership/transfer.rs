@@ -12,11 +12,10 @@
 //! whole job in a message. A *current* node speaks the ownership protocol, and a *legacy* node does not.
 //! Routing calls `send_to_queue` for queued jobs, and `hand_over` transfers a job in any stage.
 
-use super::super::{Replicator, holders, legacy, placement};
+use super::super::{Replicator, holders, legacy, placement, removed_bindings};
 use super::bids::BID_TIMEOUT;
 use super::report;
 use crate::bus::Features;
-use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::replication::images::{Report, image_of, ownership_of};
@@ -35,7 +34,7 @@ const STUB_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
 /// of messages.
 pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex, out: &mut Effects) -> u64 {
     if let Some(first) = jobs.first() {
-        send_removed_bindings(local, *first, to, out);
+        removed_bindings::send_ahead(local, *first, NodeSet::only(to), out);
     }
     let is_current = local.nodes.current().contains(to);
     // Whether the receiver supports the two phases.
@@ -77,24 +76,6 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     u64::from(records > 0) + u64::from(images > 0)
 }
 
-/// Sends a node the removed bindings of a job's queue, ahead of the job. A node that has missed the QUNBIND would
-/// otherwise conclude that the job has missed the binding, and fan it out.
-fn send_removed_bindings(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) {
-    const ROWS_PER_MESSAGE: usize = 200;
-    let queues = &local.store.queues;
-    if queues.policies.is_empty()
-        || local.policies.agreeing.contains(to)
-        || !local.nodes.members_with(Features::SKIPS).contains(to)
-        || local.store.policy_of(index).is_topic()
-    {
-        return;
-    }
-    let rows = queues.policies.removed_bindings(queues.name(local.store.jobs[index].queue));
-    for rows in rows.chunks(ROWS_PER_MESSAGE) {
-        local.nodes.send_all(NodeSet::only(to), &Message::Policies { rows: rows.to_vec() }, out);
-    }
-}
-
 /// Sends the whole job to a new owner that has answered a recent transfer by saying that it has no replica. Returns
 /// false if there was no such transfer.
 pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
@@ -102,6 +83,7 @@ pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex,
         local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < BID_TIMEOUT)
             && local.nodes.current().intersection(local.nodes.reachable()).contains(to);
     if is_answer {
+        removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
         let mark = out.images_mark();
         image_of(local, index, Span32::ZERO, Report::Attached, out);
         local.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
@@ -152,7 +134,7 @@ pub(in crate::engine::replication) fn hand_over(
     if is_at_most_once && (local.store.disk.fails || may_expire_in_transit(&local.store, index)) {
         return false;
     }
-    send_removed_bindings(local, index, to, out);
+    removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
     let is_current = local.nodes.current().contains(to);
     // A node without a link, or on a new link, is neither current nor legacy, and cannot take the job.
     if !(is_current || local.nodes.legacy().contains(to) && legacy::hand_over(local, index, to, &record, out))

@@ -269,10 +269,17 @@ impl PolicyMap {
         registers.map(|(field, register)| row_of(name, field, register)).collect()
     }
 
-    /// The tombstones of the bindings that a queue has had, by its name or by a pattern.
-    pub(crate) fn removed_bindings(&self, queue: &[u8]) -> Vec<PolicyRow> {
-        let patterns = self.prefix_lengths.range(..=queue.len()).map(|len| [&queue[..*len], b"*"].concat());
-        let rows = patterns.chain([queue.to_vec()]).flat_map(|name| self.rows_of(&name));
+    /// Returns the names with rows that apply to a queue: the patterns that match it, and its own name.
+    pub(crate) fn names_matching(&self, queue: &[u8]) -> Vec<Vec<u8>> {
+        let prefixes = self.prefix_lengths.range(..=queue.len()).map(|len| &queue[..*len]);
+        let patterns = prefixes.filter(|prefix| self.prefixes.contains_key(*prefix));
+        let own = self.queues.contains_key(queue).then(|| queue.to_vec());
+        patterns.map(|prefix| [prefix, b"*"].concat()).chain(own).collect()
+    }
+
+    /// The tombstones of the bindings of exactly this name.
+    pub(crate) fn removed_bindings(&self, name: &[u8]) -> Vec<PolicyRow> {
+        let rows = self.rows_of(name).into_iter();
         rows.filter(|row| row.value.is_none() && row.field.starts_with(BIND)).collect()
     }
 
