@@ -48,6 +48,7 @@ mod rest;
 mod scaling;
 mod schedules;
 mod searches;
+mod shares;
 mod sick;
 mod talk;
 mod topics;

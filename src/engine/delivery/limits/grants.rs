@@ -109,9 +109,9 @@ impl Delivery {
         // A partial share can grow with time or gossip. No event reports that, so check periodically.
         let recheck_at = (!has_whole_limit && limiter.allocator.has_demand()).then_some(now + ASK_AGAIN);
         let review_at = next_grant_at.into_iter().chain(recheck_at).min();
-        let busy_until = limiter.busy_until();
+        let pace = limiter.allocator.pace();
         if let Some(id) = pace_id.filter(|_| !grants.is_empty()) {
-            pace::record(local, id, busy_until, out);
+            pace::record(local, id, pace, out);
         }
         grants.into_iter().for_each(|grant| self.send_permits(local, queue_id, grant, out));
         if let Some(at) = review_at {

@@ -64,6 +64,9 @@ impl Account {
 pub(crate) struct Budget {
     /// The interval between two permits. Zero means no rate limit.
     pub(crate) nanos_apart: u64,
+    /// How much longer that interval is than at the whole rate. This part must pass before a permit, and the rest after
+    /// it, so that a permit from a small share does not stop the queue once the share has grown.
+    pub(crate) extra_nanos: u64,
     /// The maximum number of jobs in flight.
     pub(crate) in_flight: u32,
 }
@@ -80,12 +83,14 @@ pub(crate) struct Given {
 #[derive(Debug, Default)]
 pub(crate) struct Allocator {
     accounts: BTreeMap<NodeId, Account>,
-    /// When the next permit would be due if all were evenly spaced, in nanoseconds since 1970.
+    /// When the next permit would be due at the whole rate if all were evenly spaced, in nanoseconds since 1970.
     next_due: u64,
     /// The node that got the last permit. Permits are granted round-robin.
     last: Option<NodeId>,
     /// What the last permit has added to `next_due`, unless it was refunded.
     last_cost: u64,
+    /// The [`Budget::extra_nanos`] of the last permit.
+    last_extra: u64,
     /// The value of `next_due` before the last refund. [`Allocator::resume_pace`] ignores times up to this one as
     /// outdated.
     refunded: u64,
@@ -173,16 +178,17 @@ impl Allocator {
     pub(crate) fn give(&mut self, budget: Budget, now: UnixMillis) -> Vec<Given> {
         let (mut used, now) = (self.used(), now.0 * NANOS_PER_MS);
         let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
-        while used < budget.in_flight && (budget.nanos_apart == 0 || self.next_due <= now + AHEAD) {
+        while used < budget.in_flight && (budget.nanos_apart == 0 || self.due(budget) <= now + AHEAD) {
             let Some(node) = self.next_round_robin() else { break };
             if budget.nanos_apart > 0 {
-                self.next_due = self.next_due.max(now) + budget.nanos_apart;
+                self.next_due = self.due(budget).max(now) + (budget.nanos_apart - budget.extra_nanos);
             }
             let account = self.accounts.get_mut(&node).expect("it is its turn");
             account.given += 1;
             used += 1;
             given.insert(node, Given { node, round: account.request.round, total: account.given });
-            (self.last, self.last_cost) = (Some(node), budget.nanos_apart);
+            (self.last, self.last_cost, self.last_extra) =
+                (Some(node), budget.nanos_apart, budget.extra_nanos);
         }
         given.into_values().collect()
     }
@@ -190,17 +196,27 @@ impl Allocator {
     /// Returns when the rate allows the next permit, if a node wants one and the in-flight limit allows it.
     pub(crate) fn next_at(&self, budget: Budget) -> Option<UnixMillis> {
         let is_wanted = self.has_demand() && self.used() < budget.in_flight;
-        is_wanted.then(|| UnixMillis(self.next_due.saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
+        is_wanted.then(|| UnixMillis(self.due(budget).saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
     }
 
-    /// Until when the permits that were given count against the rate.
-    pub(crate) fn busy_until(&self) -> UnixMillis {
+    /// When the next permit is due within this budget, in nanoseconds since 1970.
+    fn due(&self, budget: Budget) -> u64 {
+        self.next_due.saturating_add(budget.extra_nanos)
+    }
+
+    /// Until when the permits that were given count against the whole rate.
+    pub(crate) fn pace(&self) -> UnixMillis {
         UnixMillis(self.next_due / NANOS_PER_MS)
+    }
+
+    /// Until when they count against the share from which the last one was given.
+    pub(crate) fn busy_until(&self) -> UnixMillis {
+        UnixMillis(self.next_due.saturating_add(self.last_extra) / NANOS_PER_MS)
     }
 
     /// Stops counting earlier permits against the rate.
     pub(super) fn forget_pace(&mut self) {
-        (self.next_due, self.refunded) = (0, 0);
+        (self.next_due, self.refunded, self.last_extra) = (0, 0, 0);
     }
 
     /// Returns the next node after `last` that wants a permit, wrapping around.
@@ -273,7 +289,7 @@ mod tests {
             in_flight in 1..30u32,
             latency in 0..5u64,
         ) {
-            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, in_flight };
+            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, extra_nanos: 0, in_flight };
             let (mut allocator, mut nodes) = (Allocator::default(), [(); 3].map(|()| Node::default()));
             let mut deliveries: Vec<u64> = Vec::new();
             let mut events = events.into_iter();
@@ -340,7 +356,7 @@ mod tests {
     #[test]
     fn the_rate_is_reached_though_clocks_and_messages_take_their_time() {
         for per_sec in [2, 10, 100, 3000] {
-            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, in_flight: u32::MAX };
+            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, extra_nanos: 0, in_flight: u32::MAX };
             let (mut allocator, mut ask, mut now) = (Allocator::default(), Ask::default(), 1_000_000);
             while now < 1_020_000 {
                 // The coordinator runs slightly late, and learns slightly later that workers are waiting again.

@@ -33,16 +33,19 @@ impl Limits {
     /// exceed the limits.
     pub(crate) fn share(self, here: u32, all: u32) -> Budget {
         let (here, all) = (u64::from(here), u64::from(all.max(here)));
-        let nanos_apart = self.rate.map_or(0, |rate| {
-            (u64::from(rate.per) * 1_000_000_000).saturating_mul(all) / (u64::from(rate.jobs) * here)
-        });
+        let interval_for = |nodes: u64| {
+            self.rate.map_or(0, |rate| {
+                (u64::from(rate.per) * 1_000_000_000).saturating_mul(all) / (u64::from(rate.jobs) * nodes)
+            })
+        };
+        let nanos_apart = interval_for(here);
         let in_flight = self.in_flight.map_or(u32::MAX, |jobs| {
             let jobs = u64::from(jobs);
             // The remainder of the division goes to the majority.
             let share = if 2 * here > all { jobs - jobs * (all - here) / all } else { jobs * here / all };
             share as u32
         });
-        Budget { nanos_apart, in_flight }
+        Budget { nanos_apart, extra_nanos: nanos_apart - interval_for(all), in_flight }
     }
 }
 
