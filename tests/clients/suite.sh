@@ -6,6 +6,11 @@ servers=()
 suites_started=0
 mkdir "$work/reports"
 
+# Runs a command in its own network namespace, if this user may create one. Otherwise a concurrent suite can take a port
+# between its choice and the start of a server, or while that server restarts.
+in_own_network=(unshare --net sh -c 'ip link set lo up && exec "$@"' sh)
+"${in_own_network[@]}" true 2>/dev/null || in_own_network=()
+
 # Starts a server on a free port with these further arguments and sets `port`.
 start_server() {
     local dir line log pid
@@ -110,7 +115,7 @@ schedule() {
 }
 
 # suite NAME NEEDS COMMAND...: a suite that starts its own servers from DISQUE_SERVER. NEEDS has commas between the names.
-suite() { schedule run_command "$@"; }
+suite() { schedule run_command "$1" "$2" "${in_own_network[@]}" "${@:3}"; }
 
 # The same for a program that reports no cases. It counts as one case, which its exit status decides.
 program_suite() {
