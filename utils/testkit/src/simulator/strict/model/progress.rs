@@ -157,15 +157,11 @@ impl<'a> Model<'a> {
             |other: &Tracked<'a>| other.deliveries.iter().any(|delivery| (from..to).contains(&delivery.at));
         let may_be_in_flight = others().filter(|other| !is_waiting(other)).count();
         let interval = policy("rate").set().filter_map(rate_interval).max().unwrap_or(0);
-        // Limits "are split between the sides", so a permit from the time of a disruption can use up more of the rate.
-        let split =
-            interval * self.timeline.staying.iter().map(|(_, nodes)| u64::from(*nodes)).max().unwrap_or(1);
-        let pause = if self.timeline.is_quiet(from.saturating_sub(split), from) { interval } else { split };
         // The share of a node in a crash loop "goes unused". The other nodes are a majority.
         let usable =
             |limit: usize| if self.may_be_in_crash_loop(from, to) { limit.div_ceil(2) } else { limit };
         !others().any(has_turn)
-            && to > from + IDLE_BOUND + pause
+            && to > from + IDLE_BOUND + interval
             && policy("in-flight").lowest().is_none_or(|limit| may_be_in_flight < usable(limit))
             && (job.group.is_none()
                 || others().filter(|other| other.group == job.group).all(|other| is_waiting(&other)))
