@@ -1,5 +1,8 @@
 //! A coordinator's share of a rate changes when a node fails or returns. All nodes have default settings.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use disque::engine::{ClientId, Persistence};
 use disque::internals::Control;
 use disque::types::{Millis, UnixMillis};
@@ -121,4 +124,28 @@ fn both_sides_of_repeated_partitions_together_keep_to_a_slow_rate() {
             "{counts:?} of {allowed}"
         );
     });
+}
+
+/// TCP can deliver a message that was sent during a partition many seconds after its end.
+#[test]
+fn a_delayed_record_of_an_earlier_permit_does_not_cost_another_interval() {
+    let mut net = cluster("6/m");
+    net.kill(SICK);
+    net.run(Millis(5000));
+    let sent = Rc::new(RefCell::new(Vec::new()));
+    let seen = sent.clone();
+    net.lose = Some(Box::new(move |from, _, message| {
+        if message.name() == "OUTCOME" {
+            seen.borrow_mut().push((from, message.to_static()));
+        }
+        false
+    }));
+    let mut backlogs = [Backlog::new(&mut net, 0, "q", 8)];
+    run(&mut net, &mut backlogs, Millis(12_000));
+    let (coordinator, record) = sent.borrow()[0].clone();
+    let header = net.nodes[1 - coordinator].engine.header();
+    net.inject(coordinator, net.nodes[1 - coordinator].ip, &header, record);
+    run(&mut net, &mut backlogs, Millis(20_000));
+    let gaps = backlogs[0].gaps();
+    assert!(gaps.len() == 2 && gaps.iter().all(|gap| (14_700..15_300).contains(gap)), "{gaps:?}");
 }

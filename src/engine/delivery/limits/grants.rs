@@ -97,7 +97,9 @@ impl Delivery {
             // A fast rate has no pace record, so assume that the former coordinator granted a permit at its last moment.
             limiter.allocator.resume_pace(at + limiter.interval() + Millis(AHEAD_MILLIS));
         }
-        if let Some(record) = pace_id.and_then(|id| local.store.outcomes.get(&id)) {
+        if let Some(record) = pace_id.and_then(|id| local.store.outcomes.get(&id))
+            && pace::is_later_than(record, limiter.allocator.pace())
+        {
             limiter.allocator.resume_pace(record.until);
         }
         let (grants, next_grant_at) = match allowance {

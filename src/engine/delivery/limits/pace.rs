@@ -12,6 +12,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::outcomes::Outcome;
 use crate::types::extras::PLACE;
 use crate::types::value::Value as _;
 use crate::types::{Extras, JobId, NodeSet, UnixMillis};
@@ -43,6 +44,12 @@ pub(super) fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut 
         &Message::Outcome { job: id, left: until.since(local.store.now), extras },
         out,
     );
+}
+
+/// Whether a record is about a later permit than `pace` is. Compares the time that its writer stored in it, because its
+/// expiry counts from its arrival, which a partition can delay by many seconds.
+pub(super) fn is_later_than(record: &Outcome, pace: UnixMillis) -> bool {
+    record.extras.number(PLACE).is_none_or(|until| until > pace.0)
 }
 
 /// Sends a queue's pace record, if there is one, to `nodes`. A node lacks it after it has joined, or has restarted
