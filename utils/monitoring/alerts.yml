@@ -104,7 +104,7 @@ groups:
         expr: max_over_time(disque_condition{code="peer-unstable"}[5m]) == 1
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has seen another node crash repeatedly."
+          summary: "{{ $labels.instance }} has seen another node crash soon after a restart."
           description: "The log of this node names the other. Look for the cause in that node's log, and for a kill for lack of memory."
 
       - alert: DisqueNodeRemoved

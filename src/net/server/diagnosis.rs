@@ -164,7 +164,7 @@ impl Node<'_> {
         if with(PeerTrouble::Unstable).next().is_some() {
             findings.add(
                 ConditionCode::PeerUnstable,
-                format!("has seen node {} crash repeatedly", names(with(PeerTrouble::Unstable))),
+                format!("has seen node {} crash soon after a restart", names(with(PeerTrouble::Unstable))),
                 "Look for the cause in the log of that node, and in the kernel's log for a kill for lack of memory",
             );
         }
