@@ -24,6 +24,7 @@ mod filters;
 mod forgetting;
 mod global;
 mod groups;
+mod growth;
 mod joining;
 mod keys;
 mod leaving;

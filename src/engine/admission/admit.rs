@@ -24,7 +24,7 @@ use crate::engine::replication::placement::DISK_FEATURES;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::queue::capacity::Capacity;
-use crate::engine::store::{Draft, Phase, Store, Usage};
+use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
 use crate::types::extras::{BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
@@ -58,6 +58,8 @@ pub(crate) struct Terms {
     pub(crate) replicate: u16,
     /// The number of replicas that suffices while nodes are down. The others are created when nodes return.
     pub(crate) replicate_min: u16,
+    /// Whether `replicate` is the default of a small cluster, and is to rise when members join.
+    pub(crate) grows: bool,
 }
 
 /// Returns the draft of a job if it may be created now. The caller must create the job, because the draft
@@ -137,6 +139,7 @@ pub(crate) fn admit(
         retry: terms.retry,
         replicate: terms.replicate,
         replicate_min: terms.replicate_min,
+        flags: if terms.grows { JobFlags::GROWS } else { JobFlags::NONE },
         replication: job.replication,
         timeout: job.timeout,
         is_stored_locally: is_stored_locally || (needs_room && !local.nodes.is_leaving()),
@@ -239,10 +242,10 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
     let retry =
         job.retry.or(policy.retry).unwrap_or_else(|| default_retry(job.ttl.unwrap_or(policy.ttl.millis())));
     let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {
-        Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate },
+        Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate, grows: false },
         // Default to one replica, because the producer cannot know that the queue's policy is at most once.
         None if job.retry.is_none() && retry.is_zero() && source.is_none() => {
-            Terms { ttl, retry, replicate: 1, replicate_min: 1 }
+            Terms { ttl, retry, replicate: 1, replicate_min: 1, grows: false }
         }
         None => {
             let replicate = local.nodes.default_replicate();
@@ -251,11 +254,12 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
                 retry,
                 replicate,
                 replicate_min: replicate.min(local.rt.settings.default_replicate_min),
+                grows: replicate < limits::DEFAULT_REPLICATE_MAX && !retry.is_zero(),
             }
         }
     };
     if let Some(source) = source {
-        terms = derived_terms(&local.store, job, terms, policy, source);
+        terms = derived_terms(local, job, terms, policy, source);
     }
     if is_strictly_ordered(job, policy) {
         // Require a majority whatever the producer asks for, so that every quorum on the group's order
@@ -278,8 +282,8 @@ pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
 
 /// Adjusts the terms of a derived job to the delivery guarantee and the replicas of its source.
 #[cold]
-fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
-    let source = &store.jobs[source];
+fn derived_terms(local: &Local, job: &AddJob<'_>, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
+    let source = &local.store.jobs[source];
     // The delivery guarantee must match the derived ID, which inherits it from the source's ID.
     // There are two exceptions: the status check of a prepared job is delivered at least once, and a topic
     // can give a bound queue an at-most-once job.
@@ -289,10 +293,11 @@ fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy,
         true => (Span32::ZERO, 1),
         false => {
             let retry = if terms.retry.is_zero() { default_retry(terms.ttl) } else { terms.retry };
-            (retry, policy.replicate.unwrap_or(1).max(source.replicate().into()))
+            (retry, policy.replicate.unwrap_or(1).max(local.replicas_wanted(source).into()))
         }
     };
-    Terms { ttl: terms.ttl, retry, replicate, replicate_min: 1 }
+    let grows = !is_at_most_once && source.flags.contains(JobFlags::GROWS);
+    Terms { ttl: terms.ttl, retry, replicate, replicate_min: 1, grows }
 }
 
 /// Returns the creation time of a derived job. A fanned-out job keeps its source's. Other derived jobs come

@@ -343,6 +343,11 @@ impl Cluster {
         self.table.default_replicate(self.unmet_seeds().max(is_meeting_more.into()))
     }
 
+    /// Like [`Cluster::default_replicate`], but without the nodes that are yet to join.
+    pub(in crate::engine) fn default_replicate_of_members(&self) -> u8 {
+        self.table.default_replicate(0) as u8
+    }
+
     /// Checks the invariants: the cached node sets match the rows, each link has one owner, only members and
     /// handshakes have links, and no two handshakes share an address.
     pub(in crate::engine) fn audit(&self) -> Result<(), String> {

@@ -34,7 +34,7 @@ impl Local {
         JobDetails {
             id: job.id,
             state: job.state(),
-            replicate: u16::from(job.replicate()),
+            replicate: u16::from(self.replicas_wanted(job)),
             ttl: remaining_ttl,
             ctime: job.ctime,
             delay: job.delay().millis(),

@@ -16,7 +16,7 @@ use crate::engine::runtime::{Event, JobIndex, Lifecycle, Runtime};
 use crate::engine::store::membership::Membership;
 use crate::engine::store::restore::Restoring;
 use crate::engine::store::spill::Spiller;
-use crate::engine::store::{Draft, Store};
+use crate::engine::store::{Draft, Job, JobFlags, Phase, Store};
 use crate::types::ownership::{Ownership, Version};
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 use coordinators::Coordinators;
@@ -76,6 +76,26 @@ impl Local {
             draft.holders = self.nodes.references.inherit(draft.holders);
         }
         self.store.make(draft, &mut self.rt.ids)
+    }
+
+    /// Returns how many replicas a job should have now. A default number follows the size of the cluster upwards.
+    #[inline]
+    pub(crate) fn replicas_wanted(&self, job: &Job) -> u8 {
+        if job.flags.contains(JobFlags::GROWS) {
+            job.replicate().max(self.nodes.default_replicate_of_members())
+        } else {
+            job.replicate()
+        }
+    }
+
+    /// Whether fewer nodes have confirmed their replica than a job should have. Always false for an at-most-once job,
+    /// which is never replicated again.
+    #[inline]
+    pub(crate) fn lacks_replicas(&self, index: JobIndex) -> bool {
+        let job = &self.store.jobs[index];
+        job.phase != Phase::Ended
+            && !job.is_at_most_once()
+            && job.replicas().confirmed().len() < self.replicas_wanted(job).into()
     }
 
     /// Calls [`Store::follow`] with the owner's row in the node table.

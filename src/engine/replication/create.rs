@@ -86,7 +86,7 @@ impl Replicator {
         // If another node has created the same job, or has taken this one over meanwhile, this node must bid for it.
         let rival = local.store.jobs[index].is_contested().then(|| ownership_of(local, index));
         local.store.activate(index);
-        if local.store.jobs[index].lacks_replicas() {
+        if local.lacks_replicas(index) {
             self.verify_replicas_later(local, index);
         }
         match rival {

@@ -383,7 +383,7 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
 /// Returns how many replicas other nodes must have before this node removes its own.
 fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     let job = &local.store.jobs[index];
-    let wanted = u32::from(job.replicate()).max(1);
+    let wanted = u32::from(local.replicas_wanted(job)).max(1);
     if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
         return wanted;
     }

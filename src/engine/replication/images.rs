@@ -135,10 +135,15 @@ pub(super) fn image_with_reference(
 ) -> Image {
     let job = &local.store.jobs[index];
     let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
+    let mut flags = job.flags;
+    // A legacy node would write this bit to its AOF, where it has another meaning.
+    if flags.contains(JobFlags::GROWS) && !local.nodes.current().contains_all(local.nodes.linked()) {
+        flags.remove(JobFlags::GROWS);
+    }
     let fields = ImageFields {
         id: job.id,
         state: job.state() as u8,
-        flags: job.flags.to_wire() | if may_be_requeued { JobFlags::WARNS_ON_WIRE } else { 0 },
+        flags: flags.to_wire() | if may_be_requeued { JobFlags::WARNS_ON_WIRE } else { 0 },
         replicate: u16::from(job.replicate()),
         expires_at: job.expires_at(),
         ctime: job.ctime,

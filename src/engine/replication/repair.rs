@@ -113,7 +113,7 @@ fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
         return None;
     }
     let live = job.replicas().confirmed().intersection(local.nodes.trusted());
-    let missing = u32::from(job.replicate()).checked_sub(live.len()).filter(|missing| *missing > 0)?;
+    let missing = u32::from(local.replicas_wanted(job)).checked_sub(live.len()).filter(|missing| *missing > 0)?;
     // Legacy nodes know no owners, and leave repair to the holder of the highest rank.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
     let is_possible = !live.contains_all(local.nodes.reachable())
@@ -203,6 +203,7 @@ impl Replicator {
         // The first attempt relies on the unconfirmed holders, so that the job gains no more holders than it needs.
         let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
         let new_holders = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
+        local.store.raise_replicate(index, local.replicas_wanted(job));
         local.store.jobs.marks(index).set_repair_attempts(attempts + 1);
         replica_sender::add_replicas(local, index, new_holders, out);
         self.repairs.note_sent(&local.store, index);

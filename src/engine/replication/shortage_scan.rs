@@ -58,7 +58,7 @@ impl CountedNodes {
         let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
-        replicas.len() < self.max_replicas.min(job.replicate().into())
+        replicas.len() < self.max_replicas.min(local.replicas_wanted(job).into())
             // The owner counts the job. If it is not live, the holder of the highest rank does.
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,

@@ -103,14 +103,6 @@ impl Job {
         self.flags.contains(JobFlags::EXTRAS)
     }
 
-    /// Whether fewer nodes have confirmed their replica than the producer requested. Always false for an at-most-once
-    /// job, which is never replicated again.
-    pub(crate) fn lacks_replicas(&self) -> bool {
-        self.phase != Phase::Ended
-            && !self.is_at_most_once()
-            && self.replicas().confirmed().len() < u32::from(self.replicate())
-    }
-
     /// Whether a worker that got the job from this node still has an unexpired lease.
     pub(crate) fn is_leased(&self, now: UnixMillis) -> bool {
         self.phase == Phase::Leased && !self.is_at_most_once() && self.requeue_at() > now
@@ -148,9 +140,10 @@ impl Job {
             false if self.has_announcing_owner() => JobFlags::FOLLOWS_IN_FILES,
             _ => 0,
         };
-        // The low byte, in which the three bits that only the AOF uses are replaced.
+        // The low byte, in which the bits that mean something else in the AOF are replaced.
         flags.0 as u8 & !JobFlags::IN_FILES
             | role
+            | if flags.contains(JobFlags::GROWS) { JobFlags::GROWS_IN_FILES } else { 0 }
             | if self.phase.is_held() { JobFlags::HELD_IN_FILES } else { 0 }
     }
 
@@ -221,6 +214,8 @@ impl JobFlags {
     /// No worker is waiting for the job at the node that adds it. Set on the replica that is sent to the queue
     /// coordinator.
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
+    /// The job's number of replicas is the default of a cluster of one or two nodes, and rises when members join.
+    pub(crate) const GROWS: JobFlags = JobFlags(1 << 4);
     /// The job was made by a fan-out, so it stays in its queue if that turns out to be a topic.
     pub(crate) const BOUND: JobFlags = JobFlags(1 << 7);
 
@@ -245,7 +240,13 @@ impl JobFlags {
     pub(crate) const OWNED_IN_FILES: u8 = 1 << 4;
     /// In the AOF: the job is a replica whose owner announces its leases.
     pub(crate) const FOLLOWS_IN_FILES: u8 = 1 << 5;
-    const IN_FILES: u8 = JobFlags::HELD_IN_FILES | JobFlags::OWNED_IN_FILES | JobFlags::FOLLOWS_IN_FILES;
+    /// In the AOF: [`JobFlags::GROWS`]. It has the bit of `OFFERED`, which means nothing after a restart. Earlier
+    /// releases may have logged that bit, which at worst gives a job with two replicas a third.
+    const GROWS_IN_FILES: u8 = JobFlags::OFFERED.0 as u8;
+    const IN_FILES: u8 = JobFlags::HELD_IN_FILES
+        | JobFlags::OWNED_IN_FILES
+        | JobFlags::FOLLOWS_IN_FILES
+        | JobFlags::GROWS_IN_FILES;
 
     const TRIES_SHIFT: u32 = 12;
     /// The maximum value of [`JobFlags::tries`].
@@ -260,6 +261,9 @@ impl JobFlags {
     pub(crate) fn restore(&mut self, bits: u8) {
         self.0 =
             self.0 & (JobFlags::EXTRAS.0 | JobFlags::HANDED_ON.0) | u16::from(bits & !JobFlags::IN_FILES);
+        if bits & JobFlags::GROWS_IN_FILES != 0 {
+            self.insert(JobFlags::GROWS);
+        }
     }
 
     /// Encodes the flags for a message. `DELIVERED` is never sent.

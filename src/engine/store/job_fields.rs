@@ -328,6 +328,12 @@ impl JobMut<'_> {
         }
     }
 
+    pub(super) fn raise_replicate(&mut self, replicate: u8) {
+        if self.profile.replicate < replicate {
+            self.change(move |profile| profile.replicate = replicate);
+        }
+    }
+
     /// Replaces the body. The caller must update the memory accounting. A body in memory ignores the segment in the
     /// profile.
     #[inline]

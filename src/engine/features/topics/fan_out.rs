@@ -132,7 +132,7 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
             continue;
         }
         let (holders, lacks_replicas) =
-            (local.store.jobs[job].holders(), local.store.jobs[job].lacks_replicas());
+            (local.store.jobs[job].holders(), local.lacks_replicas(job));
         local.store.queue(job, Cause::First);
         if lacks_replicas {
             replicator.verify_replicas_later(local, job);

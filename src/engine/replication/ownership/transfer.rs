@@ -203,7 +203,7 @@ impl Replicator {
     ) -> bool {
         debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
         let (id, is_at_most_once) = (local.store.jobs[index].id, local.store.jobs[index].is_at_most_once());
-        let lacks_replicas = local.store.jobs[index].lacks_replicas();
+        let lacks_replicas = local.lacks_replicas(index);
         let (job, queue) = (&local.store.jobs[index], local.store.jobs[index].queue);
         // The new owner counts the job as imported, so this node counts it as added. A legacy owner counts it as added
         // itself.

@@ -44,6 +44,8 @@ pub(crate) struct Draft {
     pub(crate) replicate: u16,
     /// The number of replicas that suffices while no more nodes are available. The rest are created when nodes return.
     pub(crate) replicate_min: u16,
+    /// The job's first flags.
+    pub(crate) flags: JobFlags,
     pub(crate) replication: Replication,
     /// How long replication may take. Zero means no limit.
     pub(crate) timeout: Millis,
@@ -90,6 +92,7 @@ impl Store {
             delay: draft.delay,
             retry: draft.retry,
             replicate: u8::try_from(draft.replicate).unwrap_or(u8::MAX),
+            flags: draft.flags,
             ..NewJob::plain(id, ctime, draft.queue, draft.body)
         };
         let job = self.jobs.build(job, self.now);
@@ -125,6 +128,12 @@ impl Store {
             self.add_group_placeholders(index);
             self.reserve_memory_for(index);
         }
+    }
+
+    /// Raises a job's number of replicas. The change is not logged, since it follows from the members again after a
+    /// restart.
+    pub(crate) fn raise_replicate(&mut self, index: JobIndex, replicate: u8) {
+        self.jobs.edit(index).raise_replicate(replicate);
     }
 
     /// Makes a new job wait for its replicas. It is not delivered before it has them.
