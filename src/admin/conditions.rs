@@ -121,6 +121,8 @@ pub(crate) struct HealthFacts<'a> {
     pub(crate) under_replicated_jobs: u64,
     /// Whether `under_replicated_jobs` may be too low, because a node has just come or gone.
     pub(crate) is_counting_replicas: bool,
+    /// The retryable jobs of this node that have a single replica.
+    pub(crate) unreplicated_jobs: u64,
 }
 
 #[cfg(test)]

@@ -245,6 +245,7 @@ pub(super) const SECTIONS: [Section; 11] = [
                 "jobs with too few replicas; each counts at one node, so add up all nodes",
             ),
             ("counting_replicas", "1 while that number may be too low, just after a node has come or gone"),
+            ("unreplicated_jobs", "retryable jobs with a single replica, which would be lost with this node"),
         ],
     },
 ];

@@ -79,6 +79,11 @@ impl Monitoring<'_> {
         self.1.shortage_scan.shortage(self.0)
     }
 
+    /// How many retryable jobs would be lost with this node, because they have a single replica.
+    pub(crate) fn unreplicated_jobs(self) -> u64 {
+        self.0.store.jobs.unreplicated()
+    }
+
     /// Whether the other members have removed this node from their cluster.
     pub fn is_removed(self) -> bool {
         self.0.nodes.is_removed()

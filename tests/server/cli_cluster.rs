@@ -96,9 +96,28 @@ fn check_and_wait_count_the_jobs_that_lack_replicas_until_they_are_repaired() {
 
     servers[1].connect().run(&format!("ACKJOB {}", crate::tools::text(&filler)));
     let (code, output) = cluster(&["wait", "--wait", "60", &first]);
-    assert!(code == Some(0) && output.ends_with("One node can be taken away.\n"), "{output}");
+    assert!(code == Some(0) && output.ends_with("2 nodes are up, and every job has its replicas.\n"), "{output}");
+    assert!(output.contains("the other refuses new jobs"), "{output}");
     assert!(text(&servers[1], "INFO jobs").contains("jobs_active:5"));
     assert_eq!(cluster(&["check", &first]).0, Some(0));
+}
+
+#[test]
+fn check_and_wait_name_the_jobs_that_exist_on_one_node_only() {
+    let servers: [Server; 3] = start();
+    let (mut producer, first) = (servers[0].connect(), address(&servers[0]));
+    for options in ["", "REPLICATE 1", "REPLICATE 1 DELAY 100", "RETRY 0"] {
+        producer.run(format!("ADDJOB q x 0 {options}").trim_end());
+    }
+    created(&servers);
+    for action in [&["wait", "--wait", "60", &first][..], &["check", &first]] {
+        let (code, output) = cluster(action);
+        assert!(code == Some(0) && output.contains("2 retryable jobs exist only at"), "{output}");
+        assert!(output.contains(&format!("disque --cluster drain {first}")) && !output.contains("taken away"), "{output}");
+    }
+    producer.run("QPURGE q");
+    let (code, output) = cluster(&["wait", "--wait", "60", &first]);
+    assert!(code == Some(0) && output.ends_with("One node can be taken away.\n"), "{output}");
 }
 
 #[test]

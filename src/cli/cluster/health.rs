@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use super::node::Node;
+use crate::types::counted;
 
 /// A health problem, as the node itself describes it.
 pub(super) struct Condition<'a> {
@@ -68,6 +69,28 @@ impl Node {
 
     pub(super) fn under_replicated_jobs(&self) -> u64 {
         self.number("under_replicated_jobs")
+    }
+
+    /// Whether the node counts its retryable jobs that have a single replica. Nodes before 0.7 do not.
+    pub(super) fn counts_unreplicated_jobs(&self) -> bool {
+        self.field("unreplicated_jobs").is_some()
+    }
+
+    pub(super) fn unreplicated_jobs(&self) -> u64 {
+        self.number("unreplicated_jobs")
+    }
+
+    /// Says how many jobs would be lost with this node, and how to avoid that. Returns `None` if there are none.
+    pub(super) fn unreplicated_note(&self) -> Option<String> {
+        let jobs = self.unreplicated_jobs();
+        (jobs > 0).then(|| {
+            format!(
+                "{} only at {}. Before you take that node away: disque --cluster drain {}",
+                counted(jobs, "retryable job exists", "retryable jobs exist"),
+                self.name(),
+                self.address()
+            )
+        })
     }
 
     /// Whether [`Node::under_replicated_jobs`] may be too low, since a node has just come or gone.

@@ -32,6 +32,8 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     let mut stdout = io::stdout().lock();
     let noted = nodes.iter().flat_map(Node::conditions).filter(Condition::is_note).map(|found| found.text());
     let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes)).chain(noted);
+    // A node that is alone has nowhere to drain to.
+    let notes = notes.chain(nodes.iter().filter(|_| nodes.len() > 1).filter_map(Node::unreplicated_note));
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
         let found = json!({
@@ -43,6 +45,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
             "notes": notes.collect::<Vec<_>>(),
             "conditions": nodes.iter().flat_map(Node::conditions).map(|found| found.json()).collect::<Vec<_>>(),
             "under_replicated_jobs": nodes.iter().map(Node::under_replicated_jobs).sum::<u64>(),
+            "unreplicated_jobs": nodes.iter().map(Node::unreplicated_jobs).sum::<u64>(),
         });
         writeln!(stdout, "{found}")?;
         return Ok(if faults.is_empty() { Exit::Success } else { Exit::Refused });

@@ -40,19 +40,28 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
         })
     })?;
     let mut stdout = io::stdout();
-    for node in nodes.iter().filter(|node| !node.reports_health()) {
-        writeln!(
-            stdout,
-            "Note: {} is older than 0.6 and cannot say whether its own jobs have their replicas",
-            node.name()
-        )?;
-    }
-    writeln!(
-        stdout,
-        "{} are up, and every job has its replicas. One node can be taken away.",
-        counted(nodes.len(), "node", "nodes")
-    )?;
+    let caveats = caveats(&nodes);
+    caveats.iter().try_for_each(|caveat| writeln!(stdout, "Note: {caveat}"))?;
+    let conclusion = if caveats.is_empty() { " One node can be taken away." } else { "" };
+    writeln!(stdout, "{} are up, and every job has its replicas.{conclusion}", counted(nodes.len(), "node", "nodes"))?;
     Ok(Exit::Success)
+}
+
+/// Returns the reasons why stopping a node may do harm, although waiting longer would not change them.
+fn caveats(nodes: &[Node]) -> Vec<String> {
+    let about_node = |node: &Node| {
+        if !node.reports_health() {
+            Some(format!("{} is older than 0.6 and cannot say whether its own jobs have their replicas", node.name()))
+        } else if !node.counts_unreplicated_jobs() {
+            Some(format!("{} is older than 0.7 and cannot say whether some jobs exist only there", node.name()))
+        } else {
+            node.unreplicated_note()
+        }
+    };
+    let too_few = (nodes.len() == 2).then(|| {
+        "while one of two nodes is away, the other refuses new jobs, unless default-replicate-min is 1".to_owned()
+    });
+    nodes.iter().filter_map(about_node).chain(too_few).collect()
 }
 
 /// Returns the reason why it is not yet safe to stop a node, if there is one.

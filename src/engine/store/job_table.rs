@@ -319,6 +319,11 @@ impl JobTable {
         self.profiles.bytes()
     }
 
+    /// The number of retryable jobs that this node owns, and that have a single replica.
+    pub(crate) fn unreplicated(&self) -> u64 {
+        self.profiles.unreplicated()
+    }
+
     pub(super) fn reserved_for(&self, job: JobIndex) -> usize {
         self.extras.reserved_for(job)
     }

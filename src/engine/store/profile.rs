@@ -10,8 +10,9 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use super::lifecycle::ownership::owner_code;
 use super::pool::{Hint, Pool, Pooled, Users};
-use crate::types::{NodeSet, SegmentKey, Span32};
+use crate::types::{NodeIndex, NodeSet, SegmentKey, Span32};
 
 /// The fields of a job that do not fit into its record. `job_fields.rs` packs and unpacks them.
 ///
@@ -36,6 +37,14 @@ pub(super) struct Profile {
     pub(super) additional_deliveries: u16,
     pub(super) owner: u8,
     pub(super) replicate: u8,
+}
+
+impl Profile {
+    /// Whether this node owns the job, and the job is to be retried although it has a single replica.
+    #[inline(always)]
+    fn is_unreplicated(&self) -> bool {
+        self.replicate <= 1 && self.owner == owner_code(Some(NodeIndex::MYSELF)) && !{ self.retry }.is_zero()
+    }
 }
 
 /// A profile, with the number of spans that use it.
@@ -168,6 +177,8 @@ pub(super) struct Profiles {
     last_changed: Hint,
     last_profile: Hint,
     serial: u32,
+    /// The number of jobs whose profile [`Profile::is_unreplicated`].
+    unreplicated: u64,
 }
 
 impl Profiles {
@@ -180,7 +191,12 @@ impl Profiles {
             last_changed: none,
             last_profile: none,
             serial: 0,
+            unreplicated: 0,
         }
+    }
+
+    pub(super) fn unreplicated(&self) -> u64 {
+        self.unreplicated
     }
 
     #[inline]
@@ -231,6 +247,7 @@ impl Profiles {
     /// Counts a job that enters the table.
     #[inline(always)]
     pub(super) fn retain(&mut self, of_job: &SharedProfile) {
+        self.unreplicated = self.unreplicated.wrapping_add(of_job.is_unreplicated().into());
         if self.spans.retain(&of_job.0) {
             self.profiles.retain(&of_job.0.profile.0);
         }
@@ -239,6 +256,7 @@ impl Profiles {
     /// Uncounts a job that leaves the table.
     #[inline(always)]
     pub(super) fn release(&mut self, of_job: &SharedProfile) {
+        self.unreplicated = self.unreplicated.wrapping_sub(of_job.is_unreplicated().into());
         if self.spans.release(&of_job.0) {
             self.profiles.release(&of_job.0.profile.0);
         }
@@ -248,6 +266,7 @@ impl Profiles {
     pub(super) fn clear(&mut self) {
         self.spans.clear();
         self.profiles.clear();
+        self.unreplicated = 0;
     }
 
     /// Checks the user counts. `of_jobs` must yield the profile of each job in the table.
@@ -255,7 +274,12 @@ impl Profiles {
         &'a self,
         of_jobs: impl Iterator<Item = &'a SharedProfile>,
     ) -> Result<(), String> {
+        let mut unreplicated = 0;
+        let of_jobs = of_jobs.inspect(|of_job| unreplicated += u64::from(of_job.is_unreplicated()));
         let spans = self.spans.audit(of_jobs.map(|of_job| &*of_job.0))?;
+        if unreplicated != self.unreplicated {
+            return Err(format!("{unreplicated} jobs have one replica, but {} are counted", self.unreplicated));
+        }
         self.profiles.audit(spans.into_iter().map(|spans| &*spans.profile.0)).map(drop)
     }
 }

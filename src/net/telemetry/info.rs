@@ -124,6 +124,7 @@ impl Telemetry {
                 conditions: self.conditions.active(),
                 under_replicated_jobs: shortage.jobs,
                 is_counting_replicas: shortage.is_outdated,
+                unreplicated_jobs: engine.monitoring().unreplicated_jobs(),
             }),
         }
     }
