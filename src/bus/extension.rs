@@ -83,6 +83,8 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
             (NO_JOB, with(40, until.0, DIGEST, &digest.to_le_bytes()))
         }
         Message::PollMany { ref queue, jobs } => (NO_JOB, with(50, jobs.into(), ENDED_IN, queue)),
+        Message::AskRepaired => (NO_JOB, plain(51, 0)),
+        Message::Repaired { reached } => (NO_JOB, plain(52, reached.into())),
         _ => return None,
     })
 }
@@ -148,6 +150,8 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         50 => {
             Message::PollMany { queue: extras.get(ENDED_IN)?.to_vec().into(), jobs: number.try_into().ok()? }
         }
+        51 => Message::AskRepaired,
+        52 => Message::Repaired { reached: number.try_into().ok()? },
         _ => return None,
     })
 }
@@ -171,6 +175,8 @@ mod tests {
             Message::ProbeReply { follows_policies: true, reached: 63 },
             Message::Release { job, delay: Millis(7) },
             Message::Released { job },
+            Message::AskRepaired,
+            Message::Repaired { reached: 2 },
             Message::Shipped { queue: b"q".into(), is_partial: true },
             Message::OrderIncomplete { request: 7, cause: 2 },
             Message::Withdrawn { job, others: vec![other, JobId::from_bytes([3; 24])] },

@@ -79,6 +79,11 @@ impl Monitoring<'_> {
         self.1.shortage_scan.shortage(self.0)
     }
 
+    /// Whether this node has started without jobs, and still waits for the replicas that the members' jobs lack.
+    pub fn is_bootstrapping(self) -> bool {
+        self.1.bootstrap.is_waiting()
+    }
+
     /// How many retryable jobs would be lost with this node, because they have a single replica.
     pub(crate) fn unreplicated_jobs(self) -> u64 {
         self.0.store.jobs.unreplicated()

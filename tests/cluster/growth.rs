@@ -1,4 +1,4 @@
-//! A cluster that grows gives its jobs more replicas.
+//! A cluster that grows gives its jobs more replicas, and an empty node is ready only when it has its share.
 
 use disque::engine::{EngineSettings, Persistence};
 use disque::internals::Control;
@@ -69,4 +69,73 @@ fn a_job_that_has_moved_to_the_second_node_gets_a_third_replica() {
     grow(&mut net, 0);
     net.run(Millis(10_000));
     assert_eq!(net.holders(&job), 3);
+}
+
+/// Runs until a node that has just started has met the others and is ready. Returns how long that took.
+fn await_readiness(net: &mut Net, place: Place) -> Millis {
+    let is_ready = |net: &mut Net| {
+        let engine = &net.nodes[place].engine;
+        !engine.is_alone() && !engine.is_starting() && !engine.monitoring().is_bootstrapping()
+    };
+    net.run_until(Millis(60_000), is_ready).expect("the node becomes ready")
+}
+
+fn cluster_with_jobs(jobs: usize) -> Net {
+    let mut net = Net::cluster(3);
+    (0..jobs).for_each(|job| _ = net.add_job(job % 3, "ADDJOB q x 1000"));
+    net
+}
+
+#[test]
+fn an_empty_node_at_a_new_address_is_ready_once_it_has_its_replicas_before_the_node_timeout() {
+    for take_away in [Net::stop, Net::kill, Net::freeze] {
+        let mut net = cluster_with_jobs(60);
+        for old in 0..3 {
+            take_away(&mut net, old);
+            let new = grow(&mut net, old + 1);
+            let time = await_readiness(&mut net, new);
+            assert_eq!(net.nodes[new].engine.job_count(), 60, "replacement {old}, after {time:?}");
+            assert!(time < Millis(10_000), "replacement {old}: {time:?}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_restarts_without_an_aof_is_ready_once_it_has_its_replicas() {
+    let mut net = cluster_with_jobs(60);
+    for old in 0..3 {
+        net.kill(old);
+        let new = net.restart(old);
+        await_readiness(&mut net, new);
+        assert_eq!(net.nodes[new].engine.job_count(), 60);
+    }
+}
+
+#[test]
+fn a_further_node_is_ready_soon_if_no_job_lacks_a_replica() {
+    for jobs in [0, 30] {
+        let mut net = cluster_with_jobs(jobs);
+        let new = grow(&mut net, 0);
+        assert!(await_readiness(&mut net, new) < Millis(2000));
+    }
+}
+
+#[test]
+fn an_empty_node_that_is_too_full_for_its_replicas_becomes_ready() {
+    let mut net = cluster_with_jobs(30);
+    net.stop(0);
+    let new = grow(&mut net, 1);
+    net.set_short_of_memory(new, true);
+    await_readiness(&mut net, new);
+    assert_eq!(net.nodes[new].engine.job_count(), 0);
+}
+
+#[test]
+fn an_empty_node_among_older_nodes_is_ready_once_replicas_have_stopped_arriving() {
+    let mut net = cluster_with_jobs(30);
+    net.lose = Some(Box::new(|_, _, message| message.name() == "ASKREPAIRED"));
+    net.stop(0);
+    let new = grow(&mut net, 1);
+    await_readiness(&mut net, new);
+    assert_eq!(net.nodes[new].engine.job_count(), 30);
 }

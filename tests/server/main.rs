@@ -75,6 +75,7 @@ mod protocol;
 mod readme;
 mod releases;
 mod rolling;
+mod rollout;
 mod secret;
 mod spill;
 mod spill_faults;

@@ -433,6 +433,13 @@ messages! {
         /// How many other nodes the sender reaches.
         reached: u32,
     } = "PROBEREPLY", EXTENSIONS, Immediate;
+    /// A node that has started without jobs asks for REPAIRED.
+    AskRepaired = "ASKREPAIRED", EXTENSIONS, Immediate;
+    /// Answers ASKREPAIRED, once none of the sender's jobs lacks a replica that some node could take.
+    Repaired {
+        /// How many other nodes answer the sender.
+        reached: u32,
+    } = "REPAIRED", EXTENSIONS, Immediate;
     /// These members have not answered the sender for the takeover timeout. Replaces its earlier list.
     Silent {
         /// The members.

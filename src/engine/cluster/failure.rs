@@ -87,29 +87,33 @@ impl Cluster {
         if self.should_close_link(node, step) {
             self.close_link(node, step);
         }
-
         if is_newly_suspected {
-            self.table.update(node, |row| row.pfail = true);
-            self.mark_away(node, step.now);
-            let row = &self.table[node];
-            let silence = row.away_since.map_or(timeout, |since| step.now.since(since));
-            tracing::warn!(
-                "node {} does not answer since {}{}",
-                row.name(),
-                seconds(silence),
-                self.refusal_log_suffix()
-            );
-            self.seeds.retry_soon(step.now);
-            self.events.push(Event::Suspected(node));
-            self.fail_if_majority_agrees(node, step);
-            if self.table[node].pfail {
-                // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
-                self.table
-                    .linked()
-                    .without(NodeSet::only(node))
-                    .iter()
-                    .for_each(|other| self.ping(other, step));
-            }
+            self.suspect(node, step);
+        }
+    }
+
+    /// Marks a member as suspected, and lets the others know.
+    pub(super) fn suspect(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        self.table.update(node, |row| row.pfail = true);
+        self.mark_away(node, step.now);
+        let row = &self.table[node];
+        let silence = row.away_since.map_or(step.settings.node_timeout, |since| step.now.since(since));
+        tracing::warn!(
+            "node {} does not answer since {}{}",
+            row.name(),
+            seconds(silence),
+            self.refusal_log_suffix()
+        );
+        self.seeds.retry_soon(step.now);
+        self.events.push(Event::Suspected(node));
+        self.fail_if_majority_agrees(node, step);
+        if self.table[node].pfail {
+            // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
+            self.table
+                .linked()
+                .without(NodeSet::only(node))
+                .iter()
+                .for_each(|other| self.ping(other, step));
         }
     }
 

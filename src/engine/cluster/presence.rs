@@ -133,6 +133,27 @@ impl Cluster {
         self.table.get(node).is_some_and(|row| row.answers() && !row.pfail && !row.fail)
     }
 
+    /// Finds out which members are left now that `newcomer` has arrived, since it may have replaced one. Suspects
+    /// those that are gone, without waiting for the node timeout, and pings those that have not answered since.
+    ///
+    /// Returns whether every member has either answered or is suspected.
+    pub(in crate::engine) fn take_roll_call(&mut self, newcomer: NodeIndex, step: &mut StepContext<'_>) -> bool {
+        let since = self.table[newcomer].link.map_or(step.now, |link| link.opened);
+        let mut is_complete = true;
+        for node in self.table.trusted().iter() {
+            let row = &self.table[node];
+            if node != newcomer && self.is_gone(node, step.now) {
+                self.suspect(node, step);
+            } else if !row.answers() || row.pong_received.is_none_or(|pong| pong < since) {
+                is_complete = false;
+                if row.ping_sent.is_none() {
+                    self.ping(node, step);
+                }
+            }
+        }
+        is_complete
+    }
+
     /// Pings `nodes` at least once per `interval` from now on. Replaces the set of the previous call.
     pub(in crate::engine) fn watch_closely(&mut self, nodes: NodeSet, interval: Millis) {
         self.watched = (nodes, interval);

@@ -25,6 +25,7 @@ impl Replicator {
                 self.body_requests.send_postponed(local, node, out);
                 self.repeat_bids(local, node, out);
                 self.on_link_answered(local, node, out);
+                self.bootstrap.member_answers(local);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(&mut local.store, node),
             Lifecycle::NodeSuspected(node) => self.peer_has_failed(&mut local.store, node),
@@ -53,6 +54,7 @@ impl Replicator {
                     local.nodes.begin_restart_hold(local.store.now);
                 }
                 self.takeovers.restored(&mut local.store);
+                self.bootstrap.restored(local);
                 if local.nodes.is_leaving() {
                     self.begin_drain(&mut local.store);
                 }
@@ -101,6 +103,7 @@ impl Replicator {
             self.resync.next_deadline(),
             self.repairs.next_deadline(),
             self.shortage_scan.next_deadline(),
+            self.bootstrap.next_deadline(),
             local.nodes.references.next_check(),
             self.drain.next_deadline(has_jobs),
             self.sequencer.next_deadline(),
@@ -124,6 +127,7 @@ impl Replicator {
         self.continue_resync(local, out);
         self.shortage_scan.advance(local, was_resyncing);
         self.continue_repairs(local, out);
+        self.bootstrap.advance(local, out);
         self.continue_drain(local, out);
         self.ask_for_clocks(local, out);
         self.batch_parts.expire(&mut local.store);

@@ -36,8 +36,8 @@
 //! 2. Ending it: `ends/`, then `cancel.rs`, `outcome.rs` and `responsibility.rs`.
 //! 3. Changing its owner: `ownership/`.
 //! 4. Replacing it by a successor: `handoff.rs`.
-//! 5. Restoring lost replicas: `repair.rs`, `resync.rs`, `recovery.rs`, `unreadable.rs`, `corrupt.rs` and
-//!    `shortage_scan.rs`.
+//! 5. Restoring lost replicas: `repair.rs`, `resync.rs`, `recovery.rs`, `unreadable.rs`, `corrupt.rs`,
+//!    `shortage_scan.rs` and `bootstrap.rs`.
 //! 6. Leaving the cluster: `drain.rs` and `outcome_transfer.rs`.
 //! 7. Variants of adding: `batch.rs` and `batch_parts.rs` for ADDJOBS, `sequence.rs` and `quorum.rs` for ordered
 //!    groups, and the optimizations in `offers.rs` and `body_reference.rs`.
@@ -49,6 +49,7 @@
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod body_reference;
+mod bootstrap;
 pub(crate) mod cancel;
 pub(crate) mod corrupt;
 pub(crate) mod create;
@@ -82,6 +83,7 @@ pub(crate) mod unreadable;
 
 use batch::Batches;
 use batch_parts::BatchParts;
+use bootstrap::Bootstrap;
 use drain::Drain;
 use ends::numbering::Numbering;
 use outcome_transfer::OutcomeTransfer;
@@ -108,6 +110,7 @@ pub(crate) struct Replicator {
     sequencer: Sequencer,
     repairs: Repairs,
     pub(super) shortage_scan: ShortageScan,
+    pub(super) bootstrap: Bootstrap,
     resync: Resync,
     recovery: Recovery,
     body_requests: BodyRequests,

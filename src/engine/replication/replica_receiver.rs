@@ -87,6 +87,7 @@ impl Replicator {
             // The image refers to the body of another job, which is not available here.
             None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
+                self.bootstrap.replica_arrived(image.ctime, local.store.now);
                 let others = local.rows_of(&image.nodes);
                 let index = self.keep_replica(local, sender, image, name, others);
                 self.add_earlier_receivers(local, index);

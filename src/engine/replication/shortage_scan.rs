@@ -1,10 +1,11 @@
-//! Counts the jobs that have fewer replicas than requested, for monitoring. No decision of the engine depends on it.
+//! Counts the jobs that have fewer replicas than requested, for monitoring and for `bootstrap.rs`.
 //!
 //! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a
 //! node has come or gone, when repair finds such a job, and again for as long as there are any. A healthy cluster runs
 //! none.
 
 use super::responsibility::is_first_of;
+use crate::bus::Features;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase};
@@ -50,20 +51,21 @@ impl CountedNodes {
         }
     }
 
-    /// Whether a job has too few replicas, and this node is the one that counts it.
-    fn counts(self, local: &Local, job: &Job) -> bool {
+    /// Returns the nodes with a replica of a job, if they are too few and this node is the one that counts the job.
+    fn too_few_replicas(self, local: &Local, job: &Job) -> Option<NodeSet> {
         if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
-            return false;
+            return None;
         }
         let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
-        replicas.len() < self.max_replicas.min(local.replicas_wanted(job).into())
+        let is_counted = replicas.len() < self.max_replicas.min(local.replicas_wanted(job).into())
             // The owner counts the job. If it is not live, the holder of the highest rank does.
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,
                 None => is_first_of(local, replicas, job.id),
-            }
+            };
+        is_counted.then_some(replicas)
     }
 }
 
@@ -75,6 +77,9 @@ pub(crate) struct ShortageScan {
     scan: JobScan,
     /// The count of the running scan so far.
     found: u64,
+    /// Whether the running scan, and the last one, have found a job whose missing replica some node could take.
+    found_repairable: bool,
+    has_repairable: bool,
     /// Whether another scan must follow the running one.
     is_requested: bool,
     next_at: Option<UnixMillis>,
@@ -96,6 +101,12 @@ impl ShortageScan {
         }
     }
 
+    /// Whether the last scan is up to date, and has found no job whose missing replica some node could take.
+    pub(super) fn finds_nothing_to_repair(&self, local: &Local) -> bool {
+        let shortage = self.shortage(local);
+        !shortage.is_outdated && (shortage.jobs == 0 || !self.has_repairable)
+    }
+
     /// Scans the next batch if it is due. While `is_resyncing`, holders may still turn out to lack their replicas
     /// (`resync.rs`), so the scan starts again.
     pub(super) fn advance(&mut self, local: &mut Local, is_resyncing: bool) {
@@ -113,23 +124,30 @@ impl ShortageScan {
         }
         if !self.scan.is_running() {
             (self.scan, self.found, self.is_requested) = (JobScan::START, 0, false);
+            self.found_repairable = false;
         }
         let slots = local.store.agenda.scan_slots.take();
+        let takers =
+            local.nodes.reachable().intersection(nodes.live).without(local.nodes.members_with(Features::FULL));
         self.scan.visit(&local.store.jobs, slots, |_, job| {
-            self.found += u64::from(nodes.counts(local, job));
+            if let Some(replicas) = nodes.too_few_replicas(local, job) {
+                self.found += 1;
+                self.found_repairable |= !replicas.contains_all(takers);
+            }
             true
         });
         self.next_at = if self.scan.is_running() {
             Some(now + BATCH_INTERVAL)
         } else {
             self.last = ReplicaShortage { jobs: self.found, is_outdated: false };
+            self.has_repairable = self.found_repairable;
             (self.found > 0 || self.is_requested).then_some(now + SCAN_DELAY)
         };
     }
 
     /// Requests a scan if this job has too few replicas and none is requested yet.
     pub(super) fn request_if_short(&mut self, local: &mut Local, index: JobIndex) {
-        if !self.is_requested && CountedNodes::of(local).counts(local, &local.store.jobs[index]) {
+        if !self.is_requested && CountedNodes::of(local).too_few_replicas(local, &local.store.jobs[index]).is_some() {
             self.is_requested = true;
             local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_DELAY));
         }

@@ -197,6 +197,12 @@ impl Engine {
             Message::Silent { nodes: silent } => {
                 self.in_cluster(out, |nodes, step| nodes.silent_message(sender, &silent, step))
             }
+            Message::AskRepaired => {
+                // The replicas of a member that has vanished count until it is suspected.
+                if local.store.jobs.len() == 0 || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step)) {
+                    self.replicator.ask_repaired_message(&mut self.local, sender, out);
+                }
+            }
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, step| nodes.forget_non_member(node, step))
             }

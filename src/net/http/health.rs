@@ -20,6 +20,8 @@ pub(in crate::net) struct Readiness {
     refused: bool,
     /// The node has not yet caught up with the other nodes after starting.
     starting: bool,
+    /// The node has started without jobs, and has not received all its replicas yet.
+    bootstrapping: bool,
     /// The node is new, and has not reached any of its seeds.
     lacks_seeds: bool,
     /// ADDJOB answers NOREPL, unless it asks for fewer replicas than the default.
@@ -73,6 +75,7 @@ impl Readiness {
             leaving: engine.is_leaving(),
             refused: engine.cluster_info().refused,
             starting: is_starting,
+            bootstrapping: engine.monitoring().is_bootstrapping(),
             lacks_seeds: engine.monitoring().lacks_seeds(),
             lacks_nodes: engine.monitoring().lacks_nodes(),
             paused: connections.paused_until().map(|until| until.since(connections.now())),
@@ -98,6 +101,9 @@ fn why_not_ready(readiness: &Readiness) -> String {
     }
     if readiness.starting {
         why.push_str("catching up with the other nodes\n");
+    }
+    if readiness.bootstrapping {
+        why.push_str("waiting for the replicas that the other nodes' jobs lack\n");
     }
     if readiness.lacks_seeds {
         why.push_str("no other node of cluster-seeds has answered yet\n");
@@ -135,6 +141,7 @@ mod tests {
             leaving: true,
             refused: true,
             starting: true,
+            bootstrapping: true,
             lacks_seeds: true,
             lacks_nodes: true,
             paused: Some(Millis(1500)),
@@ -146,7 +153,8 @@ mod tests {
             why_not_ready(&all),
             "loading the append-only file: 4 of 10 bytes\nleaving the cluster\n\
              no other node accepts this one as a member of the cluster; the log says why\n\
-             catching up with the other nodes\nno other node of cluster-seeds has answered yet\n\
+             catching up with the other nodes\nwaiting for the replicas that the other nodes' jobs lack\n\
+             no other node of cluster-seeds has answered yet\n\
              clients are paused for 2 more seconds; CLIENT UNPAUSE ends it\n\
              the append-only file cannot be written: disk full\n\
              out of memory: more than 95% of maxmemory is in use\n"
