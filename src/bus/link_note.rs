@@ -18,6 +18,8 @@ pub(crate) enum LinkNote<'a> {
     TlsPort(u16),
     /// The sender closes the link because the process that had the receiver's node ID may still be alive.
     Unconfirmed,
+    /// The sender closes the link because it is in protected mode, and was not told to meet the receiver.
+    Uninvited,
 }
 
 impl<'a> LinkNote<'a> {
@@ -34,6 +36,7 @@ impl<'a> LinkNote<'a> {
             kind::DUPLICATEID => Some(LinkNote::DuplicateId),
             kind::TLSPORT => Some(LinkNote::TlsPort(u16::from_le_bytes(*payload.first_chunk()?))),
             kind::UNCONFIRMED => Some(LinkNote::Unconfirmed),
+            kind::UNINVITED => Some(LinkNote::Uninvited),
             _ => None,
         }
     }
@@ -49,6 +52,7 @@ impl<'a> LinkNote<'a> {
                 put_with_length(kind::TLSPORT, out, |out| out.extend_from_slice(&port.to_le_bytes()))
             }
             LinkNote::Unconfirmed => put_with_length(kind::UNCONFIRMED, out, |_| {}),
+            LinkNote::Uninvited => put_with_length(kind::UNINVITED, out, |_| {}),
         }
     }
 }
@@ -69,6 +73,7 @@ mod tests {
             LinkNote::DuplicateId,
             LinkNote::TlsPort(7712),
             LinkNote::Unconfirmed,
+            LinkNote::Uninvited,
         ] {
             let mut writer = FrameWriter::new();
             for peer in [None, Some(Features::BATCH)] {

@@ -71,7 +71,8 @@ parameters! {
     }
 
     "Access" {
-        /// Refuse remote clients while neither a password nor bind is set.
+        /// Refuse remote clients while neither a password nor bind is set. Without a cluster-secret, also refuse
+        /// remote nodes that are no members, unless CLUSTER MEET or cluster-seeds has named them here.
         /// Disable it only if something else restricts access, such as a container network.
         ProtectedMode = "protected-mode", protected_mode: bool = true, AtRunTime;
 

@@ -24,6 +24,8 @@ pub(crate) enum LogTopic {
     RefusedAsDuplicate,
     Unconfirmed,
     RefusedAsUnconfirmed,
+    Uninvited,
+    RefusedAsUninvited,
     SegmentNotWritten,
     Unreadable,
     Distrusted,

@@ -71,6 +71,7 @@ mod peers;
 mod policies;
 mod pressure;
 mod progress;
+mod protected_bus;
 mod protocol;
 mod readme;
 mod releases;

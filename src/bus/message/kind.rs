@@ -66,3 +66,4 @@ pub(in crate::bus) const HOSTNAME: u16 = 120;
 pub(in crate::bus) const DUPLICATEID: u16 = 121;
 pub(in crate::bus) const TLSPORT: u16 = 122;
 pub(in crate::bus) const UNCONFIRMED: u16 = 123;
+pub(in crate::bus) const UNINVITED: u16 = 124;

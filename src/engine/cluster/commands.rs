@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use super::handshake::Origin;
+use super::invitations::Invitations;
 use super::node_table::{Address, Node, Standing};
 use super::seeds::Seeds;
 use super::{Cluster, Event, StepContext};
@@ -22,6 +23,7 @@ impl Cluster {
         step: &mut StepContext<'_>,
     ) -> Result<(), Refusal> {
         let Some(address) = Address::new(ip, port, Some(bus_port)) else { return Ok(()) };
+        self.invitations.add(address.ip);
         self.invite(address, Origin::Operator, step)
     }
 
@@ -94,7 +96,7 @@ impl Cluster {
             self.table.remove(node);
         }
         self.forgotten.clear();
-        self.seeds = Seeds::none();
+        (self.seeds, self.invitations) = (Seeds::none(), Invitations::default());
         self.review_lag(step);
         self.review_acceptance(step);
         if let Some(me) = me {

@@ -20,6 +20,7 @@ mod failure;
 mod forgotten_nodes;
 mod gossip;
 mod handshake;
+mod invitations;
 mod lag;
 mod links;
 mod node_table;
@@ -89,6 +90,7 @@ pub(in crate::engine) struct Cluster {
     pub(in crate::engine) references: NodeReferences,
     handshakes: Vec<Handshake>,
     seeds: Seeds,
+    invitations: invitations::Invitations,
     forgotten: Forgotten,
     unmet: unmet::Unmet,
     acceptance: acceptance::Acceptance,
@@ -164,6 +166,7 @@ impl Cluster {
             references: NodeReferences::default(),
             handshakes: Vec::new(),
             seeds: Seeds::of_last_run(myself, is_new, now),
+            invitations: invitations::Invitations::default(),
             forgotten: Forgotten::new(&conf.forgotten, now),
             unmet: unmet::Unmet::default(),
             acceptance: acceptance::Acceptance::default(),

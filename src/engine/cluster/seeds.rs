@@ -9,7 +9,7 @@
 //! that it is to join.
 
 use rand::Rng as _;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::handshake::Origin;
 use super::node_table::Address;
@@ -90,6 +90,10 @@ impl Seeds {
     /// Returns this node's address in its previous run.
     pub(super) fn former(&self) -> Option<Address> {
         self.former.map(|seed| seed.address)
+    }
+
+    pub(super) fn has_ip(&self, ip: IpAddr) -> bool {
+        self.list.iter().any(|seed| seed.address.ip == ip)
     }
 
     /// Returns when the seeds are next tried.

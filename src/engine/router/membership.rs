@@ -1,13 +1,16 @@
 //! Connects the membership layer (`cluster/`) to the rest of the engine. Link changes and CLUSTER commands go
 //! into that layer, and its events about nodes are passed on to the components that handle jobs.
 
+use std::net::IpAddr;
+
 use rand::Rng as _;
 
+use crate::bus::internal::Message;
 use crate::bus::{Features, Header};
 use crate::engine::api::reply::ClusterInfo;
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
-use crate::engine::cluster::{self, Cluster, StepContext};
+use crate::engine::cluster::{self, Cluster, Heartbeat, StepContext};
 use crate::engine::internal::Engine;
 use crate::engine::replication::replica_receiver::has_capacity_for_replicas;
 use crate::engine::runtime::Lifecycle;
@@ -113,6 +116,17 @@ impl Engine {
             if has_capacity_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
         let union = features.and(space).and(self.local.nodes.reasons_not_to_coordinate());
         self.local.nodes.header(&self.local.rt.settings, union)
+    }
+
+    /// Whether this is a PING or MEET from a node that is no member, and that this node was not told to meet. Other
+    /// messages of non-members have no effect.
+    pub(crate) fn is_uninvited(&self, from: IpAddr, header: &Header, message: &Message<'_>) -> bool {
+        let heartbeat = match message {
+            Message::Ping { .. } => Heartbeat::Ping,
+            Message::Meet { .. } => Heartbeat::Meet,
+            _ => return false,
+        };
+        !self.local.nodes.expects(header, heartbeat, from, self.local.store.now)
     }
 
     /// Returns the fields of CLUSTER INFO.

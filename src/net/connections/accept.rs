@@ -62,8 +62,7 @@ impl Connections {
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
             return None;
         }
-        let is_protected = self.is_local_only || (!self.demands_login && config.refuses_other_machines());
-        if is_protected && stream.is_from_outside() {
+        if (self.is_local_only || self.is_protected(config)) && stream.is_from_outside() {
             traffic.count_rejected();
             self.deny(stream, &peer);
             return None;

@@ -493,6 +493,11 @@ impl Connections {
         self.demands_login = demands_login;
     }
 
+    /// Whether protected mode is in force because nothing restricts access: no password, user or `bind`.
+    pub(in crate::net) fn is_protected(&self, config: &Configuration) -> bool {
+        !self.demands_login && config.refuses_other_machines()
+    }
+
     pub(in crate::net) fn set_local_only(&mut self, is_local_only: bool) {
         self.is_local_only = is_local_only;
     }

@@ -20,6 +20,7 @@ mod encryption;
 mod link;
 mod members;
 mod owners;
+mod protected_mode;
 mod receive;
 mod seeds;
 mod send;

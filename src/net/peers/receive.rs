@@ -278,6 +278,15 @@ impl Peers {
                     );
                 }
             }
+            LinkNote::Uninvited => {
+                if let Some(unsaid) = self.log.due(LogTopic::RefusedAsUninvited, cx.now) {
+                    tracing::warn!(
+                        by = %link.address(), unsaid,
+                        "another node refuses this one, since it is in protected mode; run CLUSTER MEET with this node's \
+                         address there too, or give all nodes a cluster-secret"
+                    );
+                }
+            }
             LinkNote::DuplicateId => {
                 if let Some(unsaid) = self.log.due(LogTopic::RefusedAsDuplicate, cx.now) {
                     tracing::error!(

@@ -395,13 +395,14 @@ impl Server {
                 Ok(message) => {
                     self.deliver_notices(&header, &mut notices);
                     self.peers.count_message();
+                    let cx = LinkContext::new(&self.reactor, &self.config);
+                    if self.connections.is_protected(&self.config)
+                        && self.peers.refuse_uninvited((slot, via), (&header, &message), &self.engine, cx)
+                    {
+                        break;
+                    }
                     if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
-                        && !self.peers.take_pong(
-                            slot,
-                            &header,
-                            frame,
-                            LinkContext::new(&self.reactor, &self.config),
-                        )
+                        && !self.peers.take_pong(slot, &header, frame, cx)
                     {
                         break;
                     }
