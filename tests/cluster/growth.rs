@@ -34,7 +34,8 @@ fn a_default_number_of_replicas_rises_to_three_as_members_join() {
 fn a_requested_number_of_replicas_stays() {
     let mut net = Net::of(1);
     net.say(0, "QCONF SET single replicate 1");
-    let jobs = ["ADDJOB q x 0 REPLICATE 1", "ADDJOB single x 0", "ADDJOB q x 0 RETRY 0"].map(|add| net.add_job(0, add));
+    let jobs = ["ADDJOB q x 0 REPLICATE 1", "ADDJOB single x 0", "ADDJOB q x 0 RETRY 0"]
+        .map(|add| net.add_job(0, add));
     grow(&mut net, 0);
     grow(&mut net, 0);
     net.run(Millis(10_000));
@@ -48,7 +49,9 @@ fn jobs_of_every_origin_get_their_replicas_also_after_a_restart() {
     net.say(0, "QBIND news reader");
     let failing = net.add_job(0, "ADDJOB failing x 0");
     net.say(0, &format!("NACK {failing} DEAD"));
-    for command in ["ADDJOB news x 0", "ADDJOB q x 0 DELAY 600", "ADDJOB q x 0 DEDUP k", "ADDJOB q x 0 GROUP g"] {
+    for command in
+        ["ADDJOB news x 0", "ADDJOB q x 0 DELAY 600", "ADDJOB q x 0 DEDUP k", "ADDJOB q x 0 GROUP g"]
+    {
         net.add_job(0, command);
     }
     net.add_job(0, "ADDJOB leased x 0");

@@ -96,7 +96,10 @@ fn check_and_wait_count_the_jobs_that_lack_replicas_until_they_are_repaired() {
 
     servers[1].connect().run(&format!("ACKJOB {}", crate::tools::text(&filler)));
     let (code, output) = cluster(&["wait", "--wait", "60", &first]);
-    assert!(code == Some(0) && output.ends_with("2 nodes are up, and every job has its replicas.\n"), "{output}");
+    assert!(
+        code == Some(0) && output.ends_with("2 nodes are up, and every job has its replicas.\n"),
+        "{output}"
+    );
     assert!(output.contains("the other refuses new jobs"), "{output}");
     assert!(text(&servers[1], "INFO jobs").contains("jobs_active:5"));
     assert_eq!(cluster(&["check", &first]).0, Some(0));
@@ -113,7 +116,10 @@ fn check_and_wait_name_the_jobs_that_exist_on_one_node_only() {
     for action in [&["wait", "--wait", "60", &first][..], &["check", &first]] {
         let (code, output) = cluster(action);
         assert!(code == Some(0) && output.contains("2 retryable jobs exist only at"), "{output}");
-        assert!(output.contains(&format!("disque --cluster drain {first}")) && !output.contains("taken away"), "{output}");
+        assert!(
+            output.contains(&format!("disque --cluster drain {first}")) && !output.contains("taken away"),
+            "{output}"
+        );
     }
     producer.run("QPURGE q");
     let (code, output) = cluster(&["wait", "--wait", "60", &first]);

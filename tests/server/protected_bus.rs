@@ -85,7 +85,9 @@ fn a_remote_node_joins_a_default_server_only_after_that_was_told_to_meet_it() {
     drop(server);
     let server = launch_at(port, dir.path(), &words(&format!("--port {port}")), b"").expect("it starts");
     let mut producer = server.connect();
-    wait_until("jobs are replicated", || matches!(producer.run("ADDJOB q x 1000 REPLICATE 2"), Value::Status(_)));
+    wait_until("jobs are replicated", || {
+        matches!(producer.run("ADDJOB q x 1000 REPLICATE 2"), Value::Status(_))
+    });
 }
 
 #[test]
@@ -96,7 +98,9 @@ fn nodes_join_as_before_on_one_machine_and_with_a_seed_a_secret_a_password_or_bi
     let secret = "--cluster-secret 0123456789abcdef0123456789abcdef";
     // Nothing listens at this seed, so only the remote node's own link can make it a member.
     let seed = format!("--cluster-seeds {THERE}:{}", free_port());
-    for (own, shared) in [(&*seed, ""), ("", secret), ("--requirepass x", ""), ("--bind *", ""), ("--protected-mode no", "")] {
+    for (own, shared) in
+        [(&*seed, ""), ("", secret), ("--requirepass x", ""), ("--bind *", ""), ("--protected-mode no", "")]
+    {
         let (mut first, mut remote) = (Node::start(&format!("{own} {shared}")), Node::remote(shared));
         first.operator.run("AUTH x");
         remote.meet(HERE, &first);

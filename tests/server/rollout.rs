@@ -11,7 +11,12 @@ const JOBS: usize = 700;
 
 /// Starts an empty node at a new address, and waits until it is ready.
 fn join(member: &Http) -> Http {
-    let node = Http::start(&["--appendonly", "yes", "--cluster-seeds", &format!("127.0.0.1:{}", member.server.port)]);
+    let node = Http::start(&[
+        "--appendonly",
+        "yes",
+        "--cluster-seeds",
+        &format!("127.0.0.1:{}", member.server.port),
+    ]);
     wait_until("the new node is ready", || node.get("/health/ready?exclude=memory").code == 200);
     node
 }
@@ -20,7 +25,8 @@ fn join(member: &Http) -> Http {
 fn jobs_of_a_single_node_survive_its_growth_and_the_replacement_of_every_node() {
     let mut nodes = vec![Http::start(&["--appendonly", "yes"])];
     let mut producer = nodes[0].server.connect();
-    let added: BTreeSet<String> = (0..JOBS).map(|job| text(&producer.run(&format!("ADDJOB q {job} 0")))).collect();
+    let added: BTreeSet<String> =
+        (0..JOBS).map(|job| text(&producer.run(&format!("ADDJOB q {job} 0")))).collect();
     for _ in 0..2 {
         nodes.push(join(&nodes[0]));
     }
@@ -33,7 +39,9 @@ fn jobs_of_a_single_node_survive_its_growth_and_the_replacement_of_every_node() 
     }
     let (mut worker, mut done) = (nodes[0].server.connect(), BTreeSet::new());
     while done.len() < JOBS {
-        let Value::Array(jobs) = worker.run("GETJOB TIMEOUT 15000 FROM q") else { panic!("{} jobs came", done.len()) };
+        let Value::Array(jobs) = worker.run("GETJOB TIMEOUT 15000 FROM q") else {
+            panic!("{} jobs came", done.len())
+        };
         let Value::Array(job) = &jobs[0] else { panic!("no job: {jobs:?}") };
         assert_eq!(worker.run(&format!("ACKJOB {}", text(&job[1]))), Value::Int(1));
         done.insert(text(&job[1]));

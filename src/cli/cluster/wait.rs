@@ -43,7 +43,11 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
     let caveats = caveats(&nodes);
     caveats.iter().try_for_each(|caveat| writeln!(stdout, "Note: {caveat}"))?;
     let conclusion = if caveats.is_empty() { " One node can be taken away." } else { "" };
-    writeln!(stdout, "{} are up, and every job has its replicas.{conclusion}", counted(nodes.len(), "node", "nodes"))?;
+    writeln!(
+        stdout,
+        "{} are up, and every job has its replicas.{conclusion}",
+        counted(nodes.len(), "node", "nodes")
+    )?;
     Ok(Exit::Success)
 }
 
@@ -51,15 +55,22 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
 fn caveats(nodes: &[Node]) -> Vec<String> {
     let about_node = |node: &Node| {
         if !node.reports_health() {
-            Some(format!("{} is older than 0.6 and cannot say whether its own jobs have their replicas", node.name()))
+            Some(format!(
+                "{} is older than 0.6 and cannot say whether its own jobs have their replicas",
+                node.name()
+            ))
         } else if !node.counts_unreplicated_jobs() {
-            Some(format!("{} is older than 0.7 and cannot say whether some jobs exist only there", node.name()))
+            Some(format!(
+                "{} is older than 0.7 and cannot say whether some jobs exist only there",
+                node.name()
+            ))
         } else {
             node.unreplicated_note()
         }
     };
     let too_few = (nodes.len() == 2).then(|| {
-        "while one of two nodes is away, the other refuses new jobs, unless default-replicate-min is 1".to_owned()
+        "while one of two nodes is away, the other refuses new jobs, unless default-replicate-min is 1"
+            .to_owned()
     });
     nodes.iter().filter_map(about_node).chain(too_few).collect()
 }

@@ -109,11 +109,7 @@ impl Cluster {
         self.fail_if_majority_agrees(node, step);
         if self.table[node].pfail {
             // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
-            self.table
-                .linked()
-                .without(NodeSet::only(node))
-                .iter()
-                .for_each(|other| self.ping(other, step));
+            self.table.linked().without(NodeSet::only(node)).iter().for_each(|other| self.ping(other, step));
         }
     }
 

@@ -25,11 +25,20 @@ impl Invitations {
 impl Cluster {
     /// Whether the sender of a heartbeat from the address `from` is a member, or at an address that CLUSTER MEET, a
     /// seed or a member has named. A forgotten node may still ping, because the answer says that it was removed.
-    pub(in crate::engine) fn expects(&self, header: &Header, heartbeat: Heartbeat, from: IpAddr, now: UnixMillis) -> bool {
+    pub(in crate::engine) fn expects(
+        &self,
+        header: &Header,
+        heartbeat: Heartbeat,
+        from: IpAddr,
+        now: UnixMillis,
+    ) -> bool {
         let is_named = |ip: IpAddr| {
             self.invitations.0.contains(&ip)
                 || self.seeds.has_ip(ip)
-                || self.handshakes.iter().any(|other| other.address.ip == ip && other.origin == Origin::Gossip)
+                || self
+                    .handshakes
+                    .iter()
+                    .any(|other| other.address.ip == ip && other.origin == Origin::Gossip)
         };
         self.table.find_member(&header.sender).is_some()
             || (heartbeat == Heartbeat::Ping && self.forgotten.contains(&header.sender, now))

@@ -137,7 +137,11 @@ impl Cluster {
     /// those that are gone, without waiting for the node timeout, and pings those that have not answered since.
     ///
     /// Returns whether every member has either answered or is suspected.
-    pub(in crate::engine) fn take_roll_call(&mut self, newcomer: NodeIndex, step: &mut StepContext<'_>) -> bool {
+    pub(in crate::engine) fn take_roll_call(
+        &mut self,
+        newcomer: NodeIndex,
+        step: &mut StepContext<'_>,
+    ) -> bool {
         let since = self.table[newcomer].link.map_or(step.now, |link| link.opened);
         let mut is_complete = true;
         for node in self.table.trusted().iter() {

@@ -68,7 +68,13 @@ impl Bootstrap {
         } else {
             local.store.agenda.work_by(now);
             let repaired = NodeSet::EMPTY;
-            Bootstrap::Waiting(Wait { began: now, progress_at: now, ask_at: now, repaired, reached_by_peers: 0 })
+            Bootstrap::Waiting(Wait {
+                began: now,
+                progress_at: now,
+                ask_at: now,
+                repaired,
+                reached_by_peers: 0,
+            })
         };
     }
 
@@ -129,7 +135,11 @@ impl Replicator {
     pub(crate) fn ask_repaired_message(&self, local: &mut Local, sender: NodeIndex, out: &mut Effects) {
         if !self.resync.follows_node_change() && self.shortage_scan.finds_nothing_to_repair(local) {
             let answering = local.nodes.members().filter(|node| local.nodes.is_answering(node));
-            local.nodes.send_if_supported(NodeSet::only(sender), &Message::Repaired { reached: answering.len() }, out);
+            local.nodes.send_if_supported(
+                NodeSet::only(sender),
+                &Message::Repaired { reached: answering.len() },
+                out,
+            );
         }
     }
 }

@@ -127,8 +127,11 @@ impl ShortageScan {
             self.found_repairable = false;
         }
         let slots = local.store.agenda.scan_slots.take();
-        let takers =
-            local.nodes.reachable().intersection(nodes.live).without(local.nodes.members_with(Features::FULL));
+        let takers = local
+            .nodes
+            .reachable()
+            .intersection(nodes.live)
+            .without(local.nodes.members_with(Features::FULL));
         self.scan.visit(&local.store.jobs, slots, |_, job| {
             if let Some(replicas) = nodes.too_few_replicas(local, job) {
                 self.found += 1;
@@ -147,7 +150,9 @@ impl ShortageScan {
 
     /// Requests a scan if this job has too few replicas and none is requested yet.
     pub(super) fn request_if_short(&mut self, local: &mut Local, index: JobIndex) {
-        if !self.is_requested && CountedNodes::of(local).too_few_replicas(local, &local.store.jobs[index]).is_some() {
+        if !self.is_requested
+            && CountedNodes::of(local).too_few_replicas(local, &local.store.jobs[index]).is_some()
+        {
             self.is_requested = true;
             local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_DELAY));
         }

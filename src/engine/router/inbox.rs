@@ -199,7 +199,9 @@ impl Engine {
             }
             Message::AskRepaired => {
                 // The replicas of a member that has vanished count until it is suspected.
-                if local.store.jobs.len() == 0 || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step)) {
+                if local.store.jobs.len() == 0
+                    || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step))
+                {
                     self.replicator.ask_repaired_message(&mut self.local, sender, out);
                 }
             }

@@ -278,7 +278,10 @@ impl Profiles {
         let of_jobs = of_jobs.inspect(|of_job| unreplicated += u64::from(of_job.is_unreplicated()));
         let spans = self.spans.audit(of_jobs.map(|of_job| &*of_job.0))?;
         if unreplicated != self.unreplicated {
-            return Err(format!("{unreplicated} jobs have one replica, but {} are counted", self.unreplicated));
+            return Err(format!(
+                "{unreplicated} jobs have one replica, but {} are counted",
+                self.unreplicated
+            ));
         }
         self.profiles.audit(spans.into_iter().map(|spans| &*spans.profile.0)).map(drop)
     }

@@ -131,8 +131,7 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
             withdraw(local, job, out);
             continue;
         }
-        let (holders, lacks_replicas) =
-            (local.store.jobs[job].holders(), local.lacks_replicas(job));
+        let (holders, lacks_replicas) = (local.store.jobs[job].holders(), local.lacks_replicas(job));
         local.store.queue(job, Cause::First);
         if lacks_replicas {
             replicator.verify_replicas_later(local, job);
