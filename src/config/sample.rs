@@ -27,7 +27,7 @@ const SAMPLE_HEAD: &str = "\
 # options such as --port 7712 override the file. Comments must be on their own line. An unknown name or an
 # invalid value prevents startup.
 #
-# Sizes take units: k, m and g are powers of 1000; kb, mb and gb are powers of 1024.
+# Sizes take units: k, m and g are powers of 1000; kb, mb and gb, or Ki, Mi and Gi, are powers of 1024.
 ";
 
 const SAMPLE_TAIL: &str = "

@@ -226,7 +226,8 @@ macro_rules! or_default {
 
 or_default!(u16, u32, Span32);
 
-/// A number of bytes. In files it may carry a unit: `b`, `k`, `kb`, `m`, `mb`, `g` or `gb`.
+/// A number of bytes. In files it may carry a unit: `b`, `k`, `kb`, `m`, `mb`, `g` or `gb`, or a binary
+/// one such as `Mi` or `GiB`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
@@ -234,23 +235,35 @@ pub struct ByteSize(pub u64);
 const MAX_BYTE_SIZE: u64 = i64::MAX as u64;
 
 impl ByteSize {
-    /// Reads one size: units with a `b` count by 1024, those without by 1000.
+    /// Reads one size. `k`, `m` and `g` count by 1000, and the other units by 1024.
     pub(crate) fn parse_word(word: &[u8]) -> Result<ByteSize, ValueError> {
         const EXPECTED: ValueError =
             ValueError::Expected("a number of bytes, with a unit (b, k, kb, m, mb, g, gb) or without");
-        let unit_start = word.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(word.len());
+        let unit_start = word.iter().position(u8::is_ascii_alphabetic).unwrap_or(word.len());
         let (number, unit) = word.split_at(unit_start);
         let factor: u64 = match unit.to_ascii_lowercase().as_slice() {
             b"" | b"b" => 1,
             b"k" => 1000,
-            b"kb" => 1 << 10,
+            b"kb" | b"ki" | b"kib" => 1 << 10,
             b"m" => 1_000_000,
-            b"mb" => 1 << 20,
+            b"mb" | b"mi" | b"mib" => 1 << 20,
             b"g" => 1_000_000_000,
-            b"gb" => 1 << 30,
+            b"gb" | b"gi" | b"gib" => 1 << 30,
             _ => return Err(EXPECTED),
         };
-        let bytes = digits(number).ok().and_then(|number| number.checked_mul(factor));
+        let (whole, fraction) = match number.iter().position(|byte| *byte == b'.') {
+            None => (number, Some(0)),
+            // Three decimals are refused, since the point of 1.500mb may separate thousands.
+            Some(point) => {
+                let decimals = &number[point + 1..];
+                let fraction = digits(decimals).ok().filter(|_| factor > 1 && decimals.len() <= 2);
+                (
+                    &number[..point],
+                    fraction.map(|fraction| fraction * factor / 10_u64.pow(decimals.len() as u32)),
+                )
+            }
+        };
+        let bytes = digits(whole).ok().and_then(|whole| whole.checked_mul(factor)?.checked_add(fraction?));
         bytes.filter(|bytes| *bytes <= MAX_BYTE_SIZE).map(ByteSize).ok_or(EXPECTED)
     }
 
@@ -295,13 +308,32 @@ mod tests {
             ("5mB", 5_242_880),
             ("5G", 5_000_000_000),
             ("5GB", 5_368_709_120),
+            ("1Gi", 1 << 30),
+            ("512Mi", 512 << 20),
+            ("2KiB", 2048),
+            ("1.5gb", 3 << 29),
+            ("0.05m", 50_000),
             ("9223372036854775807", i64::MAX as u64),
         ] {
             assert_eq!(ByteSize::parse(&[text.as_bytes()]), Ok(ByteSize(bytes)), "{text}");
         }
-        for text in
-            ["", "gb", "5tb", "-5", "+5", "5 mb", "1.5gb", "5kbb", "9223372036854775808", "99999999999gb"]
-        {
+        for text in [
+            "",
+            "gb",
+            "5tb",
+            "-5",
+            "+5",
+            "5 mb",
+            "1.5",
+            "1.gb",
+            ".5gb",
+            "1,5gb",
+            "1.500mb",
+            "1.5.0gb",
+            "5kbb",
+            "9223372036854775808",
+            "99999999999gb",
+        ] {
             assert!(ByteSize::parse(&[text.as_bytes()]).is_err(), "{text}");
         }
     }
