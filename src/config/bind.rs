@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::words::quote;
+use super::words::{list_items, quote};
 use crate::types::value::{Value, ValueError};
 
 /// An address to listen on.
@@ -38,11 +38,18 @@ impl Value for BindAddresses {
     const MANY_WORDS: bool = true;
 
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        const EXPECTED: ValueError =
-            ValueError::Expected("1 to 16 IP addresses, such as 127.0.0.1 or ::1 (no host names)");
+        const EXPECTED: ValueError = ValueError::Expected(
+            "1 to 16 IP addresses, such as 127.0.0.1 or ::1 (no host names but localhost)",
+        );
         if matches!(words, [b""]) {
             return Ok(BindAddresses::default());
         }
+        // A machine may have no IPv6, so that address of `localhost` is optional.
+        let expand = |word| match <[u8]>::eq_ignore_ascii_case(word, b"localhost") {
+            true => vec![&b"127.0.0.1"[..], b"-::1"],
+            false => vec![word],
+        };
+        let words: Vec<&[u8]> = list_items(words).into_iter().flat_map(expand).collect();
         if words.is_empty() || words.len() > MAX_BIND_ADDRESSES {
             return Err(EXPECTED);
         }
@@ -89,8 +96,10 @@ mod tests {
         assert_eq!(both.addresses(), expected);
         assert_eq!(both.show(), b"127.0.0.1 -::1");
         assert_eq!(parse("* -::*"), parse::<BindAddresses>("0.0.0.0 -::"));
+        assert_eq!(parse("localhost"), Ok(both.clone()));
+        assert_eq!(parse("127.0.0.1,-::1"), Ok(both.clone()));
         assert!(parse::<BindAddresses>(&"::1 ".repeat(16)).is_ok());
-        for line in [&"::1 ".repeat(17), "localhost", "127.0.0.1 \"\"", "", "127.0.0.1:80", "-", "--::1"] {
+        for line in [&"::1 ".repeat(17), "queue-1", "127.0.0.1 \"\"", "", "127.0.0.1:80", "-", "--::1"] {
             assert!(parse::<BindAddresses>(line).is_err(), "{line}");
         }
         reads_back(&both);

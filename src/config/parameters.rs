@@ -35,7 +35,7 @@ parameters! {
         /// The cluster bus uses this port plus 10000, so the maximum is 55535. Open both between nodes.
         Port = "port", port: u16 = 7711, AtStart, in 0..=u64::from(MAX_CLIENT_PORT);
 
-        /// Up to 16 addresses to listen on, separated by spaces; empty means all.
+        /// Up to 16 IP addresses to listen on, or localhost, separated by spaces or commas; empty means all.
         /// Other nodes must reach at least one. * means all IPv4 addresses, and ::* all IPv6. A leading minus marks
         /// an address as optional.
         /// Example: bind 127.0.0.1 -::1 10.0.0.5
@@ -255,7 +255,7 @@ parameters! {
         /// The cluster bus port; 0 means port plus 10000. Keep 0 in clusters with Disque 1.0-rc1 nodes.
         ClusterPort = "cluster-port", cluster_port: u16 = 0, AtStart;
 
-        /// Nodes to join, as HOST:PORT with their client ports, separated by spaces.
+        /// Nodes to join, as HOST:PORT with their client ports, separated by spaces or commas.
         /// All addresses of a name count. The list may include this node, so all nodes can share it. A node without
         /// peers retries within 30 seconds. Seeds must use the default bus port; otherwise use CLUSTER MEET.
         /// Example: cluster-seeds disque-0.example.com:7711 disque-1.example.com:7711 10.0.0.5:7711

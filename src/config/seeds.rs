@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use super::words::list_items;
 use crate::types::value::{Value, ValueError, one};
 
 /// A node to join, identified by its client address.
@@ -66,6 +67,7 @@ impl Value for Seeds {
         if matches!(words, [b""]) {
             return Ok(Seeds::default());
         }
+        let words = list_items(words);
         if words.is_empty() || words.len() > MAX_SEEDS {
             return Err(EXPECTED);
         }
@@ -162,6 +164,9 @@ mod tests {
             "a/b:1",
         ] {
             assert!(seeds(line).is_err(), "{line}");
+        }
+        for line in ["a:1,[::1]:2", "a:1, [::1]:2"] {
+            assert_eq!(seeds(line), seeds("a:1 [::1]:2"), "{line}");
         }
         assert!(seeds(&["a:1"; 64].join(" ")).is_ok() && seeds(&["a:1"; 65].join(" ")).is_err());
         assert!(seeds(&format!("{}:1", "n".repeat(253))).is_ok());

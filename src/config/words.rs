@@ -31,6 +31,12 @@ pub(super) fn has_trailing_comment(line: &[u8]) -> bool {
         .any(|word| word.starts_with(b"#"))
 }
 
+/// Splits the words of a list at commas too.
+pub(super) fn list_items<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let items = |word: &&'a [u8]| word.strip_suffix(b",").unwrap_or(word).split(|byte| *byte == b',');
+    words.iter().flat_map(items).map(<[u8]>::trim_ascii).collect()
+}
+
 /// Splits a line into pairs of an unquoted part and the quoted part that follows it.
 fn parts(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
