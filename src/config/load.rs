@@ -12,7 +12,7 @@ use super::retired;
 use super::words::{has_trailing_comment, has_typographic_quotes, normalize_spaces, quote};
 use super::{Configuration, Setting};
 use crate::resp::{command_lines, split_quoted};
-use crate::types::value::ValueError;
+use crate::types::value::{ValueError, digits};
 use crate::types::{nearest, text};
 
 /// How deep files may include files.
@@ -103,7 +103,13 @@ pub(super) fn parse_checked(
     read: &mut ReadSource<'_>,
     check: Check,
 ) -> Result<Invocation, ConfigError> {
-    let args: Vec<Vec<u8>> = args.into_iter().map(OsString::into_vec).collect();
+    let mut args: Vec<Vec<u8>> = args.into_iter().map(OsString::into_vec).collect();
+    // The clients take the port as `-p`, so people try it here too.
+    for at in 1..args.len() {
+        if args[at - 1] == b"-p" && digits(&args[at]).is_ok() {
+            args[at - 1] = b"--port".to_vec();
+        }
+    }
     match args.first().map(Vec::as_slice) {
         Some(b"-v" | b"--version") => return Ok(Invocation::Print(reference::version())),
         Some(b"-h" | b"--help") => return Ok(Invocation::Print(reference::help())),
@@ -119,7 +125,15 @@ pub(super) fn parse_checked(
     });
     let mut loader = Loader::new(start_dir, read, check);
     if let Some(source) = &source {
-        let text = loader.read_source(source, None)?;
+        let text = loader.read_source(source, None).map_err(|error| match error {
+            ConfigError::Unreadable { source, included_at, reason }
+                if matches!(args[0][..], [b'-', _, ..]) =>
+            {
+                let reason = format!("{reason}; options begin with two dashes, as in --port 7712");
+                ConfigError::Unreadable { source, included_at, reason }
+            }
+            error => error,
+        })?;
         loader.text(source, &text, 0)?;
     }
     for (index, line) in option_lines(options).iter().enumerate() {

@@ -154,6 +154,15 @@ mod lines {
     }
 
     #[test]
+    fn the_port_may_be_given_as_for_the_clients_and_other_short_options_get_a_hint() {
+        for args in [&["-p", "7712"][..], &["--appendonly", "yes", "-p", "7712"]] {
+            assert_eq!(load_args(args).unwrap().config.port, 7712);
+        }
+        let error = load_args(&["-port", "7712"]).unwrap_err().to_string();
+        assert!(error.contains("options begin with two dashes"), "{error}");
+    }
+
+    #[test]
     fn http_features_without_a_port_warn() {
         let warnings =
             |text| load_text(text).unwrap().warnings.iter().map(Warning::to_string).collect::<Vec<_>>();
