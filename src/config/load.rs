@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use super::doubts;
 use super::error::{ConfigError, Place, Problem, Source, Warning};
 use super::kinds::Directory;
 use super::reference;
@@ -55,6 +56,8 @@ pub struct Startup {
     pub file: Option<PathBuf>,
     /// What to log, once.
     pub warnings: Vec<Warning>,
+    /// Further warnings, which the released `Warning` has no variants for.
+    pub(crate) doubts: Vec<String>,
     /// Commands to rename, in order. The caller must check that they exist.
     pub renamed_commands: Vec<RenamedCommand>,
 }
@@ -185,7 +188,13 @@ struct Loader<'a, 'r> {
 impl<'a, 'r> Loader<'a, 'r> {
     fn new(start_dir: &Path, read: &'a mut ReadSource<'r>, check: Check) -> Loader<'a, 'r> {
         let config = Configuration { dir: Directory::new(start_dir), ..Configuration::default() };
-        let loaded = Startup { config, file: None, warnings: Vec::new(), renamed_commands: Vec::new() };
+        let loaded = Startup {
+            config,
+            file: None,
+            warnings: Vec::new(),
+            doubts: Vec::new(),
+            renamed_commands: Vec::new(),
+        };
         Loader { loaded, included_files: 0, read, check }
     }
 
@@ -272,6 +281,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             let bad_value = |error| Problem::BadValue { name: parameter.name(), error };
             config.assign(parameter, values).map_err(bad_value)?;
             (self.check)(config, parameter).map_err(bad_value)?;
+            self.loaded.doubts.extend(doubts::unexpanded_variable(parameter, values));
             // CONFIG REWRITE must write such a parameter below the `include`.
             if depth > 0 {
                 config.set_by_includes.insert(parameter);
@@ -312,6 +322,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             loaded.warnings.push(Warning::NoEffect { name, reason });
         }
         loaded.warnings.extend(Setting::ALL.iter().filter_map(|setting| config.lacks_http_port(*setting)));
+        loaded.doubts.extend(Setting::ALL.iter().filter_map(|setting| config.lacks_unit(*setting)));
         Ok(loaded)
     }
 }

@@ -20,6 +20,7 @@
 mod access;
 mod bind;
 mod client_memory;
+mod doubts;
 mod error;
 mod kinds;
 mod load;

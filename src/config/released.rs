@@ -307,7 +307,7 @@ pub struct Loaded {
 
 impl From<Loaded> for Startup {
     fn from(Loaded { config, file, warnings, renamed_commands }: Loaded) -> Startup {
-        Startup { config: config.into(), file, warnings, renamed_commands }
+        Startup { config: config.into(), file, warnings, doubts: Vec::new(), renamed_commands }
     }
 }
 
@@ -321,7 +321,7 @@ pub fn load(
     Ok(match parse_checked(args, start_dir, read, check_representable)? {
         Invocation::Print(text) => StartAction::Print(text),
         Invocation::Run(startup) => {
-            let Startup { config, file, warnings, renamed_commands } = *startup;
+            let Startup { config, file, warnings, renamed_commands, .. } = *startup;
             StartAction::Run(Box::new(Loaded { config: config.into(), file, warnings, renamed_commands }))
         }
     })

@@ -163,6 +163,25 @@ mod lines {
     }
 
     #[test]
+    fn variables_and_timeouts_without_a_unit_warn() {
+        for (line, start) in [
+            ("requirepass ${HIDDEN}", "requirepass is taken literally"),
+            ("requirepass $HIDDEN", "requirepass is taken literally"),
+            ("logfile /var/log/$(POD_NAME).log", "logfile is taken literally"),
+            ("cluster-node-timeout 15", "cluster-node-timeout is only 15 milliseconds"),
+            ("cluster-restart-hold 60", "cluster-restart-hold is only 60 milliseconds"),
+        ] {
+            let doubts = load_text(line).unwrap().doubts;
+            assert!(
+                matches!(&doubts[..], [one] if one.starts_with(start) && !one.contains("HIDDEN")),
+                "{doubts:?}"
+            );
+        }
+        let likely = "requirepass pa$$w{o}rd\ncluster-node-timeout 500\ncluster-restart-hold 0";
+        assert_eq!(load_text(likely).unwrap().doubts, [""; 0]);
+    }
+
+    #[test]
     fn http_features_without_a_port_warn() {
         let warnings =
             |text| load_text(text).unwrap().warnings.iter().map(Warning::to_string).collect::<Vec<_>>();

@@ -158,6 +158,22 @@ pub(crate) fn with_plain_spaces(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(plain)
 }
 
+/// Whether text refers to an environment variable, as `${NAME}` or `$(NAME)`, or is one such as `$NAME`.
+#[cfg(feature = "server")]
+pub(crate) fn has_variable(text: &[u8]) -> bool {
+    let name_len =
+        |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count();
+    let is_enclosed = |after_dollar: &[u8]| match after_dollar {
+        [b'{' | b'(', rest @ ..] => {
+            name_len(rest) > 0 && matches!(rest.get(name_len(rest)), Some(b'}' | b')' | b':'))
+        }
+        _ => false,
+    };
+    let is_bare =
+        |name: &[u8]| !name.is_empty() && name.iter().all(|byte| byte.is_ascii_uppercase() || *byte == b'_');
+    text.split(|byte| *byte == b'$').skip(1).any(is_enclosed) || text.strip_prefix(b"$").is_some_and(is_bare)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

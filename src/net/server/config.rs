@@ -128,6 +128,9 @@ impl Server {
         if let Some(warning) = self.config.lacks_http_port(parameter) {
             tracing::warn!("{warning}");
         }
+        if let Some(warning) = self.config.lacks_unit(parameter) {
+            tracing::warn!("{warning}");
+        }
         // `are_told` is true once any ACL user was added or changed.
         if parameter == Setting::RequirePass && self.security.users().are_told() {
             self.password_changed();
