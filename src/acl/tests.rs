@@ -174,3 +174,16 @@ fn nodes_without_subcommands_get_no_more_than_the_user_has() {
         assert_eq!(user.may_run_named(command).is_ok(), allowed, "{rules}");
     }
 }
+
+#[test]
+fn a_file_names_a_trailing_comment_and_warns_of_a_variable() {
+    let load = |line: &str| Users::default().load_with_warnings(line.as_bytes());
+    for line in ["user ann on >x +@all # the admin", "user ann on >x #admin"] {
+        assert!(
+            load(line).unwrap_err().starts_with("line 1: put the # comment on a line of its own"),
+            "{line}"
+        );
+    }
+    assert!(load(&format!("user ann #{}", "0".repeat(63))).unwrap_err().contains("64 lower-case"));
+    assert!(load("user ann on >${PASSWORD}").unwrap()[0].contains("taken literally"));
+}

@@ -180,9 +180,17 @@ impl Users {
                             "line {number} is not UTF-8, so clients may encode its password differently"
                         ));
                     }
+                    if words.clone().any(|rule| rule.strip_prefix(b">").is_some_and(text::has_variable)) {
+                        warnings.push(format!(
+                            "line {number}: the password is taken literally, because variables are not expanded"
+                        ));
+                    }
                     // Each line defines its user completely.
                     loaded.users.insert(name.to_vec(), Arc::new(User::new(name)));
-                    loaded.set(name, words)
+                    match words.clone().any(is_comment) {
+                        true => Err(TRAILING_COMMENT.to_owned()),
+                        false => loaded.set(name, words),
+                    }
                 }
                 _ => Err("a line must begin with: user NAME".to_owned()),
             };
@@ -301,4 +309,13 @@ fn constant_time_eq(a: &[u8; 32], b: &[u8; 32]) -> bool {
 /// Strips the line ending that `echo` and most editors add to a secret.
 pub(crate) fn without_final_newline(secret: &[u8]) -> &[u8] {
     secret.strip_suffix(b"\n").map_or(secret, |line| line.strip_suffix(b"\r").unwrap_or(line))
+}
+
+const TRAILING_COMMENT: &str =
+    "put the # comment on a line of its own; after a rule, # begins the hash of a password";
+
+/// Whether a word of a user's line begins a comment. A word that resembles a password's hash is left to the parser of
+/// rules, which says what is wrong with it.
+fn is_comment(word: &[u8]) -> bool {
+    word.strip_prefix(b"#").is_some_and(|rest| rest.len() < 32)
 }
