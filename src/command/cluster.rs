@@ -65,6 +65,54 @@ static HELLO_HANDSHAKE: CommandSpec = CommandSpec {
     ..HELLO_NODES
 };
 
+/// A form of CLUSTER that its parser refuses, because the event loop has to handle it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ClusterInShell {
+    /// HELP, which is answered with [`CLUSTER_HELP`].
+    Help,
+    /// MEET with this host name. It runs again with the name's address as the argument [`MEET_HOST`].
+    MeetByName(String),
+}
+
+/// The position of the host among the words of CLUSTER MEET.
+pub(crate) const MEET_HOST: usize = 2;
+
+pub(crate) const CLUSTER_HELP: [&str; 9] = [
+    "MEET host port [bus-port]: joins this node's cluster with that node's",
+    "NODES: lists the members",
+    "MYID: returns this node's ID",
+    "INFO: returns node and message counts",
+    "FORGET id: removes a member; run it on every node",
+    "LEAVING [yes|no]: starts, cancels or reports a drain",
+    "RESET [SOFT|HARD]: forgets all nodes, jobs, queues and policies; HARD also changes the ID",
+    "SAVECONFIG: writes nodes.conf",
+    "HELP: lists these subcommands",
+];
+
+impl ClusterInShell {
+    /// Recognizes such a form in a command.
+    #[inline]
+    pub(crate) fn of(spec: &CommandSpec, args: &Args<'_>) -> Option<ClusterInShell> {
+        if spec.group != Group::Cluster || spec.name != CLUSTER.name {
+            return None;
+        }
+        let is = |word: &str| args.at(1).eq_ignore_ascii_case(word.as_bytes());
+        match args.len() {
+            2 if is("help") => Some(ClusterInShell::Help),
+            4 | 5 if is("meet") && is_host_name(args.at(MEET_HOST)) && client_port(args.at(3)).is_some() => {
+                Some(ClusterInShell::MeetByName(String::from_utf8_lossy(args.at(MEET_HOST)).into_owned()))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Text without a letter is no name but a mistyped IP address, which a resolver might read in some other way.
+fn is_host_name(text: &[u8]) -> bool {
+    text.iter().any(u8::is_ascii_alphabetic)
+        && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(byte))
+}
+
 fn parse_cluster(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is = |word: &str| args.at(1).eq_ignore_ascii_case(word.as_bytes());
     let request = match args.len() {
@@ -118,11 +166,10 @@ fn forget(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 /// Parses `CLUSTER MEET ip port [bus-port]`. The client port plus the default offset must be a valid port
 /// even if a bus port is given, because Disque 1.0-rc1 nodes that learn of the new node refuse it otherwise.
 fn meet(args: Args<'_>) -> Result<ClusterRequest, CommandError> {
-    let (ip, port) = (args.at(2), args.at(3));
-    let number = arguments::integer(port).map_err(|_| CommandError::BadPort(port.to_vec()))?;
+    let (ip, port) = (args.at(MEET_HOST), args.at(3));
+    arguments::integer(port).map_err(|_| CommandError::BadPort(port.to_vec()))?;
     let bad = || CommandError::BadAddress { ip: ip.to_vec(), port: port.to_vec() };
-    let is_port = (1..=i64::from(limits::MAX_CLIENT_PORT)).contains(&number);
-    let number = u16::try_from(number).ok().filter(|_| is_port).ok_or_else(bad)?;
+    let number = client_port(port).ok_or_else(bad)?;
     let text = std::str::from_utf8(ip).map_err(|_| bad())?;
     let ip = text.parse::<IpAddr>().map_err(|_| bad())?;
     let bus_port = match args.len() {
@@ -130,6 +177,11 @@ fn meet(args: Args<'_>) -> Result<ClusterRequest, CommandError> {
         _ => bus_port(args.at(4))?,
     };
     Ok(ClusterRequest::Meet { ip, port: number, bus_port })
+}
+
+fn client_port(text: &[u8]) -> Option<u16> {
+    let number = u16::try_from(arguments::integer(text).ok()?).ok()?;
+    (1..=limits::MAX_CLIENT_PORT).contains(&number).then_some(number)
 }
 
 fn bus_port(text: &[u8]) -> Result<u16, CommandError> {

@@ -48,6 +48,7 @@ pub use crate::compat::command::{
     COMMANDS, CommandError, CommandSpec, CommandTable, Parser, Runs, ShellCommand, command_count,
     command_docs, command_info, command_list, command_reply, command_rows, integer, lookup, resolve, timeout,
 };
+pub(crate) use cluster::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
 pub(crate) use introspection::write_command_info;
 pub use manual::{manual_contents, readme_table};
 pub(crate) use queue::asks_for_attempts;

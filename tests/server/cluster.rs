@@ -479,3 +479,33 @@ fn nodes_that_are_restarted_at_other_addresses_find_each_other() {
     drop(start([22, 23, 21], None));
     drop(start([23, 22, 21], None));
 }
+
+#[test]
+fn meet_resolves_a_host_name_also_in_a_transaction_and_says_when_it_cannot() {
+    let servers = [(); 3].map(|()| Server::start(&[]));
+    let mut client = servers[0].connect();
+    assert_eq!(client.run(&format!("CLUSTER MEET localhost {}", servers[1].port)), Value::ok());
+    client.run("MULTI");
+    client.run(&format!("CLUSTER MEET localhost {}", servers[2].port));
+    client.run("PING");
+    assert_eq!(client.run("EXEC"), Value::Array(vec![Value::ok(), Value::status("PONG")]));
+    wait_until("the nodes have met", || info_number(&mut client, "cluster_reachable_nodes") == 2);
+    // A label of 64 characters is rejected without a DNS query.
+    let Value::Error(error) = client.run(&format!("CLUSTER MEET {} 7711", "n".repeat(64))) else {
+        panic!("no error")
+    };
+    assert!(String::from_utf8_lossy(&error).contains(":7711 (the name cannot be resolved: "));
+}
+
+#[test]
+fn help_lists_the_subcommands_of_the_manual() {
+    let Value::Array(lines) = Server::start(&[]).connect().run("CLUSTER HELP") else { panic!("no list") };
+    let manual = include_str!("../../docs/reference/commands/cluster.md");
+    let documented = manual.lines().skip_while(|line| !line.starts_with("| Subcommand")).skip(2);
+    let first_word =
+        |line: &str| line.split([' ', ':', '`', '|']).find(|word| !word.is_empty()).map(str::to_owned);
+    assert_eq!(
+        Vec::from_iter(lines.iter().map(|line| first_word(&crate::tools::text(line)))),
+        Vec::from_iter(documented.take_while(|line| !line.is_empty()).map(first_word))
+    );
+}

@@ -18,6 +18,7 @@
 mod claims;
 mod encryption;
 mod link;
+mod meet_names;
 mod members;
 mod owners;
 mod protected_mode;
@@ -58,6 +59,7 @@ use owners::Owners;
 use slots::Slots;
 use transport::Transport;
 
+pub(super) use meet_names::WaitingMeet;
 pub(super) use members::Members;
 pub(super) use seeds::Resolver;
 pub(super) use send::LinkContext;
@@ -71,6 +73,7 @@ pub(super) struct Peers {
     listeners: Vec<BusListener>,
     is_listening: bool,
     resolver: Option<Resolver>,
+    meet_resolver: Option<meet_names::MeetResolver>,
     /// The read buffer that all links share.
     scratch: Box<[u8]>,
     links: Slots<Link>,
@@ -158,6 +161,7 @@ impl Peers {
             listeners: Vec::new(),
             is_listening: false,
             resolver: None,
+            meet_resolver: None,
             scratch: vec![0; READ_BUFFER].into_boxed_slice(),
             links: Slots::new(),
             own: HashMap::default(),

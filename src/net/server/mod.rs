@@ -7,12 +7,14 @@
 //! * `step.rs`: performs effects, and handles input from links and disks;
 //! * `admin.rs`: runs the commands and HTTP calls that involve several subsystems;
 //! * `config.rs`: runs CONFIG;
+//! * `cluster_command.rs`: runs the forms of CLUSTER that the engine cannot;
 //! * `diagnosis.rs`: detects this node's health conditions.
 //!
 //! The engine does no I/O. Each call of `step` gives it one input, and performs the effects that it returns,
 //! such as replies and messages. Clients, and links to other nodes, are identified by slot numbers.
 
 mod admin;
+mod cluster_command;
 mod config;
 mod diagnosis;
 mod requests;
@@ -281,13 +283,14 @@ impl Server {
                 self.peers.accept(offset, LinkContext::new(&self.reactor, &self.config))
             }
             Source::Signal(offset) => self.signal(offset),
-            // A wake-up does not say which thread sent it, so check HTTP, the seed resolver and the disk.
+            // A wake-up does not say which thread sent it, so check HTTP, the resolvers and the disk.
             Source::Waker => {
                 self.http.iter_mut().for_each(Mailbox::woken);
                 while let Some((unresolved, addresses)) = self.peers.take_seeds() {
                     self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
                     self.step(Input::Control(Control::Seeds(addresses)));
                 }
+                self.continue_meets();
                 self.disk_event();
             }
         }

@@ -10,7 +10,7 @@ use super::Server;
 use super::step::Requester;
 use crate::command::asks_for_attempts;
 use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
-use crate::command::{self, Flags, write_command_info};
+use crate::command::{self, ClusterInShell, Flags, write_command_info};
 use crate::engine::internal::{Input, Refusal, Reply, Request};
 use crate::engine::{GetJob, Wait};
 use crate::net::connections::{Budget, QueuedCommand, RunOutcome};
@@ -218,6 +218,9 @@ impl Server {
     /// Dispatches a command to the engine or to the shell.
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         self.connections.client_mut(slot).wants_attempts = asks_for_attempts(spec, &args);
+        if let Some(form) = ClusterInShell::of(spec, &args) {
+            return self.run_cluster_in_shell(slot, spec, &args, form);
+        }
         match spec.runs {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {
                 let (client, may_wait) = (self.connections.client_mut(slot), waiting != Waiting::Forbidden);
@@ -237,7 +240,7 @@ impl Server {
     /// Runs an engine command after checking it against the user's permissions.
     #[cold]
     #[inline(never)]
-    fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
+    pub(super) fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
         let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
         let request = match parse(args) {
             Ok(request) => request,
