@@ -1,4 +1,4 @@
-"""Runs the Python and Node.js examples of the README, the tutorial and the guides, as a reader would.
+"""Runs the Python and Node.js examples of the tutorial and the guides, as a reader would.
 
     DISQUE_SERVER=... DISQUE_NODE_PACKAGE=clients/node python guides.py [PAGE...]
 
@@ -179,7 +179,7 @@ def play(steps):
 
 def main():
     pages = [pathlib.Path(name).resolve() for name in sys.argv[1:]]
-    pages = pages or [ROOT / "README.md", ROOT / "docs/tutorial.md", *sorted(ROOT.glob("docs/guides/*.md"))]
+    pages = pages or [ROOT / "docs/tutorial.md", *sorted(ROOT.glob("docs/guides/*.md"))]
     cases = {
         f"{page.relative_to(ROOT)}:{line}: the example in {language} prints what the page shows": steps
         for page in pages

@@ -1,4 +1,4 @@
-"""Runs the examples of README.md and of the manual as they stand, against a server on another port.
+"""Runs the examples of the manual as they stand, against a server on another port.
 
 A language whose programs or libraries are not installed is skipped.
 """
@@ -13,7 +13,7 @@ import tempfile
 
 HERE = pathlib.Path(__file__).parent
 SOURCE = HERE.parent.parent
-PAGES = ["README.md", "docs/guides/clients.md"]
+PAGES = ["docs/guides/clients.md"]
 SECONDS = 100
 
 

@@ -1,4 +1,4 @@
-//! The README's cluster, started with the README's own commands. Only hosts and ports differ.
+//! The cluster of the manual's page on cluster operations, started with that page's own commands. Only hosts and ports differ.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,12 +9,12 @@ use disque::resp::Value;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{Outcome, finish, info_number, launch_at, text, wait_until, words};
 
-/// The lines of the README's cluster section that begin so.
+/// The lines of the section on creating a cluster that begin so.
 fn commands(prefix: &str) -> Vec<&'static str> {
     let section =
-        include_str!("../../README.md").split("\n## ").find(|part| part.starts_with("Run a cluster"));
+        include_str!("../../docs/operations/cluster.md").split("\n## ").find(|part| part.starts_with("Create a cluster"));
     let lines: Vec<_> = section.expect("it exists").lines().filter(|line| line.starts_with(prefix)).collect();
-    assert!(!lines.is_empty(), "the README has no command {prefix}");
+    assert!(!lines.is_empty(), "the manual has no command {prefix}");
     lines
 }
 
@@ -47,7 +47,7 @@ fn start_empty_node(home: &Path, port: u16, ports: [u16; 3]) -> (Server, Scratch
 }
 
 #[test]
-fn three_nodes_started_as_the_readme_says_add_deliver_and_acknowledge_jobs() {
+fn three_nodes_started_as_the_manual_says_add_deliver_and_acknowledge_jobs() {
     let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
     assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
     let nodes = ports.map(|port| start_empty_node(home.path(), port, ports));
@@ -82,7 +82,7 @@ fn three_nodes_started_as_the_readme_says_add_deliver_and_acknowledge_jobs() {
 }
 
 #[test]
-fn three_nodes_started_as_the_readme_says_lose_no_job_while_each_is_replaced_by_an_empty_one() {
+fn three_nodes_started_as_the_manual_says_lose_no_job_while_each_is_replaced_by_an_empty_one() {
     let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
     assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
     let mut nodes = ports.map(|port| Some(start_empty_node(home.path(), port, ports)));

@@ -1,0 +1,96 @@
+"""Follows the README from its first block to its last, in one shell, with the ports that it names.
+
+    DISQUE_SERVER=... python readme.py
+
+It needs redis-cli, our Python package, and a network namespace of its own. The programs are already built and the
+package is installed, so stand-ins replace `cargo`, `pip` and the virtual environment.
+"""
+
+import os
+import pathlib
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+
+README = pathlib.Path(__file__).resolve().parents[2] / "README.md"
+PROGRAMS = pathlib.Path(os.environ["DISQUE_SERVER"]).resolve().parent
+JOB_ID = re.compile(r"D-[0-9a-f]{8}-[A-Za-z0-9+/]{24}-[0-9a-f]{4}")
+END = "--- end of output ---"
+
+PRELUDE = """
+set -e
+mkdir -p target disque-venv/bin clients/python && ln -s "$PROGRAMS" target/release && touch disque-venv/bin/activate
+# A reader leaves the server running in its own terminal.
+cargo() { [ "$*" = "run --release" ] && { target/release/disque-server >server.log 2>&1 & }; }
+python3() { [ "$1 $2" = "-m venv" ]; }
+pip() { [ "$*" = "install redis ./clients/python" ]; }
+# A reader types the next command only after a new server has started.
+redis-cli() {
+    until (: <"/dev/tcp/127.0.0.1/$2") 2>/dev/null; do sleep 0.02; done
+    command redis-cli --no-raw "$@"
+}
+# A reader stops the worker when it has printed something.
+disque-worker() {
+    PYTHONUNBUFFERED=1 command disque-worker "$@" >worker.log &
+    until [ -s worker.log ]; do kill -0 $!; sleep 0.02; done
+    cat worker.log
+}
+"""
+
+
+def steps():
+    """Yield each shell command, with the output that the README shows for it, or None."""
+    for kind, name, text in re.findall(r"^```(\S+) ?(.*?)\n(.*?)^```$", README.read_text(), re.M | re.S):
+        if kind == "console":
+            for exchange in re.split(r"^\$ ", text, flags=re.M)[1:]:
+                yield tuple(exchange.split("\n", 1))
+        elif kind == "python":
+            yield f"{f'cat >{name}' if name else 'python'} <<'EOF'\n{text}EOF", None
+        else:
+            assert kind == "sh", f"a block in {kind} is not run"
+            yield text, None
+
+
+def follow(shell):
+    ids = {}
+    for command, shown in steps():
+        typed = JOB_ID.sub(lambda found: ids[found[0]], command)
+        shell.stdin.write(f"{{ {typed}\n}} </dev/null\necho '{END}'\n")
+        shell.stdin.flush()
+        printed = ""
+        while (line := shell.stdout.readline()) != f"{END}\n":
+            assert line, f"`{command}` failed"
+            printed += line
+        if shown is not None:
+            for id_shown, id_printed in zip(JOB_ID.findall(shown), JOB_ID.findall(printed), strict=False):
+                ids.setdefault(id_shown, id_printed)
+            expected = JOB_ID.sub(lambda found: ids.get(found[0], found[0]), shown)
+            assert printed == expected, f"`{command}` printed {printed!r}"
+    assert ids, "the README shows jobs"
+
+
+def main():
+    claim = "README.md works from its first block to its last"
+    if [name for _, name in socket.if_nameindex() if name.startswith(("e", "w"))]:
+        print(f"skip {claim}: it needs a network namespace of its own")
+        return
+    with tempfile.TemporaryDirectory() as home:
+        path = os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]])
+        environment = {"PATH": path, "HOME": home, "TMPDIR": home, "PROGRAMS": str(PROGRAMS)}
+        pipe = subprocess.PIPE
+        shell = subprocess.Popen(
+            ["bash"], cwd=home, env=environment, stdin=pipe, stdout=pipe, text=True, start_new_session=True
+        )
+        try:
+            shell.stdin.write(PRELUDE)
+            follow(shell)
+        finally:
+            os.killpg(shell.pid, signal.SIGKILL)
+            shell.wait()
+    print(f"ok {claim}")
+
+
+main()
