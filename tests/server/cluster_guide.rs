@@ -11,8 +11,9 @@ use crate::tools::{Outcome, finish, info_number, launch_at, text, wait_until, wo
 
 /// The lines of the section on creating a cluster that begin so.
 fn commands(prefix: &str) -> Vec<&'static str> {
-    let section =
-        include_str!("../../docs/operations/cluster.md").split("\n## ").find(|part| part.starts_with("Create a cluster"));
+    let section = include_str!("../../docs/operations/cluster.md")
+        .split("\n## ")
+        .find(|part| part.starts_with("Create a cluster"));
     let lines: Vec<_> = section.expect("it exists").lines().filter(|line| line.starts_with(prefix)).collect();
     assert!(!lines.is_empty(), "the manual has no command {prefix}");
     lines

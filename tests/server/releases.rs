@@ -127,10 +127,28 @@ fn open_with_segments(commit: &str) {
 
 #[test]
 fn data_of_b4779a2d_opens_whole_with_its_shared_bodies() {
-    let recorded = copy_of("b4779a2d");
+    open_with_shared_bodies("b4779a2d", 40, |_, _| {});
+}
+
+#[test]
+fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
+    open_with_shared_bodies("2d50b9f3", 42, |operator, part| {
+        let request = format!("JSCAN BUSYLOOP QUEUE {part}.attempts REPLY all");
+        shows(operator, &request, "last-error timeout max-deliveries 7 backoff 0..0");
+        // The snooze has not counted as an attempt.
+        let Value::Array(scan) = operator.run(&format!("JSCAN BUSYLOOP QUEUE {part}.attempts")) else {
+            panic!("no scan")
+        };
+        shows(operator, &format!("SHOW {} WITHHISTORY", all_text(&scan[1]).trim()), "attempt 1");
+    });
+}
+
+fn open_with_shared_bodies(commit: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) {
+    let recorded = copy_of(commit);
     assert_eq!(spill::major_version(recorded.path()), 4);
     assert_eq!(tool(recorded.path(), "disque.aof", "").code, Some(0));
-    open("b4779a2d", "--appendonly yes", 40, |server, operator, part| {
+    open(commit, "--appendonly yes", jobs, |server, operator, part| {
+        check(operator, part);
         assert_eq!(info_number(operator, "spill_bodies"), 18);
         has_extensions(server, operator, part);
         has_spilled_bodies(operator, part);
@@ -158,7 +176,16 @@ fn start_pair(dirs: &[Scratch; 2], old_ports: [u16; 2]) -> [Server; 2] {
 
 #[test]
 fn a_cluster_of_b4779a2d_opens_whole_and_each_job_keeps_its_owner() {
-    let dirs = ["first", "second"].map(|node| copy_of(&format!("b4779a2d/cluster/{node}")));
+    open_cluster("b4779a2d");
+}
+
+#[test]
+fn a_cluster_of_2d50b9f3_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("2d50b9f3");
+}
+
+fn open_cluster(commit: &str) {
+    let dirs = ["first", "second"].map(|node| copy_of(&format!("{commit}/cluster/{node}")));
     let mut ports = [7711, 7712];
     // The second round loads what this version has written.
     for _ in 0..2 {
