@@ -135,11 +135,11 @@ fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
     open_with_shared_bodies("2d50b9f3", 42, |operator, part| {
         let request = format!("JSCAN BUSYLOOP QUEUE {part}.attempts REPLY all");
         shows(operator, &request, "last-error timeout max-deliveries 7 backoff 0..0");
-        // The snooze has not counted as an attempt.
+        // The failure followed a snooze.
         let Value::Array(scan) = operator.run(&format!("JSCAN BUSYLOOP QUEUE {part}.attempts")) else {
             panic!("no scan")
         };
-        shows(operator, &format!("SHOW {} WITHHISTORY", all_text(&scan[1]).trim()), "attempt 1");
+        shows(operator, &format!("SHOW {} HISTORY", all_text(&scan[1]).trim()), "attempt 2");
     });
 }
 
