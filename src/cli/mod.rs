@@ -17,6 +17,7 @@ mod format;
 mod input;
 mod interrupt;
 mod live;
+mod misplaced;
 mod mistakes;
 mod options;
 mod output;

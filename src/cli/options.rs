@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::error::ErrorKind;
 use clap::{ArgAction, ArgGroup, CommandFactory, FromArgMatches as _, Parser, ValueEnum};
 use clap_complete::Shell;
 
@@ -13,6 +14,7 @@ use super::batch::Repeat;
 use super::cluster::Action;
 use super::format::{Colour, Format};
 use super::live::{Mode, ReportOptions};
+use super::misplaced;
 use crate::client::connection::{Address, DEFAULT_PORT};
 use crate::client::session::{Credentials, Protocol, Target, Trust};
 use crate::client::url::{ServerUrl, UrlParser};
@@ -25,6 +27,8 @@ const SHORTEST_LOOK: Duration = Duration::from_millis(50);
 const AFTER_HELP: &str = "\
 Without a command, disque reads commands: at a prompt if standard input is a terminal, else one per line.
 \"disque help COMMAND\" describes a command.
+
+Options come before the command. To name a queue such as --json, put -- before the command.
 
 In JSON, a string that is not UTF-8 is {\"base64\": \"...\"} and an error is {\"error\": \"...\"}.
 
@@ -181,14 +185,18 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Parses the command line. Everything after a command belongs to it, but options may follow the words of `--cluster`.
+    /// Parses the command line. Options come before a command, but may follow the words of `--cluster`.
     pub(super) fn parse_arguments(args: &[OsString]) -> Result<Options, clap::Error> {
-        let options = Options::try_parse_from(args)?;
-        if options.cluster.is_none() {
-            return Ok(options);
+        let (options, mut program) = (Options::try_parse_from(args)?, Options::command());
+        if options.cluster.is_some() {
+            let program = program.mut_arg("command", |words| words.trailing_var_arg(false));
+            return Options::from_arg_matches(&program.try_get_matches_from(args)?);
         }
-        let command = Options::command().mut_arg("command", |words| words.trailing_var_arg(false));
-        Options::from_arg_matches(&command.try_get_matches_from(args)?)
+        let follows_dashes = args.iter().nth_back(options.command.len()).is_some_and(|word| word == "--");
+        match misplaced::find(&program, &options.command) {
+            Some(text) if !follows_dashes => Err(program.error(ErrorKind::UnknownArgument, text)),
+            _ => Ok(options),
+        }
     }
 
     /// Where and how to connect; `env_password` counts if neither an option nor the URL has a password.
@@ -372,6 +380,32 @@ mod tests {
         let options = parsed("disque -p 1 ADDJOB q -x -h --json -r");
         assert_eq!(options.command, ["ADDJOB", "q", "-x", "-h", "--json", "-r"]);
         assert!(!options.json && !options.last_from_stdin && options.repeat.is_none());
+    }
+
+    #[test]
+    fn an_option_after_the_command_is_refused_unless_it_can_be_text_or_follows_dashes() {
+        let command = |line: &str| {
+            let args: Vec<OsString> = format!("disque {line}").split(' ').map(Into::into).collect();
+            Options::parse_arguments(&args).map(|options| options.command).map_err(|error| error.kind())
+        };
+        for line in [
+            "MOVE emails.dead --help",
+            "move emails.dead -h",
+            "MOVE emails.dead -p7712",
+            "MOVE emails.dead --dry-run",
+            "MOVE emails.dead -- other",
+            "QBIND topic --port=1",
+            "DEBUG FLUSHALL --help",
+            "GETJOB FROM q --json",
+            "ADDJOB -x q 0",
+        ] {
+            assert_eq!(command(line), Err(ErrorKind::UnknownArgument), "{line}");
+            let escaped = command(&format!("--json -- {line}")).expect(line);
+            assert_eq!(escaped, line.split(' ').collect::<Vec<_>>());
+        }
+        for line in ["QPEEK q -2", "QLEN -high", "QLEN --mine", "ADDJOB q --help 0", "NACK id REASON -v"] {
+            assert_eq!(command(line).expect(line), line.split(' ').collect::<Vec<_>>());
+        }
     }
 
     #[test]

@@ -210,8 +210,14 @@ fn error_reply_exits_1_in_every_form() {
 #[test]
 fn wrong_usage_exits_2_without_connecting() {
     let server = FakeServer::resp3(b"+PONG\r\n");
-    let cases: [&[&str]; 5] =
-        [&["--bogus", "PING"], &["--csv", "--json", "PING"], &["-r", "2"], &["--user", "u", "PING"], &["-p"]];
+    let cases: [&[&str]; 6] = [
+        &["MOVE", "emails.dead", "--help"],
+        &["--bogus", "PING"],
+        &["--csv", "--json", "PING"],
+        &["-r", "2"],
+        &["--user", "u", "PING"],
+        &["-p"],
+    ];
     for args in cases {
         let output = server.run(args);
         assert_eq!((output.status.code(), output.stdout.is_empty()), (Some(2), true), "{args:?}");
