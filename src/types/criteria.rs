@@ -15,10 +15,9 @@ pub(crate) const MAX_SEARCH_TEXT: usize = 4096;
 /// Conditions that a job must all meet. An empty field is no condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Criteria<'a> {
-    /// A job ID, or a text in the first 256 bytes of the body or in the *extras*, the job's optional fields such as
-    /// its attributes.
+    /// A job ID, or a text in the first 256 bytes of the body or in the key, an attribute or the last error.
     pub(crate) find: &'a [u8],
-    /// A job ID, or a text in the extras or anywhere in the body. Case is ignored, and the text also matches where
+    /// A job ID, or a text in those fields or anywhere in the body. Case is ignored, and the text also matches where
     /// JSON escapes spell it.
     pub(crate) contains: &'a [u8],
     /// The text of a [`Filter`](super::Filter).

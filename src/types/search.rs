@@ -19,7 +19,7 @@ pub struct JobSearch<'a> {
     pub dead: bool,
     /// A bit mask of states, as in the STATE option of JSCAN. Zero matches all jobs that have not ended.
     pub states: u8,
-    /// Text that the key, an attribute, another extra or the start of the body must contain, ignoring ASCII
+    /// Text that the key, an attribute, the last error or the start of the body must contain, ignoring ASCII
     /// case. `name=value` matches an attribute, and empty text matches all jobs.
     pub text: Cow<'a, [u8]>,
     /// Whether the latest come first.

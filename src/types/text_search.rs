@@ -20,6 +20,11 @@ impl Needle {
         lower_case(bytes).contains(&self.0)
             || (bytes.contains(&b'\\') && lower_case(&unescaped(bytes)).contains(&self.0))
     }
+
+    /// Returns whether `bytes` start with the text.
+    pub(crate) fn begins(&self, bytes: &[u8]) -> bool {
+        lower_case(bytes).starts_with(&self.0)
+    }
 }
 
 /// Converts bytes to lower-case text, with invalid bytes mapped as described at `FIRST_BYTE_CHAR`.

@@ -49,6 +49,7 @@ mod rest;
 mod scaling;
 mod schedules;
 mod searches;
+mod selection;
 mod shares;
 mod sick;
 mod talk;

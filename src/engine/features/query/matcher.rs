@@ -2,8 +2,8 @@
 //! applies to exactly the jobs that were listed.
 //!
 //! A search has two texts: `find` is looked for in the start of the body, and `contains` (the *needle*) in the whole
-//! body. Both are also looked for in the *extras*, a job's optional fields. A *spilled* body is on disk, so a page
-//! that needs one is built again after it was read.
+//! body. Both are also looked for in the job's key, attributes and last error. A page that needs a spilled body is
+//! built again after the body was read.
 
 use std::cell::Cell;
 
@@ -13,8 +13,9 @@ use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job};
+use crate::types::RetainedJob;
 use crate::types::criteria::Criteria;
-use crate::types::extras::{ATTRIBUTES, GROUP, HISTORY, Pairs};
+use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT};
 use crate::types::failure::{self, LastFailure};
 use crate::types::text_search::Needle;
 use crate::types::{Ctime, Extras, Filter, FilterError, JobId, JobSearch, JsonBody, NodeSet};
@@ -35,10 +36,10 @@ pub(crate) struct JobMatcher<'a> {
     reachable: NodeSet,
     needle: Option<Needle>,
     filter: Option<Result<Filter, FilterError>>,
-    /// The search texts of the form `name=value`, split once here because they may be too long to split for each job.
-    ///
-    /// The first is from `find`, and the second from `contains`.
-    attributes: [Option<(&'a [u8], &'a [u8])>; 2],
+    /// `find` and `contains` if they have the form `name=value`, split once because they may be too long to split for
+    /// each job.
+    find_attribute: Option<(&'a [u8], &'a [u8])>,
+    needle_attribute: Option<(&'a [u8], Needle)>,
     reads: &'a BodyReads,
     /// The bytes examined so far. Spilled bodies count even before they are fetched, so that a second attempt ends at
     /// the same job as the first.
@@ -65,7 +66,8 @@ impl<'a> JobMatcher<'a> {
             reachable: local.nodes.timely(),
             needle: (!criteria.contains.is_empty()).then(|| Needle::new(criteria.contains)),
             filter: (!criteria.filter.is_empty()).then(|| Filter::parse(criteria.filter)),
-            attributes: [criteria.find, criteria.contains].map(split),
+            find_attribute: split(criteria.find),
+            needle_attribute: split(criteria.contains).map(|(name, start)| (name, Needle::new(start))),
             reads,
             examined_bytes: Cell::new(0),
         }
@@ -98,11 +100,17 @@ impl<'a> JobMatcher<'a> {
         if find.is_empty() && contains.is_empty() {
             return true;
         }
-        let text = self.reads.outcome(id, record);
+        let whole = self.reads.outcome(id, record);
         // Charge only the record. Retained bodies on disk are limited separately, by `BodyReads::used_bytes`.
         self.charge(record.bytes().len());
-        contains_ascii(text.bytes(), find)
-            && self.needle.as_ref().is_none_or(|needle| needle.is_in(text.bytes()))
+        let retained = whole.get(KEPT).and_then(RetainedJob::read);
+        let texts = || {
+            let retained =
+                retained.into_iter().flat_map(|job| names_and_values(job.attributes).chain([job.body]));
+            searched_texts(&whole).chain(whole.get(RESULT)).chain(retained)
+        };
+        (find.is_empty() || texts().any(|text| contains_ascii(text, find)))
+            && self.needle.as_ref().is_none_or(|needle| texts().any(|text| needle.is_in(text)))
     }
 
     /// Returns whether the search accepts a job with this `origin`: a dead letter's source queue, or `None` for other
@@ -155,16 +163,23 @@ impl<'a> JobMatcher<'a> {
     fn has_needle(&self, job: &Job, extras: &Extras<'_>) -> bool {
         let Some(needle) = &self.needle else { return true };
         self.charge(BYTES_PER_JOB + extras.bytes().len());
-        has_attribute(extras, self.attributes[1])
-            || searched_extras(extras).any(|value| needle.is_in(value))
+        self.needle_attribute
+            .as_ref()
+            .is_some_and(|(name, start)| attributes(extras, name).any(|value| start.begins(value)))
+            || searched_texts(extras).any(|value| needle.is_in(value))
             || needle.is_in(self.body(job))
     }
 
     fn has_find_text(&self, job: &Job, extras: &Extras<'_>) -> bool {
         let text = self.criteria.find;
+        let begins = |value: &[u8], start: &[u8]| {
+            value.get(..start.len()).is_some_and(|part| part.eq_ignore_ascii_case(start))
+        };
         text.is_empty()
-            || has_attribute(extras, self.attributes[0])
-            || searched_extras(extras).any(|value| contains_ascii(value, text))
+            || self
+                .find_attribute
+                .is_some_and(|(name, start)| attributes(extras, name).any(|value| begins(value, start)))
+            || searched_texts(extras).any(|value| contains_ascii(value, text))
             || contains_ascii(self.reads.head(job), text)
     }
 
@@ -183,18 +198,21 @@ impl<'a> JobMatcher<'a> {
     }
 }
 
-/// Returns the extras that a text search examines. The history is excluded, because a command that selects jobs by
-/// their error must not match an earlier error.
-fn searched_extras<'e>(extras: &'e Extras<'_>) -> impl Iterator<Item = &'e [u8]> {
-    extras.iter().filter(|(tag, _)| *tag != HISTORY).map(|(_, value)| value)
+/// Returns the texts that a search examines besides the body: the key, the last error, and the attributes' names and
+/// values. Everything else is the server's own data, or an earlier error, and must not get a job deleted.
+fn searched_texts<'e>(extras: &'e Extras<'_>) -> impl Iterator<Item = &'e [u8]> {
+    let key = extras.get(KEY).and_then(|marked| marked.get(KEY_MARK_LEN..));
+    names_and_values(extras.get(ATTRIBUTES).unwrap_or_default()).chain(key).chain(extras.get(LAST_ERROR))
 }
 
-/// Returns whether the job has an attribute with this name whose value starts with this text.
-fn has_attribute(extras: &Extras<'_>, wanted: Option<(&[u8], &[u8])>) -> bool {
-    wanted.is_some_and(|(wanted, start)| {
-        let mut attributes = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default());
-        attributes.any(|(name, value)| name.eq_ignore_ascii_case(wanted) && value.starts_with(start))
-    })
+fn names_and_values(attributes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    Pairs::new(attributes).flat_map(|(name, value)| [name, value])
+}
+
+/// Returns the values of the job's attributes that have this name, in any case of ASCII letters.
+fn attributes<'e>(extras: &'e Extras<'_>, name: &[u8]) -> impl Iterator<Item = &'e [u8]> {
+    let pairs = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default());
+    pairs.filter(move |(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
 }
 
 /// Returns whether `bytes` contain `text`, in any case of ASCII letters.
