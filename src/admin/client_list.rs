@@ -140,7 +140,7 @@ pub struct KillFilter<'a> {
 /// Why CLIENT KILL killed nobody.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KillError<'a> {
-    /// An unknown filter, a filter without a value, no filter at all, or a SKIPME value other than yes or no.
+    /// An unknown filter, a filter without a value or with two, no filter at all, or a SKIPME value other than yes or no.
     Syntax,
     /// The ID is not a number.
     NotAnInteger,
@@ -212,10 +212,10 @@ impl<'a> KillFilter<'a> {
             b"id" => {
                 let id = integer(value).ok_or(KillError::NotAnInteger)?;
                 // As in RC1, 0 disables the filter. A negative ID wraps to a value so large that it matches no client.
-                self.id = Some(id as u64).filter(|id| *id != 0);
+                set_once(&mut self.id, Some(id as u64).filter(|id| *id != 0))?;
             }
-            b"addr" => self.addr = Some(value),
-            b"user" => self.user = Some(value),
+            b"addr" => set_once(&mut self.addr, Some(value))?,
+            b"user" => set_once(&mut self.user, Some(value))?,
             b"type" if value.eq_ignore_ascii_case(b"normal") => {}
             b"type" => return Err(KillError::UnknownType(value)),
             b"skipme" if value.eq_ignore_ascii_case(b"yes") => self.spare_caller = true,
@@ -224,6 +224,15 @@ impl<'a> KillFilter<'a> {
         }
         Ok(())
     }
+}
+
+/// Sets a filter, unless it already has another value. Dropping that value would kill clients that fail it.
+fn set_once<T: PartialEq>(filter: &mut Option<T>, value: Option<T>) -> Result<(), KillError<'static>> {
+    if filter.is_some() && *filter != value {
+        return Err(KillError::Syntax);
+    }
+    *filter = value;
+    Ok(())
 }
 
 impl KillError<'_> {
@@ -352,6 +361,8 @@ mod tests {
             ("client kill", "ERR syntax error"),
             ("client kill id 2 type", "ERR syntax error"),
             ("client kill color x", "ERR syntax error"),
+            ("client kill id 2 id 0", "ERR syntax error"),
+            ("client kill addr 127.0.0.1:2 addr /tmp/s:0", "ERR syntax error"),
             ("client kill skipme perhaps", "ERR syntax error"),
             ("client kill id x", "ERR value is not an integer or out of range"),
             ("client kill id x type", "ERR value is not an integer or out of range"),

@@ -78,6 +78,21 @@ pub(super) fn filter(text: &[u8]) -> Result<Filter, CommandError> {
     Filter::parse(text).map_err(CommandError::Filter)
 }
 
+/// Reads the filter of a command that lists jobs, and refuses it if it would replace an `earlier` one. Scripts pass
+/// such lists on to commands that delete jobs.
+pub(super) fn only_filter(text: &[u8], earlier: Option<&Filter>) -> Result<Filter, CommandError> {
+    match earlier {
+        Some(earlier) if earlier.text() != text => Err(CommandError::RepeatedOption(b"WHERE".to_vec())),
+        _ => filter(text),
+    }
+}
+
+/// Refuses an empty name as the destination of jobs. It comes from an unset variable, or from a slash at the end of an
+/// HTTP path.
+pub(super) fn destination(name: &[u8]) -> Result<&[u8], CommandError> {
+    if name.is_empty() { Err(CommandError::EmptyDestination) } else { Ok(name) }
+}
+
 /// Parses the cursor of a scan: an unsigned number. A negative number wraps to its two's complement.
 pub(super) fn cursor(text: &[u8]) -> Result<u64, CommandError> {
     let (negative, digits) = split_sign(text).ok_or(CommandError::BadCursor)?;

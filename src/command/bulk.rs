@@ -27,8 +27,7 @@ struct InOptions {
     states: JobStates,
     /// Whether STATE is `dead`, which selects the queue's dead letters instead of `states`.
     dead: bool,
-    /// The index of the argument after FIND.
-    text: Option<usize>,
+    find: Vec<u8>,
     contains: Vec<u8>,
     filter: Vec<u8>,
     error: Vec<u8>,
@@ -46,12 +45,15 @@ static OPTIONS: [OptionRow<InOptions>; 5] = [
             Err(CommandError::BadOrderState)
         }
     }),
-    OptionRow::index("FIND", "text", "what they contain", |options, at| options.text = Some(at)),
+    OptionRow::value("FIND", "text", ArgType::Text, "what they contain", |options, value| {
+        options.find = search_text(value)?;
+        Ok(())
+    }),
     OptionRow::value("CONTAINS", "text", ArgType::Text, "like FIND, in whole bodies", |options, value| {
         if value.len() > MAX_SEARCH_TEXT {
             return Err(CommandError::SearchTextTooLong);
         }
-        options.contains = value.to_vec();
+        options.contains = search_text(value)?;
         Ok(())
     }),
     OptionRow::value("WHERE", "filter", ArgType::Text, "a filter that they pass", |options, value| {
@@ -71,6 +73,11 @@ static OPTIONS: [OptionRow<InOptions>; 5] = [
     ),
 ];
 
+/// Refuses an empty text, as from an unset shell variable, which would select all jobs.
+fn search_text(text: &[u8]) -> Result<Vec<u8>, CommandError> {
+    if text.is_empty() { Err(CommandError::EmptySearchText) } else { Ok(text.to_vec()) }
+}
+
 /// Parses the IN form of a command. `order` says whether to queue or to end the jobs. Returns `None` if the
 /// first argument is not IN, a word that cannot be mistaken for a job ID.
 pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<'a>>, CommandError> {
@@ -79,12 +86,13 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
     }
     let queue = args.get(2).ok_or(CommandError::Syntax)?.to_vec();
     let mut found = InOptions::default();
-    options::parse(&OPTIONS, args, 3, &mut found, |_, _| Err(CommandError::Syntax))?;
+    options::parse(&OPTIONS, args, 3, &mut found, options::refuse)?;
+    options::refuse_repeats(args, 3)?;
     if !found.dead && found.states == JobStates::default() {
         return Err(CommandError::BadOrderState);
     }
     let criteria = Criteria {
-        find: found.text.map_or(&b""[..], |place| args.at(place)),
+        find: &found.find,
         contains: &found.contains,
         filter: &found.filter,
         error: &found.error,
@@ -109,6 +117,19 @@ mod tests {
         let line = format!("CANCEL IN q STATE dead CONTAINS {}", "x".repeat(4097));
         check_parsing(&line, "-ERR CONTAINS takes at most 4096 bytes");
         check_parsing("CANCEL IN q STATE dead WHERE a=", "-ERR the filter lacks a value at its end");
+    }
+
+    #[test]
+    fn an_option_of_a_bulk_command_is_not_overridden() {
+        for (line, token) in [
+            ("CANCEL IN q STATE waiting CONTAINS ann contains mail", "CONTAINS"),
+            ("ENQUEUE IN q STATE dead FIND ann FIND mail", "FIND"),
+            ("CANCEL IN q STATE dead STATE waiting", "STATE"),
+            ("MOVE q other COUNT 1 COUNT 9", "COUNT"),
+            ("REPLAY q INTO a INTO b", "INTO"),
+        ] {
+            check_parsing(line, &format!("-ERR {token} is given twice, with different values"));
+        }
     }
 
     #[test]

@@ -105,6 +105,12 @@ pub enum CommandError {
     BadOrderState,
     /// The text of CONTAINS is too long.
     SearchTextTooLong,
+    /// The text of FIND or CONTAINS is empty.
+    EmptySearchText,
+    /// The destination of MOVE or REPLAY is empty.
+    EmptyDestination,
+    /// An option that must not be overridden has two different values. Holds its token as it was sent.
+    RepeatedOption(Vec<u8>),
     /// The text of ERROR is blank.
     BlankError,
     /// REPLY of JSCAN is neither ID nor ALL.
@@ -215,6 +221,12 @@ impl CommandError {
             CommandError::BadAddress { ip, port } => {
                 echo(&[b"ERR Invalid node address specified: ", ip, b":", port])
             }
+            CommandError::RepeatedOption(token) if token.eq_ignore_ascii_case(b"WHERE") => {
+                Cow::Borrowed(b"ERR WHERE is given twice; join the conditions with AND in one filter")
+            }
+            CommandError::RepeatedOption(token) => {
+                echo(&[b"ERR ", &token.to_ascii_uppercase(), b" is given twice, with different values"])
+            }
             CommandError::UnknownNode(id) => echo(&[b"ERR Unknown node ", id]),
             CommandError::UnknownPolicyField(name) => {
                 let fields: Vec<&str> = PolicyField::ALL.iter().map(|field| field.name()).collect();
@@ -313,6 +325,10 @@ impl CommandError {
             CommandError::BadJobState => "ERR Invalid job state name",
             CommandError::BadOrderState => "ERR STATE must be waiting, delayed, retrying, working or dead",
             CommandError::SearchTextTooLong => "ERR CONTAINS takes at most 4096 bytes",
+            CommandError::EmptySearchText => {
+                "ERR the text of FIND or CONTAINS is empty; omit the option to select all jobs"
+            }
+            CommandError::EmptyDestination => "ERR the name of the destination queue is empty",
             CommandError::BlankError => "ERR ERROR needs the line of an exception",
             CommandError::BadReplyType => "ERR Invalid REPLY type, try ID or ALL",
             CommandError::LoadjobFromClient => "ERR LOADJOB is a special command only processed from AOF",

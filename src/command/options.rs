@@ -192,6 +192,23 @@ pub(super) fn parse<T>(
     Ok(())
 }
 
+/// Refuses an option that is given twice with different values. Commands that change many jobs call this, because
+/// dropping the first value would change other jobs than were meant.
+///
+/// The arguments from `first` on must be pairs of a known token and its value.
+pub(super) fn refuse_repeats(args: &Args<'_>, first: usize) -> Result<(), CommandError> {
+    let mut seen: Vec<(&[u8], &[u8])> = Vec::new();
+    for at in (first..args.len()).step_by(2) {
+        let (token, value) = (args.at(at), args.at(at + 1));
+        match seen.iter().find(|(earlier, _)| earlier.eq_ignore_ascii_case(token)) {
+            None => seen.push((token, value)),
+            Some((_, earlier)) if *earlier == value => {}
+            Some(_) => return Err(CommandError::RepeatedOption(token.to_vec())),
+        }
+    }
+    Ok(())
+}
+
 /// What follows the token of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Follows {

@@ -2,6 +2,7 @@
 
 use super::arguments;
 use super::error::CommandError;
+use super::options;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
 use crate::engine::internal::Request;
@@ -115,9 +116,10 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             () => return Err(CommandError::MoveForm),
         }
     }
+    options::refuse_repeats(&args, first_option)?;
     let mut queues = args.list_from(1).iter();
     let from = queues.next().unwrap_or_default();
-    let to = queues.next().filter(|_| names_target);
+    let to = queues.next().filter(|_| names_target).map(arguments::destination).transpose()?;
     Ok(Request::Move { from, what: MoveJobs::Start { to, count, rate, filter }, restriction: None })
 }
 

@@ -194,7 +194,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
         ArgType::Text,
         "only jobs that match, such as \"region = eu AND total > 100\"",
         |options, value| {
-            options.filter = Some(Box::new(arguments::filter(value)?));
+            options.filter = Some(Box::new(arguments::only_filter(value, options.filter.as_deref())?));
             Ok(())
         },
     ),

@@ -135,7 +135,7 @@ static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
         Ok(())
     }),
     OptionRow::value("WHERE", "filter", ArgType::Text, WHERE.summary, |options, value| {
-        options.filter = Some(arguments::filter(value)?);
+        options.filter = Some(arguments::only_filter(value, options.filter.as_ref())?);
         Ok(())
     }),
     OptionRow::index("INTO", "queue", "the destination; default the same queue", |options, at| {
@@ -220,6 +220,7 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
     let mut options = DEFAULT_RANGE;
     options::parse(&RANGE_OPTIONS[1..], &args, 2, &mut options, options::refuse)?;
+    options::refuse_repeats(&args, 2)?;
     let RangeOptions { from, to, filter, into, name, .. } = options;
     let list = args.list_from(0);
     let word = |at: usize| list.iter().nth(at);
@@ -228,7 +229,8 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if name.is_some_and(|name| name.len() > MAX_KEY) {
         return Err(CommandError::ReplayNameTooLong);
     }
-    let what = ReplayJobs::Start { from, to, into: into.and_then(word), filter, name };
+    let into = into.and_then(word).map(arguments::destination).transpose()?;
+    let what = ReplayJobs::Start { from, to, into, filter, name };
     Ok(Request::Replay { queue: word(1).unwrap_or_default(), what: Box::new(what), restriction: None })
 }
 

@@ -195,9 +195,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
             words.add("STATE");
             words.add(JobStates::from_bits(search.states).words().next().unwrap_or("dead"));
-            words.add("FIND");
-            words.bytes(&search.text);
-            words
+            with_text(words, "FIND", Some(&*search.text).filter(|text| !text.is_empty()))
         }
         Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => {
             unreachable!("it is no command")
