@@ -66,6 +66,9 @@ fn the_page_and_the_metrics_show_nobody_the_queues_of_others() {
     }
     let queues = http.get_with("/api/queues", TENANT).json();
     assert_eq!([&queues["total"], &queues["totals"]["waiting"]], [1, 1]);
+    for (query, status) in [("", 403), ("?queue=theirs", 403), ("?queue=mine.a", 200)] {
+        assert_eq!(http.get_with(&format!("/api/job-ids{query}"), TENANT).code, status, "{query}");
+    }
     assert!(http.get_with("/api/jobs?queue=mine.a", TENANT).body.contains("shown"));
     assert_eq!(http.get_with("/metrics", &bearer("viewer")).code, 200);
 }

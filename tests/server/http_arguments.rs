@@ -45,6 +45,12 @@ fn arguments_without_a_place_are_refused() {
         ("/api/order?find=1", &page, r#"{"order":"end","queue":"q","state":"waiting"}"#),
         ("/api/order", &page, r#"{"order":"end","queue":"q","state":"waiting","find":1}"#),
         ("/api/order", &page, r#"{"order":"end","qeue":"other","state":"waiting"}"#),
+        ("/api/order", &page, r#"{"order":"end","queue":"q","state":"waiting","contains":""}"#),
+        ("/api/order", &page, r#"{"order":"end","queue":"q","state":"waiting","where":""}"#),
+        ("/api/order", &page, r#"{"order":"end","queue":"q","state":"waiting","where":"r=9","where":"r=1"}"#),
+        ("/cancel/in/q/state/waiting?CONTAINS=", JSON, ""),
+        ("/cancel/in/q/state/waiting?WHERE=r=9&WHERE=r=1", JSON, ""),
+        ("/move/q/", JSON, ""),
     ] {
         assert_eq!(http.post(path, fields, body).code, 400, "{path} {body}");
     }

@@ -185,6 +185,13 @@ fn the_dashboard_shows_a_known_workload_on_three_nodes() {
     run_script("cluster.mjs", &urls.each_ref().map(String::as_str), 9);
 }
 
+#[test]
+fn a_bulk_action_applies_only_to_the_jobs_that_its_confirmation_described() {
+    let nodes = Http::cluster::<3>(&["--http-page", "yes", "--http-commands", "yes"]);
+    let urls = nodes.each_ref().map(|node| format!("http://127.0.0.1:{}/", node.port));
+    run_script("bulk.mjs", &urls.each_ref().map(String::as_str), 4);
+}
+
 /// Dead-letters so many new jobs of a queue, each with the reason for its number, and returns the ID of the last one.
 fn dead_letter(server: &Server, queue: &str, jobs: usize, reason: fn(usize) -> String) -> String {
     const AT_ONCE: usize = 500;

@@ -131,10 +131,7 @@ impl Caller {
     /// Returns the actions that the dashboard offers on a job. For a dead letter, the permissions on its source queue
     /// apply.
     pub(super) fn actions_on_job(&self, found: &FoundJob<'_>) -> Value {
-        let mut metadata = Pairs::new(found.job.extras.get(DEAD_LETTER).unwrap_or_default());
-        self.actions_on(
-            metadata.find(|(name, _)| *name == b"from").map_or(&found.job.queue, |(_, queue)| queue),
-        )
+        self.actions_on(source_queue_of(found))
     }
 
     /// Whether the user has the queue permissions for an engine request that names no job.
@@ -150,4 +147,10 @@ pub(super) fn queue_of<'a>(found: &'a FoundJob<'_>) -> Option<&'a [u8]> {
     let extras = &found.job.extras;
     // Only a completion record has the field `ENDED`.
     if extras.get(ENDED).is_some() { extras.get(ENDED_IN) } else { Some(&found.job.queue) }
+}
+
+/// The queue that a dead letter came from, or the queue of any other job.
+pub(super) fn source_queue_of<'a>(found: &'a FoundJob<'_>) -> &'a [u8] {
+    let mut metadata = Pairs::new(found.job.extras.get(DEAD_LETTER).unwrap_or_default());
+    metadata.find(|(name, _)| *name == b"from").map_or(&found.job.queue, |(_, queue)| queue)
 }

@@ -8,7 +8,6 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::call::Call;
 use super::caller::Caller;
@@ -16,11 +15,8 @@ use super::reports::{self, Report};
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
-use super::session::Session;
 use super::traffic::Interval;
-use super::{App, access, edits, failures, jobs, json, policy, schedules};
-use crate::resp::Reply;
-use crate::types::quoting::shell_words;
+use super::{App, actions, bulk, edits, failures, jobs, json, policy, schedules};
 use crate::types::{EndReason, QueueFigures};
 
 /// Default and maximum page sizes.
@@ -28,9 +24,6 @@ const QUEUES_SHOWN: usize = 100;
 const MAX_QUEUES_SHOWN: usize = 1000;
 /// How many queues with failed jobs the overview names.
 const FAILING_SHOWN: usize = 6;
-
-/// The timeout for an action: slightly longer than the longest time for which a bulk operation blocks its client.
-const ACTION_TIMEOUT: Duration = Duration::from_secs(70);
 
 macro_rules! script {
     ($name:literal) => {
@@ -70,7 +63,7 @@ fn command_of_view(path: &str) -> Option<&'static str> {
     Some(match path {
         "/api/overview" | "/api/nodes" => "info",
         "/api/queues" | "/api/queue" | "/api/plots" => "qstat",
-        "/api/jobs" | "/api/failures" => "jscan",
+        "/api/jobs" | "/api/job-ids" | "/api/failures" => "jscan",
         "/api/job" | "/api/batch" | "/api/workers" => "show",
         "/api/policy" => "qconf|get",
         "/api/topics" => "qbindings",
@@ -105,16 +98,21 @@ pub(super) async fn respond(
         "/api/topics" => policy::topics(caller, app).await?,
         "/api/plots" => plots(request, caller, app),
         "/api/jobs" => jobs::list(request, caller, app).await?,
+        "/api/job-ids" => bulk::matching_ids(request, caller, app).await?,
         "/api/job" => jobs::one(request, caller, app).await?,
         "/api/batch" => jobs::batch(request, caller, app).await?,
         "/api/failures" => failures::list(request, caller, app).await?,
         "/api/schedules" => schedules::list(caller, app).await?,
-        "/api/pause" => act(request, caller, app, json::pause, json::PAUSE_USAGE).await?,
-        "/api/order" => act(request, caller, app, json::bulk_operation, json::BULK_USAGE).await?,
-        "/api/schedule" => act(request, caller, app, schedules::action, schedules::USAGE).await?,
-        "/api/add-job" => act(request, caller, app, edits::add_job, edits::JOB_USAGE).await?,
-        "/api/set-policy" => act(request, caller, app, edits::set_policy, edits::POLICY_USAGE).await?,
-        "/api/set-schedule" => act(request, caller, app, edits::set_schedule, edits::SCHEDULE_USAGE).await?,
+        "/api/pause" => actions::run(request, caller, app, json::pause, json::PAUSE_USAGE).await?,
+        "/api/order" => bulk::run(request, caller, app).await?,
+        "/api/schedule" => actions::run(request, caller, app, schedules::action, schedules::USAGE).await?,
+        "/api/add-job" => actions::run(request, caller, app, edits::add_job, edits::JOB_USAGE).await?,
+        "/api/set-policy" => {
+            actions::run(request, caller, app, edits::set_policy, edits::POLICY_USAGE).await?
+        }
+        "/api/set-schedule" => {
+            actions::run(request, caller, app, edits::set_schedule, edits::SCHEDULE_USAGE).await?
+        }
         _ => return Ok(None),
     };
     Ok(Some(Response::json(&value)))
@@ -231,46 +229,4 @@ fn plots(request: &Request, caller: &Caller, app: &App) -> Value {
         None => history.sum(range(request), |name| user.may_read(name)),
         Some(queue) => history.sum(range(request), |name| name == queue && user.may_read(name)),
     })
-}
-
-/// Runs a dashboard action as the caller. `parse` converts the request body to a command.
-async fn act(
-    request: &Request,
-    caller: &Caller,
-    app: &App,
-    parse: fn(&[u8]) -> Option<Vec<Vec<u8>>>,
-    usage: &'static str,
-) -> Result<Value, Response> {
-    only(Method::Post, request)?;
-    access::check_same_origin(request)?;
-    let text = request.json_text().map_err(|why| Response::text(400, why))?;
-    let words = parse(&text).ok_or_else(|| Response::text(400, usage))?;
-    // Bodies stay out of the log.
-    let command = shell_words(match &words[0][..] {
-        b"ADDJOB" => &words[..2],
-        b"CRON" => &words[..3],
-        _ => &words[..],
-    });
-    tracing::info!(command, peer = %caller.peer, "the dashboard runs a command");
-    let failed = |(code, why)| Response::text(code, why);
-    let mut session = Session::open(caller, app).await.map_err(failed)?;
-    let reply = timeout(ACTION_TIMEOUT, session.ask(&words, app)).await;
-    let reply = reply.map_err(|_| Response::unavailable("it takes longer than a minute, and goes on\n"))?;
-    // The next view must show the effect of the action.
-    app.queue_cache.invalidate().await;
-    app.failure_cache.invalidate().await;
-    match reply.map_err(failed)? {
-        Reply::Error(text) => {
-            let code = if text.starts_with(b"NOPERM ") { 403 } else { 400 };
-            Err(Response::text(code, String::from_utf8_lossy(&text)))
-        }
-        _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
-        reply if words[0] == b"ADDJOB" => {
-            // The reply is the job's ID, or a list that begins with it.
-            let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(&reply);
-            Ok(json!({ "id": id.bytes().map(String::from_utf8_lossy) }))
-        }
-        Reply::Integer(jobs) => Ok(json!({ "jobs": jobs })),
-        reply => Ok(json!({ "state": reply.bytes().map(String::from_utf8_lossy) })),
-    }
 }

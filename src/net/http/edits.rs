@@ -5,13 +5,12 @@
 
 use serde_json::Value;
 
+use super::actions::Words;
 use super::json::{name, object};
 use crate::engine::Schedule;
 use crate::resp::split_quoted;
 use crate::types::extras::{ExtraKind, LAST_ERROR, Pairs};
 use crate::types::quoting::printable;
-
-type Words = Vec<Vec<u8>>;
 
 pub(super) const JOB_USAGE: &str =
     "the body is {\"queue\": …, \"body\": …, \"options\": …}, and quotes in the options must be closed\n";

@@ -22,21 +22,14 @@ const MAX_JOBS_SHOWN: usize = 500;
 
 /// Returns one page of jobs, selected by queue, state, text, filter, exception and group.
 pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let mut states = JobStates::default();
-    let state = request.parameter("state").unwrap_or_default();
-    let dead = state == b"dead";
-    if !state.is_empty() && !dead && !states.insert(&state) {
-        let text = "state=… is waiting, delayed, retrying, working, dead, done or copying\n";
-        return Err(Response::text(400, text));
-    }
     let after = match request.parameter("after") {
         Some(place) => Some(json::place(&place).ok_or_else(|| Response::text(400, "after=… is no place\n"))?),
         None => None,
     };
-    let queue = request.parameter("queue");
-    if queue.is_some() {
-        caller.check_queue(queue.as_deref())?;
+    if let Some(queue) = request.parameter("queue") {
+        caller.check_queue(Some(&queue))?;
     }
+    let (states, _) = states_of(request)?;
     // A search for an ID shows the job's latest successor, unless completed jobs are wanted and this one is known.
     let found = if let Ok(id) = JobId::parse(&request.parameter("find").unwrap_or_default()) {
         let asked = replicas_of(id, caller, app).await?;
@@ -48,14 +41,10 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         Jobs::of(later.as_ref().unwrap_or(&asked))
     } else {
         let search = JobSearch {
-            queue: queue.map(Into::into),
-            dead,
-            states: states.bits(),
-            text: criteria(request, states, app).await?.into(),
             latest_first: request.parameter("order").is_some_and(|order| order == b"latest"),
             after,
-            before: None,
             most: request.number("limit").unwrap_or(JOBS_SHOWN).clamp(1, MAX_JOBS_SHOWN) as u32,
+            ..search_of(request, app).await?
         };
         app.cluster_jobs(search, caller).await?
     };
@@ -64,6 +53,30 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         row["may"] = caller.actions_on_job(job);
     }
     Ok(answer)
+}
+
+/// Returns the search for the queue, state and conditions of a request. The caller sets its order and range.
+pub(super) async fn search_of(request: &Request, app: &App) -> Result<JobSearch<'static>, Response> {
+    let (states, dead) = states_of(request)?;
+    Ok(JobSearch {
+        queue: request.parameter("queue").map(Into::into),
+        dead,
+        states: states.bits(),
+        text: criteria(request, states, app).await?.into(),
+        ..JobSearch::default()
+    })
+}
+
+/// Returns the states that a request selects, and whether it selects dead letters instead.
+fn states_of(request: &Request) -> Result<(JobStates, bool), Response> {
+    let mut states = JobStates::default();
+    let state = request.parameter("state").unwrap_or_default();
+    let dead = state == b"dead";
+    if !state.is_empty() && !dead && !states.insert(&state) {
+        let text = "state=… is waiting, delayed, retrying, working, dead, done or copying\n";
+        return Err(Response::text(400, text));
+    }
+    Ok((states, dead))
 }
 
 /// Checks and encodes the conditions of a request. While an older node is a member, only the plain text search works.

@@ -9,6 +9,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::caller::queue_of;
@@ -245,7 +246,6 @@ pub(super) fn plots(chart: &Chart) -> Value {
 }
 
 pub(super) const PAUSE_USAGE: &str = "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}, and may have \"for\": \"30s\"\n";
-pub(super) const BULK_USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}, and may have \"contains\", \"where\" and \"error\"\n";
 
 /// Builds the command that pauses or resumes a queue on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -259,31 +259,27 @@ pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     is_known.then_some(words)
 }
 
-/// Builds the command that enqueues or cancels every matching job.
-pub(super) fn bulk_operation(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let action = object(body, &["order", "queue", "state", "find", "contains", "where", "error"])?;
-    let command = match action.get("order")?.as_str()? {
-        "queue" => "ENQUEUE",
-        "end" => "CANCEL",
-        _ => return None,
-    };
-    let queue = action.get("queue").filter(|queue| !queue.is_null()).map_or(Some(b"*".to_vec()), name)?;
-    let mut words = vec![command.into(), b"IN".to_vec(), queue, b"STATE".to_vec()];
-    words.push(action.get("state")?.as_str()?.into());
-    for (key, option) in [("find", "FIND"), ("contains", "CONTAINS"), ("where", "WHERE"), ("error", "ERROR")]
-    {
-        if let Some(text) = action.get(key).filter(|text| !text.is_null() && *text != "") {
-            words.extend([option.into(), name(text)?]);
-        }
-    }
-    Some(words)
-}
-
-/// Parses a JSON object, and rejects keys other than `keys`. Ignoring a misspelt key could make an action apply to more
-/// jobs than intended.
+/// Parses a JSON object, and rejects a repeated key and keys other than `keys`. Ignoring a key could make an action
+/// apply to more jobs than intended.
 pub(super) fn object(body: &[u8], keys: &[&str]) -> Option<Value> {
     let value: Value = serde_json::from_slice(body).ok()?;
-    value.as_object()?.keys().all(|key| keys.contains(&key.as_str())).then_some(value)
+    let members = value.as_object()?;
+    let is_exact =
+        members.keys().all(|key| keys.contains(&key.as_str())) && members.len() == count_members(body);
+    is_exact.then_some(value)
+}
+
+/// Counts the members in the text of a valid JSON object. The parser keeps only one member for each key.
+fn count_members(mut rest: &[u8]) -> usize {
+    let mut keys_and_values = 0;
+    // One byte precedes each key and each value: `{`, `,` or `:`.
+    while let [b'{' | b',' | b':', after @ ..] = rest.trim_ascii_start() {
+        let mut values = serde_json::Deserializer::from_slice(after).into_iter::<&RawValue>();
+        let Some(Ok(_)) = values.next() else { break };
+        rest = &after[values.byte_offset()..];
+        keys_and_values += 1;
+    }
+    keys_and_values / 2
 }
 
 /// Decodes a name that the dashboard sends back, as a string or as base64.
@@ -341,16 +337,12 @@ mod tests {
             "",
             "[]",
             r#"{"queue": "q"}"#,
+            r#"{"queue": "q", "state": "in", "queue": "r"}"#,
             r#"{"queue": 7, "state": "in"}"#,
             r#"{"queue": "q", "state": "x"}"#,
         ] {
             assert_eq!(pause(body.as_bytes()), None, "{body}");
         }
-        let all = br#"{"order": "queue", "queue": null, "state": "dead", "find": ""}"#;
-        assert_eq!(line(bulk_operation(all)).as_deref(), Some("ENQUEUE IN * STATE dead"));
-        let some = br#"{"order": "end", "queue": "q", "state": "waiting", "find": "x y"}"#;
-        assert_eq!(line(bulk_operation(some)).as_deref(), Some("CANCEL IN q STATE waiting FIND x y"));
-        assert_eq!(bulk_operation(br#"{"order": "flushall", "state": "dead"}"#), None);
     }
 
     #[test]

@@ -12,7 +12,9 @@
 
 mod accept;
 mod access;
+mod actions;
 mod budget;
+mod bulk;
 mod call;
 mod caller;
 mod cluster;

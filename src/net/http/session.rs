@@ -115,6 +115,23 @@ impl Session {
         decode_reply(reply.as_ref()).ok().flatten().map(|(reply, _)| reply).ok_or_else(closed)
     }
 
+    /// Runs commands with small replies as a pipeline.
+    pub(super) async fn ask_all(
+        &mut self,
+        commands: &[Vec<Vec<u8>>],
+        app: &App,
+    ) -> Result<Vec<Reply>, Failure> {
+        let requests: Vec<u8> = commands.iter().flat_map(|words| encode_request(words)).collect();
+        let replies = self.run(&requests, commands.len(), OnClose::Finish, app).await?;
+        let mut rest: &[u8] = replies.as_ref();
+        let mut next = || {
+            let (reply, len) = decode_reply(rest).ok()??;
+            rest = &rest[len..];
+            Some(reply)
+        };
+        commands.iter().map(|_| next().ok_or_else(closed)).collect()
+    }
+
     /// Sends `count` encoded commands and returns their encoded replies. After a failure, the session must be dropped.
     pub(super) async fn run(
         &mut self,

@@ -47,7 +47,7 @@ pub(super) const QUEUES: usize = 512;
 /// How many completion records one page scans.
 const OUTCOMES: usize = 1024;
 /// The most jobs in one page.
-const MOST_TOLD: usize = 500;
+pub(crate) const MAX_JOBS_PER_PAGE: usize = 500;
 /// A page ends once it has searched this many bytes of retained bodies on disk.
 const MOST_READ: usize = 4 << 20;
 /// The most bytes of the body that are sent when one job is requested by its ID. Lists include only the start of each
@@ -259,7 +259,7 @@ fn page_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
         };
         Some(FoundJob { at: job.ctime, size: 0, job: image })
     };
-    let ids = ids.as_chunks().0.iter().take(MOST_TOLD).copied().map(JobId::from_bytes);
+    let ids = ids.as_chunks().0.iter().take(MAX_JOBS_PER_PAGE).copied().map(JobId::from_bytes);
     Piece { jobs: ids.filter_map(state_of).collect(), ..Piece::default() }
 }
 
@@ -441,7 +441,7 @@ pub(super) fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ct
 
 /// Sorts the matches, and keeps only as many as the search asks for.
 fn keep_first<T>(listed: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
-    let most = (search.most as usize).min(MOST_TOLD);
+    let most = (search.most as usize).min(MAX_JOBS_PER_PAGE);
     let order =
         |(a, _): &(Place, T), (b, _): &(Place, T)| if search.latest_first { b.cmp(a) } else { a.cmp(b) };
     if listed.len() > most {

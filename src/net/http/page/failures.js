@@ -1,6 +1,6 @@
 // Dead letters and retrying jobs, grouped by queue and exception.
 
-import { orderButtons } from './orders.js';
+import { matchingJobs, orderButtons } from './orders.js';
 import { patch } from './patch.js';
 import { addressOfList } from './search.js';
 import { cell, fill, queueLink, setText } from './tables.js';
@@ -41,10 +41,12 @@ const ago = (time, now) => make('span', { title: clock(time) }, `${span(Math.max
  */
 function redriveButton(group, suffix, refresh) {
   const { queue, state, error, may } = group;
-  // A command would take the name * for all queues.
-  if (error === null || queue === '*') return [];
-  const subject = `${jobsOf(group)} of ${shown(queue)} failing with “${shown(error)}”`;
-  return orderButtons(state, [{ queue, error }], suffix, subject, refresh, { queue: may.queue });
+  // A search would take such a name for a pattern.
+  if (error === null || shown(queue).endsWith('*')) return [];
+  /** @type {(number: number) => string} */
+  const describe = (number) => `${jobsOf({ count: number, state })} of ${shown(queue)} failing with “${shown(error)}”`;
+  const target = matchingJobs(queue, `queue=${coded(queue)}&state=${state}&error=${coded(error)}`, suffix, describe);
+  return orderButtons(state, target, refresh, { queue: may.queue });
 }
 
 /**

@@ -6,7 +6,7 @@ import { alikeSection } from './failures.js';
 import { fieldRows, moment } from './fields.js';
 import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
-import { orderButtons, pauseButtons } from './orders.js';
+import { knownJobs, matchingJobs, orderButtons, pauseButtons } from './orders.js';
 import { patch } from './patch.js';
 import { cards, healthCards, pauseWords } from './queues.js';
 import * as search from './search.js';
@@ -41,34 +41,53 @@ function when(job, now) {
   }
 }
 
-let listed = { matches: 0, jobs: [], after: null, may: {}, hasOlderMember: false };
+let listed = { matches: 0, jobs: [], after: null, may: {} };
 
 const stateOf = (job) => (letterOf(job) === undefined ? job.state : 'dead');
 
-/** The search that finds one job. It names the queue, because a tenant may not search all of them. */
-const searchFor = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, find: job.id });
+/** Names a job for an action. The queue is included, because a tenant may not search all of them. */
+const addressed = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, id: job.id });
 
 const isSelectable = (job) => job.state !== 'done' && (job.may.queue || job.may.end);
 
-/** The buttons for the selected jobs, or else for all that match. */
+/** The buttons for the selected jobs, or else for all that match. Only the user switches between the two. */
 function drawActions() {
-  const { matches, jobs, may, hasOlderMember } = listed;
-  const ids = selection.ids();
-  const queue = view.queue === null ? null : decoded(view.queue);
+  const { jobs } = listed;
   const isById = search.searchedId() !== undefined;
   el('bulk').hidden = !jobs.some(isSelectable);
-  let buttons = [];
-  if (ids.length > 0 || (isById && jobs.length > 0)) {
-    // An ID finds its job in any state.
-    const [chosen, state] = isById ? [jobs, stateOf(jobs[0])] : [jobs.filter((job) => ids.includes(job.id)), view.state];
-    const allowed = { queue: chosen.every((job) => job.may.queue), end: chosen.every((job) => job.may.end) };
-    const [suffix, subject] = isById ? ['job', 'this job'] : [`${count(ids.length)} selected`, counted(ids.length, 'selected job')];
-    buttons = orderButtons(state, chosen.map((job) => searchFor(job, state)), suffix, subject, () => { selection.clear(); lookAgain(); }, allowed);
-  } else if (!view.conditions.group && (queue === null || !shown(queue).endsWith('*'))) { // a command could read such a name as a pattern
-    const subject = `${counted(matches, `${view.state} job`)} of ${queue === null ? 'all queues' : shown(queue)}${search.described()}`;
-    buttons = orderButtons(view.state, [{ queue, ...search.actionConditions(hasOlderMember) }], `all ${count(matches)}`, subject, lookAgain, may);
+  el('select-none').hidden = !selection.isActive();
+  patch(el('orders'), ...(isById || selection.isActive() ? buttonsForChosen(isById) : buttonsForAll()));
+}
+
+function buttonsForChosen(isById) {
+  const { jobs } = listed;
+  const ids = selection.ids();
+  // An ID finds its job in any state.
+  const [chosen, state] = isById ? [jobs, jobs.map(stateOf)[0]] : [jobs.filter((job) => ids.includes(job.id)), view.state];
+  const allowed = { queue: chosen.every((job) => job.may.queue), end: chosen.every((job) => job.may.end) };
+  const [suffix, subject] = isById ? ['job', 'this job'] : [`${count(ids.length)} selected`, counted(ids.length, 'selected job')];
+  const target = knownJobs(chosen.map((job) => addressed(job, state)), suffix, subject);
+  const groups = orderButtons(state, target, () => { selection.clear(); lookAgain(); }, allowed);
+  for (const group of groups) {
+    // With its own key, the group does not hand its focus on to the buttons for all jobs.
+    group.dataset.key = 'chosen';
+    for (const each of group.children) each.disabled = chosen.length === 0;
   }
-  patch(el('orders'), ...buttons);
+  return groups;
+}
+
+function buttonsForAll() {
+  const { matches, jobs, may } = listed;
+  const queue = view.queue === null ? null : decoded(view.queue);
+  // A search could read such a name as a pattern.
+  if (view.conditions.group || (queue !== null && shown(queue).endsWith('*'))) return [];
+  const [kind, scope] = [`${view.state} job`, `${queue === null ? 'all queues' : shown(queue)}${search.described()}`];
+  const describe = (number) => `${counted(number, kind)} of ${scope}`;
+  const suffix = `all ${count(matches)}`;
+  const target = matches === jobs.length
+    ? knownJobs(jobs.map(({ id }) => ({ queue, id })), suffix, describe(matches))
+    : matchingJobs(queue, search.query(), suffix, describe);
+  return orderButtons(view.state, target, lookAgain, may);
 }
 
 const NO_JOBS = {
@@ -89,7 +108,7 @@ export function draw({ now, matches, jobs, after, refusal }, { queue = null, nod
     rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.`));
   }
   patch(el('jobs'), ...rows);
-  listed = { matches, jobs, after, may: queue?.may ?? overview.may.on_all_queues, hasOlderMember: overview.has_older_member };
+  listed = { matches, jobs, after, may: queue?.may ?? overview.may.on_all_queues };
   selection.setListed(jobs.filter(isSelectable).map((job) => job.id));
   drawActions();
   drawConditions();
@@ -174,9 +193,9 @@ export async function open(codedId) {
     if (job.id !== id) parts.push(make('p', { class: 'notice warn', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
     if (job.failure !== null) parts.push(make('p', { class: 'bad', id: 'exception' }, job.failure.line));
     if (job.failure !== null && ['dead', 'retrying'].includes(state)) {
-      parts.push(later('alike', alikeSection({ queue: searchFor(job, state).queue, state, error: job.failure.error }, again)));
+      parts.push(later('alike', alikeSection({ queue: addressed(job, state).queue, state, error: job.failure.error }, again)));
     }
-    parts.push(...orderButtons(state, [searchFor(job, state)], 'job', 'this job', again, job.may));
+    parts.push(...orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may));
     if (state !== 'dead' && waitsForBatch(job)) parts.push(later('batch', batchSection(job)));
     parts.push(...drawOne(job, nodes, now));
   } catch (error) {
@@ -251,6 +270,7 @@ export function begin(look) {
     Object.assign(view, { conditions: { ...view.conditions, [name]: text }, limit: search.PAGE_SIZE, pages: [] });
     // The address says what is shown, for a colleague or for later.
     history.replaceState(null, '', search.currentAddress());
+    selection.clear();
     el('bulk').hidden = true;
     look();
   };
@@ -261,6 +281,7 @@ export function begin(look) {
   el('jobs-more').addEventListener('click', () => { view.limit = Math.min(search.MAX_PAGE_SIZE, view.limit * 3); look(); });
   const turnTo = async (pages) => {
     view.pages = pages;
+    selection.clear();
     await look();
     el('jobs').querySelector('a')?.focus();
   };

@@ -1,6 +1,6 @@
 // What an operator can do to jobs and queues: each deed is asked about before it is done, in words that say what will happen.
 
-import { ask, counted, el, fault, make, shown } from './words.js';
+import { ask, count, counted, el, fault, make, shown } from './words.js';
 
 /** For each state its actions: operation, button, and consequence. */
 const DEEDS = {
@@ -14,23 +14,38 @@ const DEEDS = {
   dead: [['queue', 'Redrive', 'Dead letters return to their original queue.'], ['end', 'Delete', 'This cannot be undone.']],
 };
 
-/** Does it if the person says yes. `act` returns what to tell then. */
-export function question(text, verb, act) {
-  const yes = make('button', { type: 'button', class: 'yes' }, verb);
+/** So many IDs fit into the body of one request. */
+const IDS_PER_REQUEST = 200;
+/** Deleting more jobs than this requires typing their number. */
+const MOST_DELETED_BY_CLICK = 10;
+
+/** Does it if the person says yes. `act` returns what to tell then, and gets a function that shows its progress.
+ * A question that `destroys` something is red. With `typed`, the person must also enter that number. */
+export function question(text, verb, act, { destroys = false, typed = null } = {}) {
+  const yes = make('button', { type: 'button', class: destroys ? 'yes danger' : 'yes' }, verb);
   const no = make('button', { type: 'button', autofocus: '' }, 'Back');
   const buttons = make('div', { class: 'actions' }, no, yes);
+  const parts = [make('p', destroys ? { class: 'notice bad' } : {}, text)];
+  if (typed !== null) {
+    const input = make('input', { name: 'count', inputmode: 'numeric', autocomplete: 'off', autofocus: '' });
+    input.addEventListener('input', () => { yes.disabled = input.value.replace(/[\s,.]/g, '') !== String(typed); });
+    input.addEventListener('keydown', (event) => { if (event.key === 'Enter') yes.click(); });
+    yes.disabled = true;
+    parts.push(make('label', {}, `Type ${typed} to confirm`, input));
+  }
   no.addEventListener('click', () => el('question').close());
   yes.addEventListener('click', async () => {
     yes.disabled = true;
     try {
-      tell(await act());
-      el('question').close();
+      tell(await act((progress) => { yes.textContent = progress; no.textContent = 'Stop'; }));
+      // After Stop, the dialog may already show another question.
+      if (yes.isConnected) el('question').close();
     } catch (error) {
-      yes.disabled = false;
+      [yes.disabled, yes.textContent, no.textContent] = [false, verb, 'Back'];
       buttons.after(fault(error));
     }
   });
-  el('question').replaceChildren(make('p', {}, text), buttons);
+  el('question').replaceChildren(...parts, buttons);
   el('question').showModal();
 }
 
@@ -56,21 +71,75 @@ export async function post(path, wish) {
   return ask(path, { method: 'POST', headers, signal: AbortSignal.timeout(90000), body: JSON.stringify(wish) });
 }
 
-/** Buttons that apply to the jobs of all `searches`, each a queue and a text. `suffix` ends their labels, `subject` names the jobs.
+/** The target of an action on jobs that are on the page. Each of `jobs` is an ID with its queue. */
+export const knownJobs = (jobs, suffix, subject) => ({ suffix, list: async () => ({ jobs, suffix, subject }) });
+
+/** The target of an action on all matches of a search, which has the parameters `query`. Their IDs are listed before the
+ * question is asked, so that it describes exactly the jobs that are affected. `describe` words a number of them. */
+export function matchingJobs(queue, query, suffix, describe) {
+  const list = async () => {
+    const { ids, more } = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
+    const subject = more === 0 ? describe(ids.length) : `${count(ids.length)} of the ${describe(ids.length + more)}`;
+    return { jobs: ids.map((id) => ({ queue, id })), suffix: `${more === 0 ? 'all ' : ''}${count(ids.length)}`, subject };
+  };
+  return { suffix, list };
+}
+
+/** Splits jobs into the parts that one request can name. */
+function requestsFor(jobs) {
+  const byQueue = new Map();
+  for (const { queue, id } of jobs) {
+    const key = JSON.stringify(queue);
+    if (!byQueue.has(key)) byQueue.set(key, []);
+    const requests = byQueue.get(key);
+    if (requests.length === 0 || requests.at(-1).ids.length === IDS_PER_REQUEST) requests.push({ queue, ids: [] });
+    requests.at(-1).ids.push(id);
+  }
+  return [...byQueue.values()].flat();
+}
+
+/** Applies an operation to those of `jobs` that are still in `state`, until the question is closed. Returns what to tell. */
+async function apply(order, verb, state, jobs, showProgress) {
+  const asked = el('question').firstChild;
+  let [sent, done, partial] = [0, 0, undefined];
+  try {
+    for (const request of requestsFor(jobs)) {
+      if (!el('question').open || !asked.isConnected) return `${verb}: stopped after ${counted(done, 'job')}.`;
+      if (sent > 0) showProgress(`${count(sent)} of ${count(jobs.length)}…`);
+      const answer = await post('api/order', { ...request, state, order });
+      [sent, done, partial] = [sent + request.ids.length, done + answer.jobs, answer.partial ?? partial];
+    }
+    if (partial !== undefined) throw new Error(partial);
+  } catch (error) {
+    throw done === 0 ? error : new Error(`${error.message} (after ${counted(done, 'job')})`);
+  }
+  return `${verb}: ${counted(done, 'job')}.${done < sent ? ` Skipped: ${count(sent - done)}, no longer ${state} or not eligible.` : ''}`;
+}
+
+let isListing = false;
+
+/** Buttons that apply to the jobs of `target`, which is from `knownJobs` or `matchingJobs`.
  * `may` has the operations that the user is allowed. */
-export function orderButtons(state, searches, suffix, subject, after, may) {
+export function orderButtons(state, target, after, may) {
   const buttons = (DEEDS[state] ?? []).filter(([order]) => may[order]).map(([order, verb, consequence]) => {
-    const button = make('button', { type: 'button', 'data-order': order }, `${verb} ${suffix}`);
-    button.onclick = () => question(`${verb} ${subject}? ${consequence}`, `${verb} ${suffix}`, async () => {
-      let done = 0;
-      try {
-        for (const search of searches) done += (await post('api/order', { ...search, state, order })).jobs;
-      } catch (error) {
-        throw done === 0 ? error : new Error(`${error.message} (after ${counted(done, 'job')})`);
-      }
-      after();
-      return `${verb}: ${counted(done, 'job')}.`;
-    });
+    const destroys = order === 'end';
+    const button = make('button', { type: 'button', 'data-order': order, class: destroys ? 'danger' : '' }, `${verb} ${target.suffix}`);
+    const confirm = ({ jobs, suffix, subject }) => {
+      if (jobs.length === 0) return tell('No such job is left.');
+      const typed = destroys && jobs.length > MOST_DELETED_BY_CLICK ? jobs.length : null;
+      const act = (showProgress) => apply(order, verb, state, jobs, showProgress).finally(after);
+      return question(`${verb} ${subject}? ${consequence}`, `${verb} ${suffix}`, act, { destroys, typed });
+    };
+    button.onclick = async () => {
+      if (isListing) return;
+      isListing = true;
+      document.body.classList.add('busy');
+      const listed = await target.list().catch((error) => tell(error.message));
+      isListing = false;
+      document.body.classList.remove('busy');
+      // A question that was opened meanwhile must not be replaced under the pointer.
+      if (listed !== undefined && !el('question').open) confirm(listed);
+    };
     return button;
   });
   return buttons.length === 0 ? [] : [make('div', { class: 'actions', role: 'group', 'aria-label': 'Actions' }, ...buttons)];

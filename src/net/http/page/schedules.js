@@ -43,12 +43,12 @@ function row(schedule, now, after) {
   const deeds = ['run', schedule.paused ? 'resume' : 'pause', 'delete'].filter((action) => schedule.may[action]);
   const buttons = deeds.map((action) => {
     const [verb, text] = DEEDS[action];
-    const button = make('button', { type: 'button', 'data-action': action }, verb);
+    const button = make('button', { type: 'button', 'data-action': action, class: action === 'delete' ? 'danger' : '' }, verb);
     button.onclick = () => question(text(name), verb, async () => {
       await post('api/schedule', { name: schedule.name, action });
       after();
       return `${name}: ${verb.toLowerCase()}.`;
-    });
+    }, { destroys: action === 'delete' });
     return button;
   });
   if (schedule.may.edit) buttons.push(formButton('Edit', 'edit', () => editSchedule(schedule, after)));

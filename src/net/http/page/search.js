@@ -7,8 +7,6 @@ import { ask, coded, decoded, shown } from './words.js';
 
 export const PAGE_SIZE = 50;
 export const MAX_PAGE_SIZE = 500;
-/** The server searches whole bodies for texts of up to so many bytes. */
-const MAX_CONTAINS = 4096;
 
 /** The conditions, and the words that introduce each in a sentence. */
 const CONDITIONS = /** @type {const} */ ([['find', 'matching'], ['where', 'where'], ['error', 'failing with'], ['group', 'in group']]);
@@ -67,14 +65,18 @@ export const searchedId = () => (view.conditions.find ? jobIdIn(shown(view.condi
 export const described = () =>
   CONDITIONS.map(([name, words]) => (view.conditions[name] ? ` ${words} “${shown(view.conditions[name])}”` : '')).join('');
 
+/** @returns {string} The parameters that select the jobs of the list. */
+export function query() {
+  const conditions = parameters({ ...view.conditions, find: searchedId() ?? view.conditions.find });
+  return [`state=${view.state}`, ...conditions, ...(view.queue === null ? [] : [`queue=${view.queue}`])].join('&');
+}
+
 /**
  * Requests the current page. A search that the server refuses, such as a malformed filter, is a result with a `refusal`.
  * @returns {Promise<object>}
  */
 export async function load() {
-  const parts = [`state=${view.state}`, `limit=${view.limit}`, `order=${view.order}`];
-  parts.push(...parameters({ ...view.conditions, find: searchedId() ?? view.conditions.find }));
-  if (view.queue !== null) parts.push(`queue=${view.queue}`);
+  const parts = [query(), `limit=${view.limit}`, `order=${view.order}`];
   parts.push(...view.pages.slice(-1).map(({ after }) => `after=${coded(after)}`));
   try {
     return await ask(`api/jobs?${parts.join('&')}`);
@@ -82,15 +84,4 @@ export async function load() {
     if (error instanceof Error && error.cause === 400) return { matches: 0, jobs: [], refusal: error };
     throw error;
   }
-}
-
-/**
- * Returns the conditions of an action on all matches, which are those that the server used for the list.
- * @param {boolean} hasOlderMember
- * @returns {object}
- */
-export function actionConditions(hasOlderMember) {
-  const { find = '', where, error } = view.conditions;
-  const isPlain = hasOlderMember || (typeof find === 'string' && new Blob([find]).size > MAX_CONTAINS);
-  return { [isPlain ? 'find' : 'contains']: find, where, error };
 }

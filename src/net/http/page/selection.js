@@ -8,6 +8,8 @@ const selected = new Set();
 let listed = [];
 /** Where a Shift-click range starts. */
 let anchor = '';
+/** Whether the user has selected jobs. It stays true if a refresh removes them, so that the buttons keep their meaning. */
+let hasChosen = false;
 let onChange = () => {};
 
 const selectAll = () => /** @type {HTMLInputElement} */ (document.getElementById('select-all'));
@@ -15,8 +17,12 @@ const selectAll = () => /** @type {HTMLInputElement} */ (document.getElementById
 /** @returns {string[]} */
 export const ids = () => listed.filter((id) => selected.has(id));
 
+/** @returns {boolean} */
+export const isActive = () => hasChosen;
+
 export function clear() {
   selected.clear();
+  hasChosen = false;
   anchor = '';
 }
 
@@ -44,6 +50,7 @@ function updateCheckboxes() {
  */
 function set(jobs, isSelected) {
   for (const id of jobs) selected[isSelected ? 'add' : 'delete'](id);
+  hasChosen = selected.size > 0;
   updateCheckboxes();
   onChange();
 }
@@ -66,4 +73,5 @@ export function checkbox(id) {
 export function begin(changed) {
   onChange = changed;
   selectAll().addEventListener('click', () => set(listed, selectAll().checked));
+  document.getElementById('select-none')?.addEventListener('click', () => set(listed, false));
 }

@@ -1,0 +1,81 @@
+//! Runs the dashboard's actions. An action is a POST request whose JSON body becomes commands of the caller.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::caller::Caller;
+use super::request::{Method, Request};
+use super::response::Response;
+use super::routes::only;
+use super::session::Session;
+use super::{App, access};
+use crate::resp::Reply;
+use crate::types::quoting::shell_words;
+
+/// A command's name and arguments.
+pub(super) type Words = Vec<Vec<u8>>;
+
+/// The timeout for an action: slightly longer than the longest time for which a bulk operation blocks its client.
+const TIMEOUT: Duration = Duration::from_secs(70);
+
+/// Runs an action that is one command. `command` converts the request body to it.
+pub(super) async fn run(
+    request: &Request,
+    caller: &Caller,
+    app: &App,
+    command: fn(&[u8]) -> Option<Words>,
+    usage: &'static str,
+) -> Result<Value, Response> {
+    let words = parse(request, command, usage)?;
+    match run_all(std::slice::from_ref(&words), caller, app).await?.remove(0) {
+        Reply::Error(text) => Err(refusal(&text)),
+        _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
+        reply if words[0] == b"ADDJOB" => {
+            // The reply is the job's ID, or a list that begins with it.
+            let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(&reply);
+            Ok(json!({ "id": id.bytes().map(String::from_utf8_lossy) }))
+        }
+        reply => Ok(json!({ "state": reply.bytes().map(String::from_utf8_lossy) })),
+    }
+}
+
+/// Checks the method and origin of an action, and converts its body. If `convert` fails, the response is `usage`.
+pub(super) fn parse<T>(
+    request: &Request,
+    convert: fn(&[u8]) -> Option<T>,
+    usage: &'static str,
+) -> Result<T, Response> {
+    only(Method::Post, request)?;
+    access::check_same_origin(request)?;
+    let text = request.json_text().map_err(|why| Response::text(400, why))?;
+    convert(&text).ok_or_else(|| Response::text(400, usage))
+}
+
+/// Runs commands in order as the caller, and returns a reply for each. The log names the first, and counts them.
+pub(super) async fn run_all(commands: &[Words], caller: &Caller, app: &App) -> Result<Vec<Reply>, Response> {
+    let Some(first) = commands.first() else { return Ok(Vec::new()) };
+    // Bodies stay out of the log.
+    let command = shell_words(match &first[0][..] {
+        b"ADDJOB" => &first[..2],
+        b"CRON" => &first[..3],
+        _ => &first[..],
+    });
+    let count = Some(commands.len()).filter(|count| *count > 1);
+    tracing::info!(command, count, peer = %caller.peer, "the dashboard runs a command");
+    let failed = |(code, why)| Response::text(code, why);
+    let mut session = Session::open(caller, app).await.map_err(failed)?;
+    let replies = timeout(TIMEOUT, session.ask_all(commands, app)).await;
+    let replies =
+        replies.map_err(|_| Response::unavailable("it takes longer than a minute, and goes on\n"))?;
+    // The next view must show the effect of the action.
+    app.queue_cache.invalidate().await;
+    app.failure_cache.invalidate().await;
+    replies.map_err(failed)
+}
+
+/// Converts a command's error to a response.
+pub(super) fn refusal(error: &[u8]) -> Response {
+    Response::text(if error.starts_with(b"NOPERM ") { 403 } else { 400 }, String::from_utf8_lossy(error))
+}
