@@ -6,10 +6,8 @@
 
 use super::command_set::Form;
 use crate::command::internal::{ShellCommand, lookup};
-use crate::engine::internal::Request;
-use crate::engine::{
-    CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, ReplayJobs, TopicRequest,
-};
+use crate::engine::internal::{PolicyField, QConf, Request};
+use crate::engine::{CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, ReplayJobs, TopicRequest};
 use crate::types::{Args, JobId};
 
 /// A permission on a queue.
@@ -135,28 +133,33 @@ pub(crate) fn schedule_of<'a>(request: &CronRequest<'a>) -> Option<(&'a [u8], Ri
 }
 
 /// Calls `see` with each permission that a QCONF request needs.
-pub(crate) fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
-    // Only an operator may change the quotas of a tenant, which is a prefix of queue names.
-    let of_tenant = |field: &PolicyField| PolicyField::OF_TENANTS.contains(field).then_some(Need::Operator);
+fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
     match request {
         // The shell filters the reply.
         QConf::List => {}
         QConf::Get { queue, .. } => see(Need::Queue(queue, Right::Read)),
         QConf::Del { queue, fields } => {
-            see(Need::Queue(queue, Right::Both));
-            fields.iter().filter_map(of_tenant).for_each(see);
+            needs_of_policy_change(queue, fields.iter().map(|field| (*field, None)), see)
         }
         QConf::Set { queue, values } => {
-            see(Need::Queue(queue, Right::Both));
-            for (_, target) in values.iter().filter(|(field, _)| *field == PolicyField::DeadQueue) {
-                // `default` is no queue name: it stands for the queue's own name followed by `.dead`.
-                if **target != *b"default" {
-                    see(Need::Queue(target, Right::Write));
-                }
-            }
-            values.iter().filter_map(|(field, _)| of_tenant(field)).for_each(see);
+            needs_of_policy_change(queue, values.iter().map(|(field, value)| (*field, Some(&**value))), see)
         }
     }
+}
+
+/// Calls `see` with each permission that is needed to set these fields, or to delete those without a value.
+pub(crate) fn needs_of_policy_change<'a>(
+    queue: &'a [u8],
+    changes: impl Iterator<Item = (PolicyField, Option<&'a [u8]>)> + Clone,
+    see: &mut dyn FnMut(Need<'a>),
+) {
+    see(Need::Queue(queue, Right::Both));
+    let dead_queues =
+        changes.clone().filter_map(|(field, value)| value.filter(|_| field == PolicyField::DeadQueue));
+    // `default` is no queue name: it stands for the queue's own name followed by `.dead`.
+    dead_queues.filter(|name| *name != b"default").for_each(|name| see(Need::Queue(name, Right::Write)));
+    // Only an operator may change the quotas of a tenant, which is a prefix of queue names.
+    changes.filter(|(field, _)| PolicyField::OF_TENANTS.contains(field)).for_each(|_| see(Need::Operator));
 }
 
 /// Calls `see` with each permission that QBIND, QUNBIND or QBINDINGS needs.

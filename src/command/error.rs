@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::engine::{PolicyField, TimingError};
+use crate::engine::TimingError;
+use crate::engine::internal::PolicyField;
 use crate::types::FilterError;
 use crate::types::value::ValueError;
 

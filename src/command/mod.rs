@@ -51,7 +51,6 @@ pub use crate::compat::command::{
 pub(crate) use cluster::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
 pub(crate) use introspection::write_command_info;
 pub use manual::{manual_contents, readme_table};
-pub(crate) use queue::asks_for_attempts;
 pub use spec::{ArgDoc, ArgType, Arity, Flags, Group, Repeats};
 pub use table::RenameError;
 

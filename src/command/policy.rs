@@ -5,8 +5,8 @@ use super::error::CommandError;
 use super::options;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
-use crate::engine::internal::Request;
-use crate::engine::{MoveJobs, PolicyField, QConf};
+use crate::engine::MoveJobs;
+use crate::engine::internal::{PolicyField, QConf, Request};
 use crate::types::Args;
 
 pub(super) const QCONF: CommandSpec = CommandSpec {

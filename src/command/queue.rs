@@ -8,8 +8,8 @@ use super::error::CommandError;
 use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::{Attempt, Request};
-use crate::engine::{Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, Order, Wait, With};
+use crate::engine::internal::{Attempt, GetByPattern, GetJob, Request, With};
+use crate::engine::{Failure, Fenced, FencedAct, Global, Order, Wait};
 use crate::types::extras::MAX_PROGRESS;
 use crate::types::{Args, JobId, Millis};
 
@@ -190,8 +190,9 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 9] = [
         options.with.extras = true;
     }),
     OptionRow::flag("WITHTOKEN", "withtoken", "include a fencing token", |options| options.with.token = true),
-    // The connection reads this option with `asks_for_attempts`.
-    OptionRow::flag(WITHATTEMPT, "withattempt", "include the number of this attempt, from 1", |_| {}),
+    OptionRow::flag("WITHATTEMPT", "withattempt", "include the number of this attempt, from 1", |options| {
+        options.with.attempt = true;
+    }),
     OptionRow::value(
         "LEASE",
         "duration",
@@ -247,18 +248,6 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         with: options.with,
         lease: options.lease,
     }))
-}
-
-const WITHATTEMPT: &str = "WITHATTEMPT";
-
-/// Whether a command is a GETJOB with WITHATTEMPT.
-///
-/// The option changes only how the reply is encoded, and the released type [`With`] cannot gain a field. So it does not travel
-/// in the request.
-#[inline]
-pub(crate) fn asks_for_attempts(spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let options = || args.iter().take_while(|word| !word.eq_ignore_ascii_case(b"FROM"));
-    spec.name == GETJOB.name && options().any(|word| word.eq_ignore_ascii_case(WITHATTEMPT.as_bytes()))
 }
 
 /// Parses a lease duration, which must be positive.

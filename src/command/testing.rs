@@ -1,8 +1,8 @@
 //! Helpers for the tests of the command parsers.
 
 use super::internal::{CommandTable, Runs, resolve};
-use crate::engine::internal::Request;
-use crate::engine::{AddUnique, Failure, GetJob, Global, JScan, JobStates, MoveJobs, QConf, TopicRequest};
+use crate::engine::internal::{GetJob, QConf, Request};
+use crate::engine::{AddUnique, Failure, Global, JScan, JobStates, MoveJobs, TopicRequest};
 use crate::types::{ArgList, Args, Span};
 
 /// A job ID that Disque 1.0-rc1 made.

@@ -6,9 +6,9 @@
 
 use super::command::{CommandSpec, ShellCommand};
 use super::engine::Request;
-use crate::acl::needs::{need_of_move_target, needs_of_cron, needs_of_qconf, needs_of_topic};
+use crate::acl::needs::{need_of_move_target, needs_of_cron, needs_of_policy_change, needs_of_topic};
 use crate::acl::{Denied, Need, Right, User, internal};
-use crate::engine::{Global, KeyRequest, OnceAdded, ReplayJobs};
+use crate::engine::{Global, KeyRequest, OnceAdded, QConf, ReplayJobs};
 use crate::types::{Args, JobId};
 
 impl User {
@@ -96,5 +96,20 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
+    }
+}
+
+fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    match request {
+        QConf::List => {}
+        QConf::Get { queue, .. } => see(Need::Queue(queue, Right::Read)),
+        QConf::Del { queue, fields } => {
+            needs_of_policy_change(queue, fields.iter().map(|field| (field.to_core(), None)), see)
+        }
+        QConf::Set { queue, values } => needs_of_policy_change(
+            queue,
+            values.iter().map(|(field, value)| (field.to_core(), Some(&**value))),
+            see,
+        ),
     }
 }

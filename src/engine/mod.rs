@@ -38,23 +38,25 @@ mod tests;
 mod view;
 
 #[cfg(not(test))]
-pub use crate::compat::engine::{Control, Effect, Effects, Engine, Input, Outgoing, Refusal, Reply, Request};
+pub use crate::compat::engine::{
+    Control, Effect, Effects, Engine, GetByPattern, GetJob, Input, Outgoing, Policy, PolicyField, QConf,
+    Refusal, Reply, Request, With,
+};
 #[doc(hidden)]
 #[cfg(not(test))]
 pub use crate::compat::{engine::prepare_to_stop, spill};
 pub use admission::unique::KeyTotals;
 pub use api::effect::{BodyRef, Hold, Image, Images, JobRow, Rows, SendTo, Siblings};
 pub use api::input::{ClientId, HandedJob, LinkId, PeerLinkId, Persistence, UserRules, UsersChange, Via};
-pub use api::policy::{PolicyField, policy_manual, released::Policy};
+pub use api::policy::policy_manual;
 pub use api::reply::{
     ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
     ScheduleDetails,
 };
 pub use api::request::{
-    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, Failure, Fenced, FencedAct,
-    GetByPattern, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs, OnceAdded,
-    Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Replication, ScanBudget, TopicRequest, Unique,
-    Wait, WaitJob, With,
+    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, Failure, Fenced, FencedAct, Global,
+    JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs, OnceAdded, Order, PauseState, QScan,
+    ReadKept, ReplayJobs, Replication, ScanBudget, TopicRequest, Unique, Wait, WaitJob,
 };
 pub use api::schedule::{
     CronRequest,
@@ -77,14 +79,23 @@ pub(crate) mod internal {
     pub(crate) use super::api::body::{BodyView, JobBody};
     pub use super::api::effect::{Effect, Effects, Outgoing};
     pub use super::api::input::{ChangedUser, Control, Input, UnresolvedSeeds};
+    pub use super::api::policy::PolicyField;
     pub use super::api::reply::{PartialCause, Refusal, Reply};
     pub(crate) use super::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
-    pub use super::api::request::{Attempt, Binder, Request, Restriction};
+    pub use super::api::request::{Attempt, Binder, GetByPattern, GetJob, QConf, Request, Restriction, With};
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
     pub(crate) use super::features::query::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE, MAX_JOBS_PER_PAGE};
     pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
     pub use super::replication::shortage_scan::ReplicaShortage;
     pub use super::router::Engine;
+}
+
+/// The types of policy values, which the facade's `Policy` shares with the core's.
+#[allow(unused_imports, reason = "the unit tests are built without the facade")]
+pub(crate) mod policy_types {
+    pub(crate) use super::api::policy::binding::Binding;
+    pub(crate) use super::api::policy::purge::Purge;
+    pub(crate) use super::api::policy::values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
 }
 
 /// The seed of all of an engine's random numbers.

@@ -6,8 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use disque::command::Group;
-use disque::engine::PolicyField;
-use disque::internals::COMMANDS;
+use disque::internals::{COMMANDS, PolicyField};
 
 use crate::budget::tries;
 use crate::simulator::strict::history::{Call, History, Reply, Sample};

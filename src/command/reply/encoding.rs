@@ -5,8 +5,8 @@
 
 use super::refusal::refusal_text;
 use super::{ReplyContext, details, job_and_worker_with};
-use crate::engine::internal::{Effects, Reply};
-use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows, With};
+use crate::engine::internal::{Effects, Reply, With};
+use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
 use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, RESULT, TOKEN};
@@ -30,7 +30,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             write::bulk(bytes, if *is_new { b"new" } else { b"known" });
         }
         Reply::Int(n) => write::int(bytes, *n),
-        Reply::Jobs { rows, with } => jobs::<false>(effects, *rows, *with, protocol, out),
+        Reply::Jobs { rows, with } => jobs(effects, *rows, *with, protocol, out),
         Reply::NoJob | Reply::NoSuchQueue => write::null_array(bytes, protocol),
         Reply::NoSuchJob => write::null(bytes, protocol),
         Reply::Ok => write::status(bytes, b"OK"),
@@ -80,27 +80,10 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
     }
 }
 
-/// Appends the reply to a GETJOB with WITHATTEMPT.
-pub(crate) fn jobs_with_attempts(
-    effects: &Effects,
-    rows: Rows,
-    with: With,
-    protocol: Protocol,
-    out: &mut Output,
-) {
-    jobs::<true>(effects, rows, with, protocol, out);
-}
-
 /// Encodes the jobs of GETJOB or QPEEK: queue, ID and body, then the counters, token, attributes and attempt
 /// if requested.
-fn jobs<const WITH_ATTEMPT: bool>(
-    effects: &Effects,
-    rows: Rows,
-    with: With,
-    protocol: Protocol,
-    out: &mut Output,
-) {
-    let is_plain = with == With::default() && !WITH_ATTEMPT;
+fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut Output) {
+    let is_plain = with == With::default();
     write::array(out.bytes_mut(), rows.len());
     for row in effects.rows(rows) {
         let bytes = out.bytes_mut();
@@ -109,7 +92,7 @@ fn jobs<const WITH_ATTEMPT: bool>(
         } else {
             let extras = if with.extras { details::extras_for_workers().count() } else { 0 };
             let numbers =
-                2 * usize::from(with.counters) + usize::from(with.token) + usize::from(WITH_ATTEMPT);
+                2 * usize::from(with.counters) + usize::from(with.token) + usize::from(with.attempt);
             // Queue, ID and body, and then a name and a value for each further field.
             write::array(bytes, 3 + 2 * (numbers + extras));
         }
@@ -148,7 +131,7 @@ fn jobs<const WITH_ATTEMPT: bool>(
                     .encode(protocol, out.bytes_mut());
             }
         }
-        if WITH_ATTEMPT {
+        if with.attempt {
             let failures = attempts::failed_deliveries(row.nacks.into(), &effects.extras(row));
             write::bulk(out.bytes_mut(), b"attempt");
             write::int(out.bytes_mut(), i64::from(failures) + 1);

@@ -8,10 +8,8 @@ use std::io::IoSlice;
 use super::encoding::encode_reply;
 use super::*;
 use crate::bus::{NodeFlags, NodeLine, NodesConf};
-use crate::engine::internal::{BodyView, Effects, JobBody, Refusal, Reply};
-use crate::engine::{
-    ClusterInfo, HelloNode, JobDetails, JobState, Moved, PauseState, QueueDetails, Rows, With,
-};
+use crate::engine::internal::{BodyView, Effects, JobBody, Refusal, Reply, With};
+use crate::engine::{ClusterInfo, HelloNode, JobDetails, JobState, Moved, PauseState, QueueDetails, Rows};
 use crate::resp::Output;
 use crate::types::{Body, Comings, Ctime, EndReason, Ended, Extras, JobId, Millis, NodeId, UnixMillis};
 
@@ -113,7 +111,7 @@ fn jobs_are_lists_of_three_or_with_counters_of_seven() {
     );
     let counters = |nacks, extra| format!("$5|nacks|:{nacks}|$21|additional-deliveries|:{extra}|");
     check(
-        &Reply::Jobs { rows, with: With { counters: true, token: false, extras: false } },
+        &Reply::Jobs { rows, with: With { counters: true, token: false, extras: false, attempt: false } },
         &effects,
         &format!("*2|*7|$1|q|$40|{ID}|$4|body|{}*7|$0||$40|{ID}|$0||{}", counters(0, 0), counters(3, 65535)),
     );
@@ -129,7 +127,8 @@ fn a_long_body_is_not_copied() {
     let rows = effects.rows_since(0);
     let text = "x".repeat(Body::SHARED_FROM);
     let head = format!("*1|*7|$1|q|$40|{ID}|${}|{text}|", Body::SHARED_FROM);
-    let reply = Reply::Jobs { rows, with: With { counters: true, token: false, extras: false } };
+    let reply =
+        Reply::Jobs { rows, with: With { counters: true, token: false, extras: false, attempt: false } };
     check(&reply, &effects, &format!("{head}$5|nacks|:1|$21|additional-deliveries|:2|"));
     let shown = Reply::Job(Box::new(JobDetails { body: Some(body.clone()), ..details() }));
     assert!(encoded(&shown, &effects, &context(Protocol::Resp2)).ends_with(&bulk(&text)));

@@ -6,8 +6,11 @@
 //! table of jobs or queues, and an *outcome* is the record that remains of an ended job.
 
 mod effect;
+mod getjob;
 mod input;
+mod policy;
 mod reply;
+mod request;
 
 use super::Convert;
 use super::bus::Message;
@@ -19,8 +22,11 @@ use crate::engine::{
 };
 use crate::types::{Ended, JobId, NodeId, UnixMillis};
 pub use effect::{Effect, Effects, Outgoing};
-pub use input::{Control, Input, Request};
+pub use getjob::{GetByPattern, GetJob, With};
+pub use input::{Control, Input};
+pub use policy::{Policy, PolicyField, QConf};
 pub use reply::{Refusal, Reply};
+pub use request::Request;
 
 /// One node's jobs, queues and knowledge of the cluster.
 pub struct Engine {

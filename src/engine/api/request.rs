@@ -394,6 +394,8 @@ pub struct With {
     pub token: bool,
     /// The extras that are meant for workers, such as attributes.
     pub extras: bool,
+    /// The number of this attempt.
+    pub attempt: bool,
 }
 
 /// The arguments of WAITJOB.

@@ -40,8 +40,6 @@ pub(crate) struct Client {
     /// wait behind them to keep the order. The first entry is always unanswered.
     pub(super) awaiting: VecDeque<PendingReply>,
     pub(super) is_monitor: bool,
-    /// Whether the current command is a GETJOB with WITHATTEMPT.
-    pub(in crate::net) wants_attempts: bool,
     /// Whether the socket may have unread bytes. Readiness is edge-triggered, so it will not be reported again.
     pub(super) readable: bool,
     /// Whether the client has closed its sending side.
@@ -203,7 +201,6 @@ impl Client {
             input_state: InputState::Ready,
             awaiting: VecDeque::new(),
             is_monitor: false,
-            wants_attempts: false,
             readable: false,
             read_closed: false,
             sends_large_args: false,

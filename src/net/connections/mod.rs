@@ -316,13 +316,7 @@ impl Connections {
         }
         self.answer(id, cause, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
-            let wants_attempts = client.wants_attempts;
-            move |output: &mut Output| match reply {
-                Reply::Jobs { rows, with } if wants_attempts => {
-                    reply::jobs_with_attempts(effects, *rows, *with, context.protocol, output)
-                }
-                _ => encode_reply(reply, effects, &context, output),
-            }
+            move |output: &mut Output| encode_reply(reply, effects, &context, output)
         });
         if let Reply::Jobs { rows, .. } = reply {
             self.record_deliveries(id, effects.rows(*rows));

@@ -13,9 +13,9 @@ use super::cluster::Queues;
 use super::mailbox::Unavailable;
 use super::response::Response;
 use super::{App, json};
-use crate::engine::internal::Binder;
+use crate::engine::TopicRequest;
+use crate::engine::internal::{Binder, PolicyField, QConf};
 use crate::engine::internal::{Reply, Request};
-use crate::engine::{PolicyField, QConf, TopicRequest};
 use crate::types::{EndReason, QueueFigures};
 
 /// The most topics in one response.

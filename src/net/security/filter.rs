@@ -5,8 +5,8 @@
 //! key can be computed from its queue and key.
 
 use crate::acl::{Need, Right, User};
-use crate::engine::internal::{Engine, Refusal, Reply, Request};
-use crate::engine::{JobEnd, OnceAdded, QConf, ScheduleDetails, TopicRequest};
+use crate::engine::internal::{Engine, QConf, Refusal, Reply, Request};
+use crate::engine::{JobEnd, OnceAdded, ScheduleDetails, TopicRequest};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 

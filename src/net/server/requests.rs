@@ -8,11 +8,10 @@
 
 use super::Server;
 use super::step::Requester;
-use crate::command::asks_for_attempts;
 use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
 use crate::command::{self, ClusterInShell, Flags, write_command_info};
-use crate::engine::internal::{Input, Refusal, Reply, Request};
-use crate::engine::{GetJob, Wait};
+use crate::engine::Wait;
+use crate::engine::internal::{GetJob, Input, Refusal, Reply, Request};
 use crate::net::connections::{Budget, QueuedCommand, RunOutcome};
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
@@ -217,7 +216,6 @@ impl Server {
 
     /// Dispatches a command to the engine or to the shell.
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
-        self.connections.client_mut(slot).wants_attempts = asks_for_attempts(spec, &args);
         if let Some(form) = ClusterInShell::of(spec, &args) {
             return self.run_cluster_in_shell(slot, spec, &args, form);
         }

@@ -6,8 +6,7 @@ use std::fmt::Display;
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 
-use disque::engine::PolicyField;
-use disque::internals::{COMMANDS, CommandSpec};
+use disque::internals::{COMMANDS, CommandSpec, PolicyField};
 use disque::resp::Value;
 
 use super::JSON;

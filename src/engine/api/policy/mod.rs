@@ -4,9 +4,9 @@
 //! through `Store::policy_of` where it applies, and regenerate the page: `UPDATE_GOLDEN=1 cargo test --test
 //! docs`.
 //!
-//! A *policy* holds the settings of a queue, which all nodes share. The two macros come first, and the table
-//! is the call of `fields!` below them. `Policy` is generated twice: for the server, and in `released` for
-//! the public API, whose enums cannot gain variants.
+//! A *policy* holds the settings of a queue, which all nodes share. The table is the call of `fields!` below.
+
+#![cfg_attr(test, allow(unreachable_pub, reason = "the facade exports the types of the values"))]
 
 pub(crate) mod binding;
 pub(crate) mod purge;
@@ -16,44 +16,8 @@ use super::request::PauseState;
 use crate::types::extras::{BARRIER, KEEP};
 use crate::types::value::{ByteSize, Value, ValueError, one};
 use crate::types::{Extras, Millis, Span32, UnixMillis, limits};
-use binding::Binding;
 use purge::Purge;
 use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
-
-/// Declares a struct with a field for each row of `fields!`.
-macro_rules! policy_struct {
-    ($vis:vis struct { $( $(#[doc = $doc:literal])+ $variant:ident, $field:ident: $type:ty = $default:expr; )+ }) => {
-        /// The effective policy of a queue, with a value for each field.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        $vis struct Policy {
-            $( $(#[doc = $doc])+ pub $field: $type, )+
-            /// Always empty.
-            #[deprecated(note = "a policy no longer lists the bindings of its topic; ask QBINDINGS")]
-            pub bindings: Vec<Binding>,
-            /// The purges made by `QPURGE … WHERE`, oldest first. Not a field of QCONF.
-            pub purges: Vec<Purge>,
-            /// The names of the tenants that the queue belongs to.
-            pub tenants: Vec<Box<[u8]>>,
-            /// Whether new jobs need extra work at admission, because their outcomes are retained, they fan
-            /// out, or a tenant is charged.
-            pub says_more: bool,
-        }
-
-        impl Policy {
-            /// The policy of a queue for which nothing is set.
-            #[expect(deprecated, reason = "the released field needs a value")]
-            $vis const DEFAULT: Policy =
-                Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
-
-            /// Formats the value of `field` for QCONF GET.
-            $vis fn show(&self, field: PolicyField) -> Vec<u8> {
-                match field {
-                    $( PolicyField::$variant => Value::show(&self.$field), )+
-                }
-            }
-        }
-    };
-}
 
 /// Takes rows of this form:
 ///
@@ -70,14 +34,17 @@ macro_rules! fields {
         $(#[doc = $doc:literal])+
         $variant:ident = $name:literal, $field:ident: $type:ty = $default:expr $(, check $check:path)? ;
     )+) => {
-        policy_struct! { pub(crate) struct { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ } }
-
-        /// The exported [`Policy`](released::Policy), whose `overflow` keeps the values that it was released with.
-        pub(crate) mod released {
-            use super::values::released::Overflow;
-            use super::*;
-
-            policy_struct! { pub struct { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ } }
+        /// The effective policy of a queue, with a value for each field.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub(crate) struct Policy {
+            $( $(#[doc = $doc])+ pub(crate) $field: $type, )+
+            /// The purges made by `QPURGE … WHERE`, oldest first. Not a field of QCONF.
+            pub(crate) purges: Vec<Purge>,
+            /// The names of the tenants that the queue belongs to.
+            pub(crate) tenants: Vec<Box<[u8]>>,
+            /// Whether new jobs need extra work at admission, because their outcomes are retained, they fan
+            /// out, or a tenant is charged.
+            pub(crate) says_more: bool,
         }
 
         /// The name of a field.
@@ -116,6 +83,17 @@ macro_rules! fields {
         }
 
         impl Policy {
+            /// The policy of a queue for which nothing is set.
+            pub(crate) const DEFAULT: Policy =
+                Policy { $( $field: $default, )+ purges: Vec::new(), tenants: Vec::new(), says_more: false };
+
+            /// Formats the value of `field` for QCONF GET.
+            pub(crate) fn show(&self, field: PolicyField) -> Vec<u8> {
+                match field {
+                    $( PolicyField::$variant => Value::show(&self.$field), )+
+                }
+            }
+
             /// Parses `word` and assigns it to `field`. Changes nothing if the value is invalid.
             pub(crate) fn set(&mut self, field: PolicyField, word: &[u8]) -> Result<(), ValueError> {
                 match field {

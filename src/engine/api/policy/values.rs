@@ -48,7 +48,7 @@ pub(crate) enum Overflow {
 }
 
 impl Overflow {
-    const EXPECTED: &str = "one of reject, drop-oldest, drop-newest, dead";
+    pub(crate) const EXPECTED: &str = "one of reject, drop-oldest, drop-newest, dead";
     /// The name of each variant, in the order of declaration.
     const WORDS: [(&str, Overflow); 5] = [
         ("reject", Overflow::Reject),
@@ -72,38 +72,6 @@ impl Value for Overflow {
     fn show(&self) -> Vec<u8> {
         let found = Overflow::WORDS.iter().find(|(_, overflow)| overflow == self);
         found.expect("each has a word").0.into()
-    }
-}
-
-/// The released versions of types in the exported `Policy` that have since gained variants.
-pub(crate) mod released {
-    use super::{Value, ValueError};
-
-    /// What a full queue does when a new job arrives.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub enum Overflow {
-        /// The producer gets an error.
-        #[default]
-        Reject,
-        /// The oldest job of the lowest priority is dropped.
-        DropOldest,
-        /// The newest job of the lowest priority is dropped.
-        DropNewest,
-        /// The oldest job of the lowest priority is dead-lettered.
-        Dead,
-    }
-
-    impl Value for Overflow {
-        fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-            let all = [Overflow::Reject, Overflow::DropOldest, Overflow::DropNewest, Overflow::Dead];
-            // Both enums list their variants in the same order, so a later variant has an index beyond `all`.
-            let found = all.get(super::Overflow::parse(words)? as usize);
-            found.copied().ok_or(ValueError::Expected(super::Overflow::EXPECTED))
-        }
-
-        fn show(&self) -> Vec<u8> {
-            super::Overflow::WORDS[*self as usize].0.into()
-        }
     }
 }
 

@@ -8,13 +8,13 @@
 
 use disque::admin::trace_line;
 use disque::engine::{
-    AddJob, AddJobs, AddUnique, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global, JScan,
-    JScanReply, JobStates, KeyRequest, MoveJobs, OnceAdded, Order, QConf, QScan, ReplayJobs, Replication,
-    ScanBudget, TopicRequest, Wait, With,
+    AddJob, AddJobs, AddUnique, ClusterRequest, CronRequest, Failure, FencedAct, Global, JScan, JScanReply,
+    JobStates, KeyRequest, MoveJobs, OnceAdded, Order, QScan, ReplayJobs, Replication, ScanBudget,
+    TopicRequest, Wait,
 };
 use disque::internals::{
-    Attempt, COMMANDS, CommandError, CommandTable, Request, Runs, ShellCommand, command_reply, lookup,
-    resolve,
+    Attempt, COMMANDS, CommandError, CommandTable, GetJob, QConf, Request, Runs, ShellCommand, With,
+    command_reply, lookup, resolve,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;

@@ -14,11 +14,11 @@ use std::num::{NonZeroU16, NonZeroU64};
 use arbitrary::{Result, Unstructured};
 use disque::command::reply::ReplyContext;
 use disque::engine::{
-    AddJob, ClientId, ClusterRequest, EngineSettings, EvictionPolicy, Failure, GetJob, JScan, JScanReply,
-    JobState, JobStates, PauseState, QScan, Replication, ScanBudget, Seed, Wait, With,
+    AddJob, ClientId, ClusterRequest, EngineSettings, EvictionPolicy, Failure, JScan, JScanReply, JobState,
+    JobStates, PauseState, QScan, Replication, ScanBudget, Seed, Wait,
 };
 use disque::internals::{
-    Attempt, Control, Effect, Effects, Engine, Input, Refusal, Reply, Request, encode_reply,
+    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Refusal, Reply, Request, With, encode_reply,
 };
 use disque::resp::{Output, Protocol};
 use disque::types::{Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
@@ -261,7 +261,7 @@ impl World {
             Wait::For(span) => self.now + span,
             Wait::No | Wait::Moment | Wait::Forever => UnixMillis::NEVER,
         };
-        let with = With { counters: input.ratio(1, 2)?, token: false, extras: false };
+        let with = With { counters: input.ratio(1, 2)?, token: false, extras: false, attempt: false };
         let asked = Asked::Jobs { queues: queues.clone(), count, no_wait: wait == Wait::No, deadline };
         let (buffer, spans) = laid_out(&queues);
         let queues = Args::new(&spans, &buffer, &mut []).list_from(0);

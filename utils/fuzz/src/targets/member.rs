@@ -14,10 +14,12 @@ use std::num::NonZeroU16;
 use arbitrary::{Result, Unstructured};
 use disque::bus::{Counts, Features, FrameWriter, Gossip, Header, NodeFlags, NodesConf, Notice, Totals};
 use disque::engine::{
-    AddJob, ClientId, ClusterRequest, EngineSettings, Failure, GetJob, LinkId, PauseState, PeerLinkId,
-    Persistence, Replication, Seed, SendTo, Via, Wait, With,
+    AddJob, ClientId, ClusterRequest, EngineSettings, Failure, LinkId, PauseState, PeerLinkId, Persistence,
+    Replication, Seed, SendTo, Via, Wait,
 };
-use disque::internals::{Attempt, Control, Effect, Effects, Engine, Input, Message, Reply, Request};
+use disque::internals::{
+    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Message, Reply, Request, With,
+};
 use disque::types::extras::Tag;
 use disque::types::{Args, BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
@@ -309,7 +311,7 @@ impl World {
                 queues,
                 count,
                 wait,
-                with: With { counters: true, token: false, extras: true },
+                with: With { counters: true, token: false, extras: true, attempt: false },
                 lease: None,
             }),
         );
