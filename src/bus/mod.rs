@@ -35,6 +35,7 @@ mod link_note;
 mod message;
 mod nodes_conf;
 mod ownership;
+mod pages;
 mod policy_changes;
 mod protection;
 mod session;
@@ -70,5 +71,7 @@ pub(crate) mod internal {
     pub use super::ownership::{Bid, End, EndRange, JobReport};
     pub use super::policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
     pub use super::transit::TransitClock;
+    pub use crate::types::criteria::Criteria;
     pub use crate::types::ownership::{Ownership, Stage, Version};
+    pub use crate::types::search::Search;
 }

@@ -7,7 +7,8 @@ use super::spec::{ArgDoc, ArgType};
 use crate::engine::internal::Request;
 use crate::engine::{JobStates, Order};
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
-use crate::types::{Args, JobSearch, error_text, failure};
+use crate::types::search::Search;
+use crate::types::{Args, error_text, failure};
 
 /// Documents the IN form of both commands.
 pub(super) const IN_FORM: ArgDoc = ArgDoc {
@@ -27,10 +28,7 @@ struct InOptions {
     states: JobStates,
     /// Whether STATE is `dead`, which selects the queue's dead letters instead of `states`.
     dead: bool,
-    find: Vec<u8>,
-    contains: Vec<u8>,
-    filter: Vec<u8>,
-    error: Vec<u8>,
+    criteria: Criteria,
 }
 
 static OPTIONS: [OptionRow<InOptions>; 5] = [
@@ -46,18 +44,18 @@ static OPTIONS: [OptionRow<InOptions>; 5] = [
         }
     }),
     OptionRow::value("FIND", "text", ArgType::Text, "what they contain", |options, value| {
-        options.find = search_text(value)?;
+        options.criteria.find = search_text(value)?;
         Ok(())
     }),
     OptionRow::value("CONTAINS", "text", ArgType::Text, "like FIND, in whole bodies", |options, value| {
         if value.len() > MAX_SEARCH_TEXT {
             return Err(CommandError::SearchTextTooLong);
         }
-        options.contains = search_text(value)?;
+        options.criteria.contains = search_text(value)?;
         Ok(())
     }),
     OptionRow::value("WHERE", "filter", ArgType::Text, "a filter that they pass", |options, value| {
-        options.filter = arguments::filter(value)?.text().to_vec();
+        options.criteria.filter = arguments::filter(value)?.text().to_vec();
         Ok(())
     }),
     OptionRow::value(
@@ -66,9 +64,9 @@ static OPTIONS: [OptionRow<InOptions>; 5] = [
         ArgType::Text,
         "their last error, apart from values",
         |options, value| {
-            options.error = failure::pattern(error_text::summary(value));
+            options.criteria.error = failure::pattern(error_text::summary(value));
             // An empty pattern would select all jobs.
-            if options.error.is_empty() { Err(CommandError::BlankError) } else { Ok(()) }
+            if options.criteria.error.is_empty() { Err(CommandError::BlankError) } else { Ok(()) }
         },
     ),
 ];
@@ -91,19 +89,12 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
     if !found.dead && found.states == JobStates::default() {
         return Err(CommandError::BadOrderState);
     }
-    let criteria = Criteria {
-        find: &found.find,
-        contains: &found.contains,
-        filter: &found.filter,
-        error: &found.error,
-        ..Criteria::default()
-    };
-    let search = JobSearch {
-        queue: (queue != b"*").then(|| queue.into()),
+    let search = Search {
+        queue: (queue != b"*").then_some(queue),
         dead: found.dead,
         states: found.states.bits(),
-        text: criteria.encode().into(),
-        ..JobSearch::default()
+        criteria: found.criteria,
+        ..Search::default()
     };
     Ok(Some(Request::Order { order, search: Box::new(search), restriction: None }))
 }

@@ -127,7 +127,7 @@ fn show(request: &Request<'_>) -> String {
             let queue =
                 search.queue.as_deref().map_or("*".to_owned(), |queue| queue.escape_ascii().to_string());
             let state = JobStates::from_bits(search.states).words().next().unwrap_or("dead");
-            format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.text))
+            format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.criteria.find))
         }
         Request::AskPiece(asked) => format!("{asked:?}"),
         Request::AskPages(asked) => format!("{asked:?}"),

@@ -84,7 +84,7 @@ pub(crate) mod internal {
     pub(crate) use super::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
     pub use super::api::request::{Attempt, Binder, GetByPattern, GetJob, QConf, Request, Restriction, With};
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
-    pub(crate) use super::features::query::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE, MAX_JOBS_PER_PAGE};
+    pub(crate) use super::features::query::dashboard::MAX_JOBS_PER_PAGE;
     pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
     pub use super::replication::shortage_scan::ReplicaShortage;
     pub use super::router::Engine;

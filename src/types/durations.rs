@@ -1,6 +1,6 @@
 //! Histograms of how long the jobs of a queue wait and run.
 
-use super::{Millis, QueueFigures};
+use super::Millis;
 
 /// A histogram of durations. Each bucket is a time series per queue, so the buckets are finest where most jobs are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,20 +89,6 @@ impl Activity {
             runs: running.count(),
             run_ms: running.sum_ms,
         }
-    }
-
-    /// Encodes the counters as the first numbers of a page's row.
-    /// Encodes the counters for another node. They reuse the row type of queue statistics, whose first five
-    /// numbers they replace.
-    pub(crate) fn to_row(self, queue: &[u8]) -> QueueFigures {
-        let mut numbers = [0; QueueFigures::NUMBERS];
-        numbers[..5].copy_from_slice(&[self.failed, self.waits, self.wait_ms, self.runs, self.run_ms]);
-        QueueFigures::new(queue.into(), numbers)
-    }
-
-    pub(crate) fn from_row(row: &QueueFigures) -> Activity {
-        let [failed, waits, wait_ms, runs, run_ms, ..] = row.numbers();
-        Activity { failed, waits, wait_ms, runs, run_ms }
     }
 }
 

@@ -4,8 +4,8 @@
 //! `pattern` removes the values from that line, and jobs with equal patterns form a `FailureGroup`.
 
 use super::attempts::{self, FailureCause};
-use super::extras::{DEAD_LETTER, HISTORY, LAST_ERROR, Pairs, Tag};
-use super::{Extras, QueueFigures, UnixMillis, error_text};
+use super::extras::{DEAD_LETTER, HISTORY, LAST_ERROR, Pairs};
+use super::{Extras, UnixMillis, error_text};
 
 /// How many bytes of an exception's line decide its group.
 const PATTERN_BYTES: usize = 200;
@@ -164,31 +164,6 @@ impl FailureGroup {
             self.last = other.last;
             self.example.clone_from(&other.example);
         }
-    }
-
-    /// Encodes the group as a row of a page. The row's name is a list of extras, whose tags count the fields from 0.
-    /// Encodes the group for another node, reusing the row type of queue statistics. The row's name holds all
-    /// fields as a list of extras: the four texts have the tags 0 to 3, and the five numbers 4 to 8.
-    pub(crate) fn to_row(&self, key: &FailureKey) -> QueueFigures {
-        let numbers = [self.count, self.first.0, self.last.0, self.is_uniform.into(), key.is_dead.into()];
-        let numbers = numbers.map(u64::to_le_bytes);
-        let texts = [&key.queue, &key.pattern, &key.schedule, &self.example].map(Vec::as_slice);
-        let values = texts.into_iter().chain(numbers.iter().map(|number| &number[..]));
-        let fields: Vec<(Tag, &[u8])> = (0..).map(Tag).zip(values).collect();
-        QueueFigures { name: Extras::of(&fields).bytes().into(), ..QueueFigures::default() }
-    }
-
-    /// Decodes a row that [`FailureGroup::to_row`] made.
-    pub(crate) fn from_row(row: &QueueFigures) -> Option<(FailureKey, FailureGroup)> {
-        let fields = Extras::parse(&row.name)?;
-        let (text, number) = (|tag| fields.get(Tag(tag)).map(<[u8]>::to_vec), |tag| fields.number(Tag(tag)));
-        let key =
-            FailureKey { queue: text(0)?, pattern: text(1)?, schedule: text(2)?, is_dead: number(8)? != 0 };
-        let (first, last) = (UnixMillis(number(5)?), UnixMillis(number(6)?));
-        Some((
-            key,
-            FailureGroup { example: text(3)?, count: number(4)?, first, last, is_uniform: number(7)? != 0 },
-        ))
     }
 }
 

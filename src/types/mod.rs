@@ -35,12 +35,14 @@ pub mod limits;
 mod memory_parts;
 mod node;
 pub(crate) mod ownership;
+#[cfg(feature = "server")]
+pub(crate) mod pages;
 pub(crate) mod policy;
 #[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) mod quoting;
 #[cfg(feature = "server")]
 mod retained_job;
-mod search;
+pub(crate) mod search;
 mod spelling;
 mod spilled;
 pub(crate) mod text;

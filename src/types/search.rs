@@ -1,12 +1,47 @@
-//! The queries and result pages of cluster-wide job searches and queue statistics. Each node answers one page
-//! at a time.
+//! Cluster-wide job searches. The server uses [`Search`]. `JobSearch` and `Piece` are the released forms of a search
+//! and of a page, which `bus/pages.rs` converts for the wire and for the facade.
 
 use std::borrow::Cow;
 
+use super::criteria::Criteria;
 use super::{Ctime, JobId, JobImage, QueueFigures};
 
 /// A job's position in sorted search results: its sort time, then its ID.
 pub type Place = (u64, JobId);
+
+/// Which jobs a search selects, and the range of matches to return.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Search {
+    /// The queue to search, or `None` for all queues. For dead letters, this is the queue that they came from.
+    pub queue: Option<Vec<u8>>,
+    /// Whether to search for dead letters. If false, dead letters match only when `queue` names the queue they are in.
+    pub dead: bool,
+    /// A bit mask of states, as in the STATE option of JSCAN. Zero matches all jobs that have not ended.
+    pub states: u8,
+    /// The further conditions.
+    pub criteria: Criteria,
+    /// Whether the latest come first.
+    pub latest_first: bool,
+    /// Returns only matches after this position.
+    pub after: Option<Place>,
+    /// Returns only matches before this position.
+    pub before: Option<Place>,
+    /// The maximum number of matches to return, counted from the first.
+    pub most: u32,
+}
+
+impl Search {
+    /// Whether `place` lies between `after` and `before` in the search's sort order.
+    pub(crate) fn is_in_range(&self, place: Place) -> bool {
+        is_between(place, [self.after, self.before], self.latest_first)
+    }
+}
+
+fn is_between(place: Place, [after, before]: [Option<Place>; 2], latest_first: bool) -> bool {
+    let [low, high] = if latest_first { [before, after] } else { [after, before] };
+    low.is_none_or(|low| place > low) && high.is_none_or(|high| place < high)
+}
 
 /// The criteria of a job search, and the range of matches to return.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,9 +79,7 @@ impl JobSearch<'_> {
 
     /// Whether `place` lies between `after` and `before` in the search's sort order.
     pub fn tells(&self, place: Place) -> bool {
-        let [after, before] =
-            if self.latest_first { [self.before, self.after] } else { [self.after, self.before] };
-        after.is_none_or(|after| place > after) && before.is_none_or(|before| place < before)
+        is_between(place, [self.after, self.before], self.latest_first)
     }
 }
 

@@ -7,6 +7,7 @@ use crate::engine::{
     Global, JScan, KeyRequest, MoveJobs, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, TopicRequest,
     WaitJob,
 };
+use crate::types::search::Search;
 use crate::types::{ArgList, Filter, JobId, JobSearch, Millis};
 
 /// A parsed command that runs in the engine. Borrowed data lies in the connection's read buffer.
@@ -119,7 +120,9 @@ impl<'a> Convert<CoreRequest<'a>> for Request<'a> {
             Request::Replay { queue, what } => CoreRequest::Replay { queue, what, restriction: None },
             Request::Topic(value) => CoreRequest::Topic(value, Default::default()),
             Request::AskPiece(value) => CoreRequest::AskPiece(value),
-            Request::Order { order, search } => CoreRequest::Order { order, search, restriction: None },
+            Request::Order { order, search } => {
+                CoreRequest::Order { order, search: Box::new(Search::from_wire(&search)), restriction: None }
+            }
             Request::Move { from, what } => CoreRequest::Move { from, what, restriction: None },
             Request::QPurge { queue, filter } => CoreRequest::QPurge { queue, filter },
             Request::Cancel { ids } => CoreRequest::Cancel { ids },
@@ -163,7 +166,9 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
             CoreRequest::Replay { queue, what, .. } => Request::Replay { queue, what },
             CoreRequest::Topic(value, ..) => Request::Topic(value),
             CoreRequest::AskPiece(value) => Request::AskPiece(value),
-            CoreRequest::Order { order, search, .. } => Request::Order { order, search },
+            CoreRequest::Order { order, search, .. } => {
+                Request::Order { order, search: Box::new(search.to_wire()) }
+            }
             CoreRequest::Move { from, what, .. } => Request::Move { from, what },
             CoreRequest::QPurge { queue, filter } => Request::QPurge { queue, filter },
             CoreRequest::Cancel { ids } => Request::Cancel { ids },

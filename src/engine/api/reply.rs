@@ -91,12 +91,7 @@ pub enum Reply {
     },
     /// The pages of the nodes that have answered `Request::AskPages`. It is addressed by ticket, not to a
     /// client.
-    Pages {
-        /// The ticket of the request.
-        ticket: u64,
-        /// The pages, in order of arrival.
-        pages: Vec<(NodeId, Piece<'static>)>,
-    },
+    Pages(Box<super::request::pages::Answers>),
     /// The answer to `Request::FindQueues`.
     FoundQueues(Box<super::request::pages::FoundQueues>),
     /// HELLO.

@@ -17,6 +17,7 @@ use std::num::{NonZeroU16, NonZeroU64};
 
 use super::policy::PolicyField;
 use super::schedule::CronRequest;
+use crate::types::search::Search;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
@@ -168,7 +169,7 @@ pub enum Request<'a> {
         /// The operation.
         order: Order,
         /// Selects the jobs.
-        search: Box<JobSearch<'static>>,
+        search: Box<Search>,
         /// The user's ACL restriction, or `None` if the user may use all queues.
         restriction: Option<Box<Restriction>>,
     },

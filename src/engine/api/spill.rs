@@ -6,7 +6,8 @@
 
 use super::input::HandedJob;
 use crate::aof::Unmoved;
-use crate::types::{Ctime, Filter, JobId, JobSearch, NodeId, PendingBody};
+use crate::types::pages::PageRequest;
+use crate::types::{Ctime, Filter, JobId, NodeId, PendingBody};
 
 /// What the driver reports about spilled bodies.
 #[derive(Debug)]
@@ -104,7 +105,7 @@ pub struct Fetch {
 #[derive(Debug)]
 pub(crate) enum Purpose {
     /// A page of the dashboard or of FIND.
-    Page { asked_by: NodeId, request_id: u64, cursor: u64, search: Option<JobSearch<'static>> },
+    Page { asked_by: NodeId, request_id: u64, request: Box<PageRequest> },
     /// A round of QREAD or REPLAY.
     Retained { asked_by: NodeId, request_id: u64, range: RetainedRange },
     /// The next batch of ENQUEUE IN or CANCEL IN.

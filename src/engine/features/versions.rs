@@ -8,15 +8,13 @@ use crate::engine::api::request::{MoveJobs, QConf};
 use crate::engine::api::{PolicyField, Request};
 use crate::engine::local::Local;
 use crate::types::Filter;
-use crate::types::criteria::Criteria;
 use crate::types::value::Value as _;
 
 /// Whether a request about a whole queue uses an option that some member does not support.
 pub(crate) fn is_too_new(local: &Local, request: &Request<'_>) -> bool {
     let is_new = match request {
         Request::Order { search, .. } => {
-            return Criteria::decode(&search.text).is_extended()
-                && local.nodes.has_member_without(Features::CRITERIA);
+            return search.criteria.is_extended() && local.nodes.has_member_without(Features::CRITERIA);
         }
         Request::PauseFor { .. } => true,
         Request::QConf(QConf::Set { values, .. }) => values.iter().any(|(field, value)| {

@@ -225,11 +225,9 @@ impl Engine {
             if *id == local.nodes.me() { Some(NodeIndex::MYSELF) } else { local.nodes.find_member(id) }
         };
         match fetch.purpose {
-            Purpose::Page { asked_by, request_id, cursor, search } => {
+            Purpose::Page { asked_by, request_id, request } => {
                 let Some(node) = find(&asked_by) else { return };
-                if let Some(page) =
-                    dashboard::answer_page(local, node, (request_id, cursor, search.as_ref()), &reads, out)
-                {
+                if let Some(page) = dashboard::answer_page(local, node, request_id, &request, &reads, out) {
                     features.pages.page_arrived(local, node, request_id, &page, out);
                 }
             }

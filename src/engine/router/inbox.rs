@@ -22,6 +22,8 @@ use crate::engine::internal::Engine;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::replica_receiver::Confirm;
 use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
+use crate::types::pages::PageRequest;
+use crate::types::search::Search;
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 
 impl Engine {
@@ -168,7 +170,8 @@ impl Engine {
             Message::Policies { rows } => gossip::policies_message(local, &features.deletions, &rows),
             Message::Order { number, ends, search } => {
                 let order = if ends { Order::End } else { Order::Queue };
-                features.bulk.bulk_message(local, replicator, sender, number, order, &search, out);
+                let search = Search::from_wire(&search);
+                features.bulk.bulk_message(local, replicator, sender, number, order, search, out);
             }
             Message::OrderDone { number, jobs } => {
                 features.bulk.count_message(local, sender, number, jobs, out)
@@ -285,8 +288,8 @@ impl Engine {
                 features.questions.figures_message(local, sender, question, whole, queues, out);
             }
             Message::AskPiece { question, cursor, search } => {
-                let request = (question, cursor, search.as_deref());
-                dashboard::answer_page(local, sender, request, &Default::default(), out);
+                let request = PageRequest::from_wire(cursor, search.as_deref());
+                dashboard::answer_page(local, sender, question, &request, &Default::default(), out);
             }
             Message::Piece { question, piece } => {
                 features.pages.page_arrived(local, sender, question, &piece, out);

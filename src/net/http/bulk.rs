@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::call::Call;
 use super::caller::{Caller, source_queue_of};
 use super::json::{name, object};
 use super::request::Request;
@@ -15,7 +14,9 @@ use super::response::Response;
 use super::{App, actions, jobs};
 use crate::engine::internal::MAX_JOBS_PER_PAGE;
 use crate::resp::Reply;
-use crate::types::{FoundJob, JobId, JobSearch};
+use crate::types::pages::{Matches, Page, PageRequest};
+use crate::types::search::Search;
+use crate::types::{FoundJob, JobId};
 
 const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …}, and may have \"find\" \
                      or \"ids\", \"contains\", \"where\" and \"error\", each once\n";
@@ -25,35 +26,30 @@ const MAX_IDS: usize = 100_000;
 
 /// Lists the IDs of the jobs that match a request's search, up to [`MAX_IDS`], and counts the matches beyond those.
 pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let mut search = JobSearch { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
+    let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
     caller.check_queue(search.queue.as_deref())?;
     let _permit = app.dashboard_scans.acquire().await;
-    let (nodes, _) = app.event_loop.read(|engine, _| engine.nodes_to_ask()).await?;
     let (mut ids, mut seen, mut matches) = (Vec::new(), BTreeSet::new(), 0);
-    for node in nodes {
-        let mut cursor = 0;
-        search.after = None;
-        loop {
-            let (cursors, asked) = (vec![(node, cursor)], Some(search.clone()));
-            let pages = app.event_loop.call(|to| Call::Pages { cursors, search: asked, to }).await?;
-            // The jobs of a node that does not answer are not listed, so no action applies to them.
-            let Some((_, page)) = pages.into_iter().next() else { break };
-            matches += if search.after.is_none() { page.matches } else { 0 };
-            let listed = page.jobs.iter().filter(|found| caller.user.may_read(source_queue_of(found)));
-            let room = MAX_IDS - ids.len();
-            ids.extend(listed.map(|found| found.job.id).filter(|id| seen.insert(*id)).take(room));
-            // A full page may have omitted matches, so ask for the rest of it before the next page.
-            if page.jobs.len() == MAX_JOBS_PER_PAGE && ids.len() < MAX_IDS {
-                search.after = page.jobs.last().map(FoundJob::place);
-            } else if page.next == 0 {
-                break;
-            } else {
-                (cursor, search.after) = (page.next, None);
-                // Once the list is full, the remaining pages are only counted.
-                search.most = if ids.len() < MAX_IDS { search.most } else { 0 };
-            }
+    let take = |_, asked: &PageRequest, page: Page, next: &mut Option<PageRequest>| {
+        let PageRequest::Jobs { search, .. } = asked else { return *next = None };
+        let Matches { count, jobs } = page.into_matches();
+        matches += if search.after.is_none() { count } else { 0 };
+        let listed = jobs.iter().filter(|found| caller.user.may_read(source_queue_of(found)));
+        let room = MAX_IDS - ids.len();
+        ids.extend(listed.map(|found| found.job.id).filter(|id| seen.insert(*id)).take(room));
+        // A full page may have omitted matches, so ask for the rest of it before the next page.
+        let has_rest = jobs.len() == MAX_JOBS_PER_PAGE && ids.len() < MAX_IDS;
+        if has_rest {
+            *next = Some(asked.clone());
         }
-    }
+        if let Some(search) = next.as_mut().and_then(PageRequest::search_mut) {
+            search.after = jobs.last().map(FoundJob::place).filter(|_| has_rest);
+            // Once the list is full, the remaining pages are only counted.
+            search.most = if ids.len() < MAX_IDS { search.most } else { 0 };
+        }
+    };
+    // The jobs of a node that does not answer are not listed, so no action applies to them.
+    app.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
     let more = if ids.len() < MAX_IDS { 0 } else { matches.saturating_sub(MAX_IDS as u64) };
     Ok(json!({ "ids": ids.iter().map(JobId::to_string).collect::<Value>(), "more": more }))
 }

@@ -13,18 +13,18 @@ use tokio::sync::oneshot;
 use super::gather::Overview;
 use super::health::Readiness;
 use super::policy::{Row, Table};
-use super::reports::Report;
 use crate::engine::HandedJob;
 use crate::engine::internal::Engine;
 use crate::net::connections::Deliveries;
 use crate::net::security::HttpDenial;
-use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
+use crate::types::pages::{Answer, PageRequest, Report};
+use crate::types::{NodeId, UnixMillis};
 
 /// A function that reads the engine. It also receives the time of the current event-loop iteration.
 type ReadEngine = Box<dyn FnOnce(&Engine, UnixMillis) + Send>;
 
 /// The pages of the nodes that have answered in time.
-pub(super) type Pages = Vec<(NodeId, Piece<'static>)>;
+pub(super) type Pages = Vec<(NodeId, Answer)>;
 
 /// One request to the event loop.
 pub(in crate::net) enum Call {
@@ -34,12 +34,8 @@ pub(in crate::net) enum Call {
     Engine(ReadEngine),
     /// Reads the rows of policies or bindings.
     Table(Table, Responder<Vec<Row>>),
-    /// Asks each node for one page of queues or jobs, from its cursor on.
-    Pages {
-        cursors: Vec<(NodeId, u64)>,
-        search: Option<JobSearch<'static>>,
-        to: Responder<Pages>,
-    },
+    /// Asks each node for one page.
+    Pages(Vec<(NodeId, PageRequest)>, Responder<Pages>),
     Readiness(Responder<Readiness>),
     Overview(Responder<Overview>),
     /// The node's metrics as text, and its start time.
@@ -62,7 +58,7 @@ impl Call {
     /// Whether the call reads state that is incomplete until the AOF is loaded. The mailbox drops such calls during
     /// loading.
     pub(super) fn needs_loaded_aof(&self) -> bool {
-        matches!(self, Call::Engine(_) | Call::Table(..) | Call::Pages { .. } | Call::Report(..))
+        matches!(self, Call::Engine(_) | Call::Table(..) | Call::Pages(..) | Call::Report(..))
     }
 }
 

@@ -3,9 +3,7 @@
 //! Every node reports one page at a time (`engine/features/query/dashboard.rs`), and the pages are merged here. Queue statistics are cached
 //! briefly, so many open dashboards cost no more than one.
 //!
-//! A page is a `Piece`. The cursor of a request selects both the kind of data and the position in it, and a page's
-//! `next` is 0 if it is the last. A node is *silent* if it does not send all its pages. A *completion record* is what
-//! remains of an ended job, and the *holders* of a job are the nodes with a replica.
+//! A node is *silent* if it does not send all its pages.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
@@ -22,22 +20,18 @@ use super::mailbox::Unavailable;
 use super::response::Response;
 use super::traffic::{ByNode, Counters};
 use crate::acl::User;
-use crate::engine::internal::{FIRST_ACTIVITY, PAGE_TIMEOUT};
+use crate::engine::internal::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
 use crate::types::criteria::Criteria;
-use crate::types::{
-    Activity, EndReason, FoundJob, JobId, JobSearch, NodeId, Piece, QueueFigures, UnixMillis,
-};
+use crate::types::pages::{Answer, Matches, Page, PageRequest};
+use crate::types::search::Search;
+use crate::types::{EndReason, FoundJob, JobId, NodeId, QueueFigures, UnixMillis};
 
 /// A scan of the cluster is cached for at least this long.
 const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
-/// A scan cursor past the last job of any node.
-const BEYOND_ALL_JOBS: u64 = (1 << 32) - 1;
 /// Queue statistics are cached for this multiple of the scan's duration, because they are sampled continuously.
 const QUEUE_CACHE_FACTOR: u32 = 20;
 /// The most scans that one search across a user's queues may take.
 const MAX_SCOPES: usize = 32;
-/// The most jobs whose states one page lists.
-const IDS_PER_PAGE: usize = 500;
 
 /// Which nodes a result covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -150,7 +144,7 @@ pub(super) struct Jobs {
     pub(super) now: UnixMillis,
     /// The fingerprints of the matching completion records. Every holder of a job reports its record, so these are
     /// needed to count each record once.
-    records: HashSet<[u8; 8]>,
+    records: HashSet<u64>,
 }
 
 impl Jobs {
@@ -167,16 +161,22 @@ impl Jobs {
     }
 
     /// Merges a page in, and narrows the search to jobs that could still be among the first.
-    fn merge(&mut self, page: Piece<'static>, search: &mut JobSearch<'static>) {
-        // A page of completion records lists eight bytes of each match's ID in the name field of its only row. Count
-        // those that no other node has reported.
-        self.matches += match page.queues.first() {
-            Some(row) => {
-                row.name.as_chunks().0.iter().filter(|record| self.records.insert(**record)).count() as u64
-            }
-            None => page.matches,
+    fn merge(&mut self, page: Page, search: &mut Search, is_shown: impl Fn(&FoundJob<'_>) -> bool) {
+        let (Matches { count, mut jobs }, fingerprints) = match page {
+            Page::Outcomes(matches, fingerprints) => (matches, fingerprints),
+            page => (page.into_matches(), Vec::new()),
         };
-        self.jobs.extend(page.jobs);
+        // Filter here, because nodes do not check permissions, and older releases ignore the queue of completion
+        // records.
+        self.matches += if !jobs.iter().all(&is_shown) {
+            jobs.retain(is_shown);
+            jobs.len() as u64
+        } else if fingerprints.is_empty() {
+            count
+        } else {
+            fingerprints.into_iter().filter(|record| self.records.insert(*record)).count() as u64
+        };
+        self.jobs.extend(jobs);
         self.jobs.sort_unstable_by_key(FoundJob::place);
         if search.latest_first {
             self.jobs.reverse();
@@ -196,30 +196,37 @@ impl App {
         self.queue_cache.get_or_scan(QUEUE_CACHE_FACTOR, self.scan_queues()).await
     }
 
-    /// Scans every node twice: from cursor 0 for the statistics of its queues, and from `FIRST_ACTIVITY` for their
-    /// failure and duration counters.
+    /// Scans every node for the statistics of its queues, and then for their failure and duration counters. With one
+    /// scan for both, a silent node is waited for only once.
     async fn scan_queues(&self) -> Result<(Queues, Sources), Unavailable> {
         let mut queues: BTreeMap<Box<[u8]>, QueueFigures> = BTreeMap::new();
         let (mut counters, mut complete) = (ByNode::new(), BTreeSet::new());
-        let take = |node, pass, page: Piece<'static>, _: &mut _| {
-            if pass == FIRST_ACTIVITY && page.next == 0 {
-                complete.insert(node);
-            }
+        let take = |node, _: &_, page, next: &mut Option<PageRequest>| {
             let of_node = counters.entry(node).or_default();
-            for row in page.queues {
-                let counted = counters_of(&row, pass);
+            let mut count = |queue: &[u8], counted: Counters| {
                 if counted != Counters::default() {
-                    let sum = of_node.entry(row.name.clone()).or_default();
+                    let sum = of_node.entry(queue.into()).or_default();
                     *sum = sum.plus(counted);
                 }
-                match queues.get_mut(&row.name) {
-                    _ if pass == FIRST_ACTIVITY => {}
-                    Some(known) => known.add(&row),
-                    None => drop(queues.insert(row.name.clone(), row)),
+            };
+            match page {
+                Page::Queues(rows) => {
+                    for row in rows {
+                        count(&row.name, counters_of(&row));
+                        queues.entry(row.name.clone()).and_modify(|known| known.add(&row)).or_insert(row);
+                    }
+                    next.get_or_insert(PageRequest::Activity { slot: 0 });
                 }
+                Page::Activity(rows) => {
+                    for (queue, activity) in rows {
+                        count(&queue, Counters { activity, ..Counters::default() });
+                    }
+                    complete.extend(next.is_none().then_some(node));
+                }
+                _ => {}
             }
         };
-        let (sources, now) = self.scan_passes(&[0, FIRST_ACTIVITY], &mut None, take).await?;
+        let (sources, now) = self.scan_nodes(PageRequest::Tallies { slot: 0 }, take).await?;
         // Keep only complete counters, because the traffic is computed from their differences (`traffic.rs`).
         counters.retain(|node, _| complete.contains(node));
         let totals = totals_of(queues.values());
@@ -233,17 +240,13 @@ impl App {
     }
 
     /// The first matching jobs that the caller may see, from all nodes.
-    pub(super) async fn cluster_jobs(
-        &self,
-        search: JobSearch<'static>,
-        caller: &Caller,
-    ) -> Result<Jobs, Response> {
+    pub(super) async fn cluster_jobs(&self, mut search: Search, caller: &Caller) -> Result<Jobs, Response> {
         // A search names one queue or pattern. For a user who may read only some queues, run one search for each.
         let scopes = if search.queue.is_some() || caller.user.may_read(b"*") {
             vec![search.queue.clone()]
         } else {
             let queues = self.cluster_queues().await?;
-            scopes_of(&caller.user, &queues).into_iter().map(|scope| Some(scope.into())).collect()
+            scopes_of(&caller.user, &queues).into_iter().map(Some).collect()
         };
         if scopes.len() > MAX_SCOPES {
             return Err(Response::text(
@@ -257,21 +260,17 @@ impl App {
             caller.sees(job) && named.as_deref().is_none_or(|named| queue_of(job) == Some(named))
         };
         let _permit = self.dashboard_scans.acquire().await;
-        let (mut found, mut search) = (Jobs::default(), Some(search));
+        let mut found = Jobs::default();
         for scope in scopes {
-            search.iter_mut().for_each(|search| search.queue.clone_from(&scope));
-            let (sources, now) = self
-                .scan_nodes(0, &mut search, |_, mut page, search| {
-                    // Filter here, because nodes do not check permissions, and older releases ignore the queue of
-                    // completion records.
-                    if !page.jobs.iter().all(is_shown) {
-                        page.jobs.retain(is_shown);
-                        page.matches = page.jobs.len() as u64;
-                        page.queues.clear();
-                    }
-                    found.merge(page, search.as_mut().expect("the scan keeps the search"));
-                })
-                .await?;
+            search.queue = scope;
+            let first = PageRequest::Jobs { search: search.clone(), slot: 0 };
+            let take = |_, _: &_, page, next: &mut Option<PageRequest>| {
+                found.merge(page, &mut search, is_shown);
+                if let Some(next) = next.as_mut().and_then(PageRequest::search_mut) {
+                    next.before = search.before;
+                }
+            };
+            let (sources, now) = self.scan_nodes(first, take).await?;
             found.now = now;
             // A node that was silent for any scope is missing from the result.
             if sources.silent >= found.sources.silent {
@@ -284,16 +283,17 @@ impl App {
     /// Fetches the replicas of one job from all nodes. `criteria` must select the job by its ID.
     pub(super) async fn replicas(
         &self,
-        criteria: Criteria<'_>,
+        criteria: Criteria,
         caller: &Caller,
     ) -> Result<Replicas, Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
-        let mut search = Some(JobSearch { text: criteria.encode().into(), most: 1, ..JobSearch::default() });
-        let mut jobs = Vec::new();
-        let take = |node, page: Piece<'static>, _: &mut _| {
-            jobs.extend(page.jobs.into_iter().filter(|job| caller.sees(job)).map(|job| (node, job)))
+        let (search, mut jobs) = (Search { criteria, most: 1, ..Search::default() }, Vec::new());
+        let take = |node, _: &_, page: Page, _: &mut _| {
+            jobs.extend(
+                page.into_matches().jobs.into_iter().filter(|job| caller.sees(job)).map(|job| (node, job)),
+            )
         };
-        let (sources, now) = self.scan_nodes(0, &mut search, take).await?;
+        let (sources, now) = self.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
         Ok(Replicas { jobs, sources, now })
     }
 
@@ -305,70 +305,49 @@ impl App {
     ) -> Result<BTreeMap<JobId, FoundJob<'static>>, Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
         let mut states = BTreeMap::new();
-        for ids in ids.chunks(IDS_PER_PAGE) {
-            let ids: Vec<u8> = ids.iter().flat_map(|id| *id.bytes()).collect();
-            let text = Criteria { ids: &ids, ..Criteria::default() }.encode().into();
-            let take = |_, page: Piece<'static>, _: &mut _| {
-                for found in page.jobs.into_iter().filter(|found| caller.sees(found)) {
+        for ids in ids.chunks(MAX_JOBS_PER_PAGE) {
+            let take = |_, _: &_, page: Page, _: &mut _| {
+                for found in page.into_matches().jobs.into_iter().filter(|found| caller.sees(found)) {
                     if states.get(&found.job.id).is_none_or(|known| state(known).1 < state(&found).1) {
                         states.insert(found.job.id, found);
                     }
                 }
             };
-            // An older node treats the IDs as search text. A cursor past its last job makes it skip that search.
-            self.scan_nodes(BEYOND_ALL_JOBS, &mut Some(JobSearch { text, ..JobSearch::default() }), take)
-                .await?;
+            self.scan_nodes(PageRequest::States(ids.to_vec()), take).await?;
         }
         Ok(states)
     }
 
-    /// Fetches all pages from `cursor` on, from all nodes in parallel. `take` may narrow the search.
+    /// Fetches all pages from `first` on, from all nodes in parallel. `take` gets each page with its node and request,
+    /// and may change the request that the node gets next.
     pub(super) async fn scan_nodes(
         &self,
-        cursor: u64,
-        search: &mut Option<JobSearch<'static>>,
-        mut take: impl FnMut(NodeId, Piece<'static>, &mut Option<JobSearch<'static>>),
-    ) -> Result<(Sources, UnixMillis), Unavailable> {
-        self.scan_passes(&[cursor], search, |node, _, page, search| take(node, page, search)).await
-    }
-
-    /// Runs several scans on each node, one from each cursor of `passes`, so that a silent node is waited for only once.
-    /// `take` gets the cursor at which the page's pass began.
-    async fn scan_passes(
-        &self,
-        passes: &[u64],
-        search: &mut Option<JobSearch<'static>>,
-        mut take: impl FnMut(NodeId, u64, Piece<'static>, &mut Option<JobSearch<'static>>),
+        first: PageRequest,
+        mut take: impl FnMut(NodeId, &PageRequest, Page, &mut Option<PageRequest>),
     ) -> Result<(Sources, UnixMillis), Unavailable> {
         let ((nodes, silent), now) = self.event_loop.read(|engine, now| (engine.nodes_to_ask(), now)).await?;
         let mut sources = Sources { nodes: 0, silent };
-        let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, passes[0])).collect();
-        let mut finished_passes: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let mut open: Vec<(NodeId, PageRequest)> =
+            nodes.into_iter().map(|node| (node, first.clone())).collect();
         while !open.is_empty() {
-            let (asked, cursors, wanted) = (open.len(), std::mem::take(&mut open), search.clone());
-            let pages = self.event_loop.call(|to| Call::Pages { cursors, search: wanted, to }).await?;
-            sources.silent += (asked - pages.len()) as u64;
-            for (node, page) in pages {
-                let finished = finished_passes.entry(node).or_default();
-                let pass = passes[*finished];
-                *finished += usize::from(page.next == 0);
-                match (page.next, passes.get(*finished)) {
-                    (0, None) => sources.nodes += 1,
-                    (0, Some(next)) => open.push((node, *next)),
-                    (next, _) => open.push((node, next)),
-                }
-                take(node, pass, page, search);
+            let mut asked: BTreeMap<NodeId, PageRequest> = open.iter().cloned().collect();
+            let requests = std::mem::take(&mut open);
+            for (node, Answer { page, mut next }) in
+                self.event_loop.call(|to| Call::Pages(requests, to)).await?
+            {
+                let Some(request) = asked.remove(&node) else { continue };
+                take(node, &request, page, &mut next);
+                sources.nodes += u64::from(next.is_none());
+                open.extend(next.map(|next| (node, next)));
             }
+            sources.silent += asked.len() as u64;
         }
         Ok((sources, now))
     }
 }
 
-/// Returns the counters in a row of the pass that began at this cursor.
-fn counters_of(row: &QueueFigures, pass: u64) -> Counters {
-    if pass == FIRST_ACTIVITY {
-        return Counters { activity: Activity::from_row(row), ..Counters::default() };
-    }
+/// Returns the counters in a queue's statistics.
+fn counters_of(row: &QueueFigures) -> Counters {
     let published = row.ended.by(EndReason::Distributed);
     Counters { enqueued: row.jobs_in, published, delivered: row.jobs_out, ..Counters::default() }
 }

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use super::call::Call;
 use super::caller::Caller;
-use super::reports::{self, Report};
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
 use super::traffic::Interval;
-use super::{App, actions, bulk, edits, failures, jobs, json, policy, schedules};
+use super::{App, actions, bulk, edits, failures, jobs, json, policy, reports, schedules};
+use crate::types::pages::Report;
 use crate::types::{EndReason, QueueFigures};
 
 /// Default and maximum page sizes.

@@ -1,7 +1,7 @@
 //! The dead letters and retrying jobs of the cluster, grouped by queue and exception, and by schedule.
 //!
 //! A *group* counts the failed jobs whose errors have the same *pattern* (`failure::pattern`). Each node reports its
-//! groups in pages that begin at the cursor `FIRST_FAILURE`, and they are merged here.
+//! groups in pages, and they are merged here.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ use super::mailbox::Unavailable;
 use super::request::Request;
 use super::response::Response;
 use super::{App, json};
-use crate::engine::internal::FIRST_FAILURE;
 use crate::types::UnixMillis;
 use crate::types::failure::{self, FailureGroup, FailureKey};
+use crate::types::pages::{Page, PageRequest};
 
 /// The most groups of one queue and state. The limit is per queue, so that no tenant can crowd out another's groups.
 const MAX_GROUPS_PER_QUEUE: usize = 200;
@@ -75,9 +75,10 @@ impl App {
         let scan = async {
             let mut failures = Failures::default();
             let (sources, now) = self
-                .scan_nodes(FIRST_FAILURE, &mut None, |_, page, _| {
-                    let groups = page.queues.iter().filter_map(FailureGroup::from_row);
-                    groups.for_each(|(key, group)| failures.add(key, group));
+                .scan_nodes(PageRequest::Failures { slot: 0 }, |_, _, page, _| {
+                    if let Page::Failures(groups) = page {
+                        groups.into_iter().for_each(|(key, group)| failures.add(key, group));
+                    }
                 })
                 .await?;
             Ok((Failures { sources, now, ..failures }, sources))

@@ -14,7 +14,8 @@ use super::{App, json};
 use crate::engine::JobStates;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
 use crate::types::extras::{BARRIER, ENDED, GROUP};
-use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, JobSearch, failure};
+use crate::types::search::Search;
+use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, failure};
 
 /// The default and the largest page size.
 const JOBS_SHOWN: usize = 50;
@@ -40,7 +41,7 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         };
         Jobs::of(later.as_ref().unwrap_or(&asked))
     } else {
-        let search = JobSearch {
+        let search = Search {
             latest_first: request.parameter("order").is_some_and(|order| order == b"latest"),
             after,
             most: request.number("limit").unwrap_or(JOBS_SHOWN).clamp(1, MAX_JOBS_SHOWN) as u32,
@@ -56,14 +57,14 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
 }
 
 /// Returns the search for the queue, state and conditions of a request. The caller sets its order and range.
-pub(super) async fn search_of(request: &Request, app: &App) -> Result<JobSearch<'static>, Response> {
+pub(super) async fn search_of(request: &Request, app: &App) -> Result<Search, Response> {
     let (states, dead) = states_of(request)?;
-    Ok(JobSearch {
-        queue: request.parameter("queue").map(Into::into),
+    Ok(Search {
+        queue: request.parameter("queue"),
         dead,
         states: states.bits(),
-        text: criteria(request, states, app).await?.into(),
-        ..JobSearch::default()
+        criteria: criteria(request, states, app).await?,
+        ..Search::default()
     })
 }
 
@@ -79,18 +80,18 @@ fn states_of(request: &Request) -> Result<(JobStates, bool), Response> {
     Ok((states, dead))
 }
 
-/// Checks and encodes the conditions of a request. While an older node is a member, only the plain text search works.
-async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Vec<u8>, Response> {
+/// Checks and returns the conditions of a request. While an older node is a member, only the plain text search works.
+async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Criteria, Response> {
     let refusal = |text: &str| Err(Response::text(400, format!("{text}\n")));
     let [text, filter, error, group] =
         ["find", "where", "error", "group"].map(|name| request.parameter(name).unwrap_or_default());
     let error = failure::pattern(&error);
-    let mut criteria = Criteria { filter: &filter, error: &error, group: &group, ..Criteria::default() };
     if !filter.is_empty()
         && let Err(why) = Filter::parse(&filter)
     {
         return refusal(&why.to_string());
     }
+    let mut criteria = Criteria { filter, error, group, ..Criteria::default() };
     if criteria.is_extended() && states.admits_done() {
         return refusal("completed jobs can be searched only by text or ID");
     }
@@ -100,11 +101,11 @@ async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Vec
     }
     // `contains` searches whole bodies. `find` searches only their first 256 bytes, but older nodes support it.
     if is_mixed || text.len() > MAX_SEARCH_TEXT {
-        criteria.find = &text;
+        criteria.find = text;
     } else {
-        criteria.contains = &text;
+        criteria.contains = text;
     }
-    Ok(criteria.encode())
+    Ok(criteria)
 }
 
 /// Returns one job with its state on each node. If the job continues under another ID, for example as a dead letter,
@@ -137,7 +138,7 @@ fn unknown_job() -> Response {
 }
 
 async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, Response> {
-    Ok(app.replicas(Criteria { find: &id.text(), ..Criteria::default() }, caller).await?)
+    Ok(app.replicas(Criteria::finding(&id.text()), caller).await?)
 }
 
 /// Follows an ended or unknown job through dead-lettering and redrives, and returns its latest successor.
@@ -178,13 +179,14 @@ pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Resu
     if app.has_older_member().await? {
         return Err(Response::text(400, "a node of the cluster is too old to report on batches\n"));
     }
-    let replicas = app.replicas(Criteria { contains: &id.text(), ..Criteria::default() }, caller).await?;
+    let replicas =
+        app.replicas(Criteria { contains: id.text().to_vec(), ..Criteria::default() }, caller).await?;
     let job = replicas.best().ok_or_else(unknown_job)?;
     if let Some(group) = job.job.extras.get(BARRIER).and(job.job.extras.get(GROUP)) {
-        let text = Criteria { group, ..Criteria::default() }.encode().into();
-        let queue = queue_of(job).map(|queue| queue.to_vec().into());
+        let criteria = Criteria { group: group.to_vec(), ..Criteria::default() };
+        let queue = queue_of(job).map(Vec::from);
         let found =
-            app.cluster_jobs(JobSearch { queue, text, most: 1, ..JobSearch::default() }, caller).await?;
+            app.cluster_jobs(Search { queue, criteria, most: 1, ..Search::default() }, caller).await?;
         // The barrier is one of the matches.
         return Ok(json!({ "group": json::bytes(group), "unfinished": found.matches.saturating_sub(1) }));
     }

@@ -19,7 +19,8 @@ use crate::admin::HttpFacts;
 use crate::config::Configuration;
 use crate::engine::internal::{AskPages, Engine, Request};
 use crate::net::security::{HttpTls, Security};
-use crate::types::{JobSearch, NodeId, UnixMillis};
+use crate::types::pages::PageRequest;
+use crate::types::{NodeId, UnixMillis};
 
 /// The time after which an event-loop iteration starts no further calls.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -202,13 +203,12 @@ impl Mailbox {
     /// Registers a call that wants one page from each node, and returns the engine request that fetches the pages.
     pub(in crate::net) fn request_pages(
         &mut self,
-        cursors: Vec<(NodeId, u64)>,
-        search: Option<JobSearch<'static>>,
+        pages: Vec<(NodeId, PageRequest)>,
         to: Responder<Pages>,
     ) -> Request<'static> {
         let ticket = self.waiting.last_key_value().map_or(0, |(last, _)| last + 1);
         self.waiting.insert(ticket, to);
-        Request::AskPages(Box::new(AskPages { ticket, cursors, search }))
+        Request::AskPages(Box::new(AskPages { ticket, pages }))
     }
 
     /// Returns the next call in this iteration's time slice. The caller must repeat this until it returns `None`.

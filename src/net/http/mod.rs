@@ -71,7 +71,6 @@ pub(super) use gather::Overview;
 pub(super) use health::Readiness;
 pub(crate) use mailbox::Mailbox;
 pub(super) use policy::Table;
-pub(super) use reports::Report;
 
 /// The most concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which
 /// keeps the mailbox short for health checks.

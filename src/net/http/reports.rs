@@ -1,10 +1,7 @@
 //! Reports data that only a node's network layer has: its resource use and its connected workers.
 //!
-//! The dashboard gathers data from all nodes in *pages* (`Piece`), each requested by a cursor (`cluster.rs`). A node
-//! is *silent* if it is missing from a result.
-//!
-//! A report is requested like a page of queues, with a reserved cursor. It is sent as JSON in the name field of the
-//! page's only row. A node of an older release answers with an empty page, and is counted as silent.
+//! A report is requested like any other page, and is sent as JSON. A node of an older release answers with an empty
+//! page, and is counted as *silent*: missing from the result.
 
 use std::collections::BTreeSet;
 
@@ -22,43 +19,15 @@ use crate::engine::internal::Engine;
 use crate::net::connections::{Client, Connections, MAX_NAME_LEN};
 use crate::net::storage::Storage;
 use crate::net::telemetry::Telemetry;
-use crate::types::{NodeId, Piece, QueueFigures, UnixMillis};
+use crate::types::pages::{Answer, Page, PageRequest, Report};
+use crate::types::{NodeId, UnixMillis};
 
 /// The most workers in one page of a node's report, and in one response.
 const MAX_WORKERS: usize = 500;
 /// How many of a worker's latest deliveries are checked for jobs that are still in flight.
 const DELIVERIES_CHECKED: usize = 256;
 
-/// The cursors of the node's report, and of the first page of its workers.
-const NODE: u64 = u64::MAX;
-const FIRST_WORKERS: u64 = u64::MAX - 1;
-/// The cursor of each further page of workers is this number plus a connection slot.
-const MORE_WORKERS: u64 = 1 << 63;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::net) enum Report {
-    Node,
-    /// One page of workers, from this connection slot on.
-    Workers(u32),
-}
-
 impl Report {
-    fn cursor(self) -> u64 {
-        match self {
-            Report::Node => NODE,
-            Report::Workers(0) => FIRST_WORKERS,
-            Report::Workers(slot) => MORE_WORKERS + u64::from(slot),
-        }
-    }
-
-    fn of_cursor(cursor: u64) -> Option<Report> {
-        match cursor {
-            NODE => Some(Report::Node),
-            FIRST_WORKERS => Some(Report::Workers(0)),
-            _ => u32::try_from(cursor.checked_sub(MORE_WORKERS)?).ok().map(Report::Workers),
-        }
-    }
-
     /// Returns the request for the page that follows this one, if there is one.
     fn after(page: &Value) -> Option<Report> {
         u32::try_from(page["next"].as_u64()?).ok().map(Report::Workers)
@@ -67,15 +36,16 @@ impl Report {
     /// The report that another node's message asks for, with the number of its request.
     #[inline]
     pub(in crate::net) fn requested_by(message: &Message<'_>) -> Option<(Report, u64)> {
-        let Message::AskPiece { question, cursor, .. } = message else { return None };
-        Some((Report::of_cursor(*cursor)?, *question))
+        let Message::AskPiece { question, cursor, search: None } = message else { return None };
+        let PageRequest::Report(report) = PageRequest::from_wire(*cursor, None) else { return None };
+        Some((report, *question))
     }
 
     /// The message that carries a report to another node.
     pub(in crate::net) fn message(report: &Value, question: u64) -> Message<'static> {
-        let row = QueueFigures { name: report.to_string().into_bytes().into(), ..Default::default() };
-        let next = Report::after(report).map_or(0, Report::cursor);
-        Message::Piece { question, piece: Box::new(Piece { next, queues: vec![row], ..Default::default() }) }
+        let page = Page::Report(Some(report.to_string().into_bytes().into()));
+        let answer = Answer { page, next: Report::after(report).map(PageRequest::Report) };
+        Message::Piece { question, piece: Box::new(answer.into_wire()) }
     }
 
     /// Builds this node's report.
@@ -136,9 +106,10 @@ impl App {
         }
         // The scan includes this node, but its engine answers with an empty page, so its report is not duplicated.
         let (sources, _) = self
-            .scan_nodes(report.cursor(), &mut None, |node, page, _| {
-                let sent = page.queues.first().and_then(|row| serde_json::from_slice(&row.name).ok());
-                if let Some(page) = sent.filter(Value::is_object) {
+            .scan_nodes(PageRequest::Report(report), |node, _, page, _| {
+                if let Page::Report(Some(text)) = page
+                    && let Ok(page @ Value::Object(_)) = serde_json::from_slice(&text)
+                {
                     reporting.insert(node);
                     pages.push(with_id(page, node));
                 }

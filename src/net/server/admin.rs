@@ -15,13 +15,14 @@ use crate::engine::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
 use crate::engine::{Persistence, UsersChange};
 use crate::net::connections::{Cause, Closing};
-use crate::net::http::{Call, Mailbox, Overview, Readiness, Report, Table};
+use crate::net::http::{Call, Mailbox, Overview, Readiness, Table};
 use crate::net::reactor::Ending;
 use crate::net::security::{AclChange, SaveStep, secrets};
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose, StartMarker};
 use crate::net::telemetry::OwnerStats;
 use crate::resp::Value;
+use crate::types::pages::Report;
 use crate::types::{Args, Millis};
 
 const TABLE_NOT_SAVED: &str = "The change holds, but the node table cannot be saved; the log says why";
@@ -392,8 +393,8 @@ impl Server {
                 Call::Ping(to) => to.answer(|| ()),
                 Call::Engine(read) => read(&self.engine, self.reactor.now()),
                 Call::Table(table, to) => to.answer(|| Table::rows(self.query(table.request()))),
-                Call::Pages { cursors, search, to } => {
-                    let request = mailbox.request_pages(cursors, search, to);
+                Call::Pages(requests, to) => {
+                    let request = mailbox.request_pages(requests, to);
                     self.query(request);
                 }
                 Call::Readiness(to) => to.answer(|| self.readiness()),

@@ -14,12 +14,12 @@ use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, 
 use crate::engine::{ClientId, Persistence, Via};
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
-use crate::net::http::Report;
 use crate::net::peers::LinkContext;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
 use crate::net::storage::{Hold, Stall};
 use crate::types::JobId;
+use crate::types::pages::Report;
 use std::time::Duration;
 
 /// How many messages one replicated policy row counts as in a link's budget.
@@ -109,8 +109,8 @@ impl Server {
                 {
                     storage.hold_message(hold.and(table), *to, message);
                 }
-                Effect::Reply { reply: Reply::Pages { ticket, pages }, .. } => {
-                    http.iter_mut().for_each(|mailbox| mailbox.pages_arrived(*ticket, pages));
+                Effect::Reply { reply: Reply::Pages(answers), .. } => {
+                    http.iter_mut().for_each(|mailbox| mailbox.pages_arrived(answers.ticket, &answers.pages));
                 }
                 Effect::Reply { client, reply: Reply::FoundQueues(found) } => {
                     security.queues_found(*client, found)

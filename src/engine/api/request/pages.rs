@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{JobId, JobSearch, Millis, NodeId};
+use crate::types::pages::{Answer, PageRequest};
+use crate::types::{JobId, Millis, NodeId};
 
 /// How long to wait for a node before replying without its page.
 pub(crate) const PAGE_TIMEOUT: Millis = Millis(1000);
@@ -13,11 +14,18 @@ pub(crate) const PAGE_TIMEOUT: Millis = Millis(1000);
 #[non_exhaustive]
 pub struct AskPages {
     /// The request ID, which the reply repeats.
-    pub ticket: u64,
-    /// The nodes to ask, which may include this one, each with the cursor from its previous page.
-    pub cursors: Vec<(NodeId, u64)>,
-    /// The job search, or `None` to list all queues.
-    pub search: Option<JobSearch<'static>>,
+    pub(crate) ticket: u64,
+    /// The nodes to ask, which may include this one, each with its request.
+    pub(crate) pages: Vec<(NodeId, PageRequest)>,
+}
+
+/// The answers of the nodes that have answered [`AskPages`] in time.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Answers {
+    pub(crate) ticket: u64,
+    /// In order of arrival.
+    pub(crate) pages: Vec<(NodeId, Answer)>,
 }
 
 /// The result of asking the other nodes for the queues of some jobs.

@@ -24,8 +24,8 @@ use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Cause, Job, JobScan, Phase};
-use crate::types::criteria::Criteria;
-use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::search::Search;
+use crate::types::{Ctime, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many tasks run at the same time.
 const MOST_TASKS: usize = 100;
@@ -93,7 +93,7 @@ struct Operation {
 #[derive(Debug)]
 struct Task {
     order: Order,
-    search: JobSearch<'static>,
+    search: Search,
     scan: JobScan,
     /// Jobs created after this time are skipped, so that a redriven job that fails again is not redriven again.
     created_until: Ctime,
@@ -108,7 +108,7 @@ struct Task {
 
 impl Task {
     fn bytes(&self) -> usize {
-        size_of::<Task>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.text.len()
+        size_of::<Task>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.criteria.len()
     }
 }
 
@@ -186,12 +186,13 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         let (BulkCall { client, order, search }, asked) = (call, local.nodes.timely());
-        let is_single = Criteria::decode(&search.text).job_id().is_some();
+        let is_single = search.criteria.job_id().is_some();
         let operation = Operation { client, user, is_single, tally: Tally::default() };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
-        let message = Message::Order { number, ends: order == Order::End, search: Box::new(search.clone()) };
+        let message =
+            Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
         local.nodes.send_all(asked, &message, out);
-        self.bulk_message(local, replicator, NodeIndex::MYSELF, number, order, &search, out);
+        self.bulk_message(local, replicator, NodeIndex::MYSELF, number, order, search, out);
     }
 
     /// Starts an operation that was queued behind another operation of the same user.
@@ -219,7 +220,7 @@ impl BulkOperations {
         sender: NodeIndex,
         request: u64,
         order: Order,
-        search: &JobSearch<'_>,
+        search: Search,
         out: &mut Effects,
     ) {
         let asked_by = local.nodes.id(sender);
@@ -230,7 +231,7 @@ impl BulkOperations {
             && local.store.jobs.len() as u64 > local.store.jobs.count_in(Phase::Ended);
         let task = Task {
             order,
-            search: search.to_static(),
+            search,
             scan: JobScan::START,
             created_until,
             in_transit: Vec::new(),
@@ -361,7 +362,7 @@ fn run_batch(
     // A text search scans a fixed number of slots, so that its retry after reading bodies scans no further than the
     // first attempt.
     let slots =
-        if task.search.text.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
+        if task.search.criteria.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
     let (matcher, mut scan) = (JobMatcher::new(local, &task.search, reads), task.scan);
     let is_wanted = |job: &Job| {
         job.ctime <= task.created_until
@@ -370,7 +371,7 @@ fn run_batch(
             && !local.store.is_purged(job)
     };
     let mut found = Vec::new();
-    if let Some(id) = Criteria::decode(&task.search.text).job_id() {
+    if let Some(id) = task.search.criteria.job_id() {
         // One job is looked up directly. The default scan is a finished one.
         scan = JobScan::default();
         // Also try the derived IDs, because a worker's log shows the ID from before the job became a dead letter.

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::engine::api::ClientId;
 use crate::engine::api::request::Order;
 use crate::engine::store::{Claim, Cost, Reservation, Store};
-use crate::types::{JobSearch, UnixMillis};
+use crate::types::UnixMillis;
+use crate::types::search::Search;
 
 /// How many operations of one user run at a time, and how much memory its waiting ones may take.
 const MOST_RUNNING: usize = 10;
@@ -21,12 +22,14 @@ pub(super) type UserName = Box<[u8]>;
 pub(crate) struct BulkCall {
     pub(crate) client: Option<ClientId>,
     pub(crate) order: Order,
-    pub(crate) search: JobSearch<'static>,
+    pub(crate) search: Search,
 }
 
 impl BulkCall {
     fn bytes(&self) -> usize {
-        size_of::<Waiting>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.text.len()
+        size_of::<Waiting>()
+            + self.search.queue.as_deref().map_or(0, <[u8]>::len)
+            + self.search.criteria.len()
     }
 }
 

@@ -10,12 +10,9 @@
 //! *Alternative:* QSCAN GLOBAL asks all nodes at once, in an order of names that all nodes compute identically, so that
 //! a client needs only one cursor. That requires examining all queues, which is too expensive to repeat every few
 //! seconds for 100,000 queues.
-//!
-//! A page is a `Piece` in the messages. The range of a cursor selects the kind of page (see `build_page`), and a next
-//! cursor of 0 means the end. A *completion record*, or outcome, stays after a job has ended. *Extras* are the
-//! optional fields of a job or record. Of a job's *holders*, the nodes with a replica, one is its *owner*.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::matcher::JobMatcher;
 use super::scan::active_part;
@@ -30,11 +27,12 @@ use crate::engine::replication::responsibility::acts_for_holders;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
-use crate::types::criteria::Criteria;
 use crate::types::extras::{DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, RESULT};
 use crate::types::ownership::Stage;
+use crate::types::pages::{Answer, Matches, Page, PageRequest};
+use crate::types::search::Search;
 use crate::types::{
-    BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
+    BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, NodeId, NodeIndex, NodeSet, Piece, Place,
     QueueFigures, Span32, SpilledBody, UnixMillis,
 };
 
@@ -43,7 +41,7 @@ pub(super) const JOBS: usize = 8192;
 /// How many job slots one page scans in a text search.
 const JOBS_READ: usize = 2048;
 /// How many queue slots one page scans.
-pub(super) const QUEUES: usize = 512;
+const QUEUES: usize = 512;
 /// How many completion records one page scans.
 const OUTCOMES: usize = 1024;
 /// The most jobs in one page.
@@ -53,19 +51,9 @@ const MOST_READ: usize = 4 << 20;
 /// The most bytes of the body that are sent when one job is requested by its ID. Lists include only the start of each
 /// body.
 const BODY_OF_ONE: usize = 64 * 1024;
-/// The body limit if the ID is in [`Criteria::contains`]. It is larger because a batch's callback lists all members in
+/// The body limit if the ID is in `Criteria::contains`. It is larger because a batch's callback lists all members in
 /// its body.
 const LONG_BODY_OF_ONE: usize = 1 << 20;
-
-/// Cursors from this value on address queue slots.
-const FIRST_QUEUE: u64 = 1 << 40;
-/// Cursors from this value on address job slots, for failure groups. Earlier releases answer these and the activity
-/// cursors with an empty page.
-pub(crate) const FIRST_FAILURE: u64 = 2 << 40;
-/// Cursors from this value on address queue slots, for activity counters.
-pub(crate) const FIRST_ACTIVITY: u64 = 3 << 40;
-/// Cursors from this value on encode a position among the completion records, without its lowest two bits.
-const FIRST_OUTCOME: u64 = 1 << 62;
 
 /// Returns the nodes that can be asked, including this one, and the number of members that cannot.
 pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
@@ -79,49 +67,50 @@ pub(crate) fn responsive_index(local: &Local, id: &NodeId) -> Option<NodeIndex> 
     local.nodes.timely().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
 
-/// A request for a page: its ID, the cursor and the search.
-pub(crate) type PageRequest<'a> = (u64, u64, Option<&'a JobSearch<'a>>);
-
-/// Requests a page from a node. Returns the page directly if the node is this one and the page is ready.
-pub(crate) fn ask_node(
+/// Sends ASKPIECE to another node.
+pub(super) fn ask_node(
     local: &mut Local,
     node: NodeIndex,
-    request: PageRequest<'_>,
+    id: u64,
+    request: &PageRequest,
     out: &mut Effects,
-) -> Option<Piece<'static>> {
-    if node == NodeIndex::MYSELF {
-        return answer_page(local, node, request, &BodyReads::default(), out);
-    }
-    let (question, cursor, search) = request;
-    let search = search.map(|search| Box::new(search.to_static()));
-    local.nodes.send(node, Outgoing::Other(Box::new(Message::AskPiece { question, cursor, search })), out);
-    None
+) {
+    let (cursor, search) = request.to_wire();
+    let message = Message::AskPiece { question: id, cursor, search: search.map(Box::new) };
+    local.nodes.send(node, Outgoing::Other(Box::new(message)), out);
 }
 
 /// Handles the request for a single page that is part of the released API. The caller is responsible for timeouts.
 pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
-    let AskPiece { node, question, cursor, ref search } = *asked;
-    let request = (question, cursor, search.as_ref());
-    if let Some(piece) = responsive_index(local, &node).and_then(|node| ask_node(local, node, request, out)) {
-        out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece) });
+    let (question, request) = (asked.question, PageRequest::from_wire(asked.cursor, asked.search.as_ref()));
+    match responsive_index(local, &asked.node) {
+        Some(NodeIndex::MYSELF) => {
+            if let Some(piece) =
+                answer_page(local, NodeIndex::MYSELF, question, &request, &BodyReads::default(), out)
+            {
+                out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece) });
+            }
+        }
+        Some(node) => ask_node(local, node, question, &request, out),
+        None => {}
     }
 }
 
 /// Handles ASKPIECE. Answers once the spilled bodies that the page needs have been read; an unreadable body counts as
-/// empty. If this node made the request, returns the page instead of sending it.
+/// empty. If this node made the request, returns the content of PIECE instead of sending it.
 pub(crate) fn answer_page(
     local: &mut Local,
     asked_by: NodeIndex,
-    (question, cursor, search): PageRequest<'_>,
+    question: u64,
+    request: &PageRequest,
     reads: &BodyReads,
     out: &mut Effects,
 ) -> Option<Piece<'static>> {
-    let piece = build_page(local, cursor, search, reads);
+    let piece = build_page(local, request, reads).into_wire();
     let again = || Purpose::Page {
         asked_by: local.nodes.id(asked_by),
         request_id: question,
-        cursor,
-        search: search.map(JobSearch::to_static),
+        request: Box::new(request.clone()),
     };
     if reads.fetch_missing(again, out) {
         return None;
@@ -137,55 +126,48 @@ pub(crate) fn answer_page(
     None
 }
 
-/// Builds the page that the cursor and the search select.
-fn build_page(
-    local: &Local,
-    cursor: u64,
-    search: Option<&JobSearch<'_>>,
-    reads: &BodyReads,
-) -> Piece<'static> {
-    let Some(search) = search else {
-        return match cursor {
-            ..FIRST_QUEUE => page_of_tallies(local, cursor),
-            FIRST_QUEUE..FIRST_FAILURE => page_of_queues(&local.store, cursor - FIRST_QUEUE),
-            FIRST_FAILURE..FIRST_ACTIVITY => summaries::page_of_failures(local, cursor - FIRST_FAILURE),
-            FIRST_ACTIVITY.. => {
-                let first = usize::try_from(cursor - FIRST_ACTIVITY).unwrap_or(usize::MAX);
-                summaries::page_of_activity(&local.store, first)
-            }
-        };
-    };
-    let criteria = Criteria::decode(&search.text);
-    match criteria.job_id() {
-        _ if !criteria.ids.is_empty() => page_of_states(&local.store, criteria.ids),
-        Some(id) if criteria.contains.is_empty() => page_about_job(local, id, BODY_OF_ONE, reads),
-        Some(id) => page_about_job(local, id, LONG_BODY_OF_ONE, reads),
-        None if cursor >= FIRST_OUTCOME => page_of_outcomes(local, cursor, search, reads),
-        None => page_of_jobs(local, cursor, search, reads),
+fn build_page(local: &Local, request: &PageRequest, reads: &BodyReads) -> Answer {
+    match *request {
+        PageRequest::Jobs { ref search, .. } | PageRequest::Outcomes { ref search, .. }
+            if let Some(id) = search.criteria.job_id() =>
+        {
+            let body_limit = if search.criteria.contains.is_empty() { BODY_OF_ONE } else { LONG_BODY_OF_ONE };
+            page_about_job(local, id, body_limit, reads)
+        }
+        PageRequest::Jobs { ref search, slot } => page_of_jobs(local, slot, search, reads),
+        PageRequest::Outcomes { ref search, position } => page_of_outcomes(local, position, search, reads),
+        PageRequest::States(ref ids) => page_of_states(&local.store, ids),
+        PageRequest::Tallies { slot } => page_of_tallies(local, slot),
+        PageRequest::Queues { slot } => page_of_queues(&local.store, slot),
+        PageRequest::Failures { slot } => summaries::page_of_failures(local, slot),
+        PageRequest::Activity { slot } => summaries::page_of_activity(&local.store, slot),
+        // The network layer sends the report ahead of this page.
+        PageRequest::Report(_) => Answer::last(Page::Report(None)),
     }
+}
+
+/// Returns the queue slots of the page that begins at `first`, and where the next page begins.
+pub(super) fn queue_slots(store: &Store, first: u64) -> (Range<usize>, Option<u64>) {
+    let first = usize::try_from(first).unwrap_or(usize::MAX);
+    let end = first.saturating_add(QUEUES).min(store.queues.slots());
+    (first..end, (end < store.queues.slots()).then_some(end as u64))
 }
 
 /// Builds a page of the counters that queues maintain. Transfers between nodes are excluded, because the pages of all
 /// nodes are added up.
-fn page_of_queues(store: &Store, first: u64) -> Piece<'static> {
-    let first = usize::try_from(first).unwrap_or(usize::MAX);
-    let end = first.saturating_add(QUEUES).min(store.queues.slots());
-    let queues = (first..end).filter_map(|slot| store.queues.slot(slot));
-    let queues = queues.map(|(id, queue)| {
+fn page_of_queues(store: &Store, first: u64) -> Answer {
+    let (slots, next) = queue_slots(store, first);
+    let queues = slots.filter_map(|slot| store.queues.slot(slot)).map(|(id, queue)| {
         let (jobs_in, jobs_out) = queue.throughput();
         // `page_of_tallies` has already counted the delayed jobs.
         QueueFigures { jobs_in, jobs_out, delayed: 0, ..global::statistics_of(store, id, queue) }
     });
-    Piece {
-        next: if end < store.queues.slots() { FIRST_QUEUE + end as u64 } else { 0 },
-        queues: queues.collect(),
-        ..Piece::default()
-    }
+    Answer { page: Page::Queues(queues.collect()), next: next.map(|slot| PageRequest::Queues { slot }) }
 }
 
 /// Builds a page of the counts that queues do not maintain: delayed jobs, retrying jobs, dead letters, and in-flight
 /// jobs of queues that were retired for being idle.
-fn page_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
+fn page_of_tallies(local: &Local, cursor: u64) -> Answer {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
     let reachable = local.nodes.timely();
@@ -217,12 +199,12 @@ fn page_of_tallies(local: &Local, cursor: u64) -> Piece<'static> {
         dead,
         ..QueueFigures::default()
     });
-    let next = if next == 0 { FIRST_QUEUE } else { next };
-    Piece { next, queues: tallies.chain(dead).collect(), ..Piece::default() }
+    let next = if next == 0 { PageRequest::Queues { slot: 0 } } else { PageRequest::Tallies { slot: next } };
+    Answer { page: Page::Queues(tallies.chain(dead).collect()), next: Some(next) }
 }
 
 /// Builds a page with the job `id` in any state, even if this node holds only a replica.
-fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -> Piece<'static> {
+fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads) -> Answer {
     let store = &local.store;
     let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
         (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
@@ -237,11 +219,11 @@ fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads
         }
         _ => None,
     };
-    Piece { matches: u64::from(job.is_some()), jobs: job.into_iter().collect(), ..Piece::default() }
+    Answer::last(Page::Jobs(Matches { count: u64::from(job.is_some()), jobs: job.into_iter().collect() }))
 }
 
 /// Lists the state and queue of each job in `ids` that this node knows, without bodies and results.
-fn page_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
+fn page_of_states(store: &Store, ids: &[JobId]) -> Answer {
     let only = |extras: &Extras<'_>| {
         let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
         Extras::of(&kept.collect::<Vec<_>>())
@@ -259,20 +241,20 @@ fn page_of_states(store: &Store, ids: &[u8]) -> Piece<'static> {
         };
         Some(FoundJob { at: job.ctime, size: 0, job: image })
     };
-    let ids = ids.as_chunks().0.iter().take(MAX_JOBS_PER_PAGE).copied().map(JobId::from_bytes);
-    Piece { jobs: ids.filter_map(state_of).collect(), ..Piece::default() }
+    let jobs = ids.iter().take(MAX_JOBS_PER_PAGE).copied().filter_map(state_of).collect();
+    Answer::last(Page::Jobs(Matches { count: 0, jobs }))
 }
 
 /// Builds a page of the unfinished jobs that match the search.
-fn page_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
+fn page_of_jobs(local: &Local, cursor: u64, search: &Search, reads: &BodyReads) -> Answer {
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
-    let any_queue = JobSearch { queue: None, ..search.clone() };
+    let any_queue = Search { queue: None, ..search.clone() };
     let matcher = JobMatcher::new(local, if prefix.is_some() { &any_queue } else { search }, reads);
     let queue_of = |job: &Job| {
         dead_letter_source(local.store.jobs.extras(job)).unwrap_or(local.store.queues.name(job.queue))
     };
-    let slots = if search.text.is_empty() { JOBS } else { JOBS_READ };
+    let slots = if search.criteria.is_empty() { JOBS } else { JOBS_READ };
     let mut matches = 0;
     let mut listed: Vec<(Place, JobIndex)> = Vec::new();
     let next = local.store.jobs.scan(cursor, slots, |index, job| {
@@ -281,35 +263,37 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &Body
         {
             matches += 1;
             let place = (time.0, job.id);
-            if search.tells(place) {
+            if search.is_in_range(place) {
                 listed.push((place, index));
             }
         }
         !matcher.is_exhausted()
     });
     keep_first(&mut listed, search);
-    let next = if next == 0 && matcher.states.admits_done() { FIRST_OUTCOME } else { next };
+    let next = match next {
+        0 => matcher
+            .states
+            .admits_done()
+            .then(|| PageRequest::Outcomes { search: search.clone(), position: 0 }),
+        slot => Some(PageRequest::Jobs { search: search.clone(), slot }),
+    };
     let jobs = listed.into_iter().map(|((at, _), index)| {
         let job = &local.store.jobs[index];
         // Truncate the body, because the search may have read all of it.
         let body = reads.head(job);
         found(&local.store, Ctime(at), job, &body[..body.len().min(SpilledBody::HEAD)])
     });
-    Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
+    Answer { page: Page::Jobs(Matches { count: matches, jobs: jobs.collect() }), next }
 }
 
 /// Builds a page of completion records. A record that names no queue is found only by a search of all queues.
-///
-/// Every holder of a job has its record. So that the requester can count each once, the name field of the page's only
-/// row lists the fingerprints of all matches.
-fn page_of_outcomes(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
+fn page_of_outcomes(local: &Local, position: u64, search: &Search, reads: &BodyReads) -> Answer {
     let (store, matcher) = (&local.store, JobMatcher::new(local, search, reads));
     let mut listed = Vec::new();
-    let (mut matches, mut next, mut fingerprints) = (0, 0, Vec::new());
-    // The shift drops the bit `FIRST_OUTCOME`, and turns the rest of the cursor back into a position.
-    for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
+    let (mut next, mut fingerprints) = (None, Vec::new());
+    for (seen, (place, id, outcome)) in store.outcomes.from(position).enumerate() {
         if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ || matcher.is_exhausted() {
-            next = FIRST_OUTCOME | place >> 2;
+            next = Some(PageRequest::Outcomes { search: search.clone(), position: place });
             break;
         }
         if !outcome.is_of_job()
@@ -318,17 +302,16 @@ fn page_of_outcomes(local: &Local, cursor: u64, search: &JobSearch<'_>, reads: &
         {
             continue;
         }
-        matches += 1;
-        fingerprints.extend(place.to_be_bytes());
+        fingerprints.push(place);
         let place = (end_of(&outcome.extras).0, id);
-        if search.tells(place) {
+        if search.is_in_range(place) {
             listed.push((place, &outcome.extras));
         }
     }
     keep_first(&mut listed, search);
     let jobs = listed.into_iter().map(|((_, id), extras)| found_outcome(id, extras));
-    let row = (matches > 0).then(|| QueueFigures { name: fingerprints.into(), ..QueueFigures::default() });
-    Piece { next, matches, jobs: jobs.collect(), queues: row.into_iter().collect() }
+    let matches = Matches { count: fingerprints.len() as u64, jobs: jobs.collect() };
+    Answer { page: Page::Outcomes(matches, fingerprints), next }
 }
 
 /// Returns a job's state if this node is responsible for reporting it, so that each job is reported once. The owner is
@@ -440,7 +423,7 @@ pub(super) fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ct
 }
 
 /// Sorts the matches, and keeps only as many as the search asks for.
-fn keep_first<T>(listed: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
+fn keep_first<T>(listed: &mut Vec<(Place, T)>, search: &Search) {
     let most = (search.most as usize).min(MAX_JOBS_PER_PAGE);
     let order =
         |(a, _): &(Place, T), (b, _): &(Place, T)| if search.latest_first { b.cmp(a) } else { a.cmp(b) };

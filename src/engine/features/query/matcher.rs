@@ -17,8 +17,9 @@ use crate::types::RetainedJob;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT};
 use crate::types::failure::{self, LastFailure};
+use crate::types::search::Search;
 use crate::types::text_search::Needle;
-use crate::types::{Ctime, Extras, Filter, FilterError, JobId, JobSearch, JsonBody, NodeSet};
+use crate::types::{Ctime, Extras, Filter, FilterError, JobId, JsonBody, NodeSet};
 
 /// A page ends at the job where the examined bytes reach this limit, which takes about a millisecond.
 const BYTES_PER_PAGE: usize = 256 << 10;
@@ -27,9 +28,9 @@ const BYTES_PER_JOB: usize = 128;
 
 /// A search, prepared for one page of this node.
 pub(crate) struct JobMatcher<'a> {
-    search: &'a JobSearch<'a>,
-    /// The criteria, without a search text that is a job ID. The caller looks that job up directly.
-    criteria: Criteria<'a>,
+    search: &'a Search,
+    /// The text of FIND, unless it is a job ID. The caller looks that job up directly.
+    find: &'a [u8],
     pub(super) states: JobStates,
     /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
     queue: Option<QueueId>,
@@ -47,27 +48,27 @@ pub(crate) struct JobMatcher<'a> {
 }
 
 impl<'a> JobMatcher<'a> {
-    pub(crate) fn new(local: &Local, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> JobMatcher<'a> {
-        let mut criteria = Criteria::decode(&search.text);
-        if JobId::parse(criteria.find).is_ok() {
-            criteria.find = b"";
-        } else if JobId::parse(criteria.contains).is_ok() {
-            criteria.contains = b"";
-        }
+    pub(crate) fn new(local: &Local, search: &'a Search, reads: &'a BodyReads) -> JobMatcher<'a> {
+        let criteria = &search.criteria;
+        let (find, contains): (&[u8], &[u8]) = match criteria.job_id() {
+            None => (&criteria.find, &criteria.contains),
+            Some(_) if JobId::parse(&criteria.find).is_ok() => (b"", &criteria.contains),
+            Some(_) => (&criteria.find, b""),
+        };
         let split = |text: &'a [u8]| {
             text.iter().position(|byte| *byte == b'=').map(|at| (&text[..at], &text[at + 1..]))
         };
         let queue = search.queue.as_deref().filter(|_| !search.dead);
         JobMatcher {
             search,
-            criteria,
+            find,
             states: JobStates::from_bits(search.states),
             queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
             reachable: local.nodes.timely(),
-            needle: (!criteria.contains.is_empty()).then(|| Needle::new(criteria.contains)),
-            filter: (!criteria.filter.is_empty()).then(|| Filter::parse(criteria.filter)),
-            find_attribute: split(criteria.find),
-            needle_attribute: split(criteria.contains).map(|(name, start)| (name, Needle::new(start))),
+            needle: (!contains.is_empty()).then(|| Needle::new(contains)),
+            filter: (!criteria.filter.is_empty()).then(|| Filter::parse(&criteria.filter)),
+            find_attribute: split(find),
+            needle_attribute: split(contains).map(|(name, start)| (name, Needle::new(start))),
             reads,
             examined_bytes: Cell::new(0),
         }
@@ -82,7 +83,7 @@ impl<'a> JobMatcher<'a> {
         let extras = local.store.jobs.extras(job);
         let is_found = self.states.admits(state, part)
             && self.admits_origin(dead_letter_source(extras))
-            && (self.search.text.is_empty() || self.meets_criteria(job, extras));
+            && (self.search.criteria.is_empty() || self.meets_criteria(job, extras));
         is_found.then(|| time_of(job, part, local.store.now))
     }
 
@@ -93,11 +94,11 @@ impl<'a> JobMatcher<'a> {
 
     /// Returns whether the search finds a completion record. Records have no attributes, error or group to select them by.
     pub(super) fn admits_outcome(&self, id: JobId, record: &Extras<'_>) -> bool {
-        let Criteria { find, contains, .. } = self.criteria;
-        if self.criteria != (Criteria { find, contains, ..Criteria::default() }) {
+        let find = self.find;
+        if !self.search.criteria.is_text_only() {
             return false;
         }
-        if find.is_empty() && contains.is_empty() {
+        if find.is_empty() && self.needle.is_none() {
             return true;
         }
         let whole = self.reads.outcome(id, record);
@@ -128,10 +129,10 @@ impl<'a> JobMatcher<'a> {
 
     /// Returns whether a job meets all criteria. Those that need no body are checked first.
     fn meets_criteria(&self, job: &Job, extras: &Extras<'_>) -> bool {
-        let Criteria { error, group, .. } = self.criteria;
+        let Criteria { error, group, .. } = &self.search.criteria;
         let fails_alike = || {
             self.charge(BYTES_PER_JOB);
-            LastFailure::of(extras).is_some_and(|last| failure::pattern(last.line) == error)
+            LastFailure::of(extras).is_some_and(|last| failure::pattern(last.line) == *error)
         };
         (group.is_empty() || extras.get(GROUP) == Some(group))
             && (error.is_empty() || fails_alike())
@@ -171,7 +172,7 @@ impl<'a> JobMatcher<'a> {
     }
 
     fn has_find_text(&self, job: &Job, extras: &Extras<'_>) -> bool {
-        let text = self.criteria.find;
+        let text = self.find;
         let begins = |value: &[u8], start: &[u8]| {
             value.get(..start.len()).is_some_and(|part| part.eq_ignore_ascii_case(start))
         };

@@ -10,20 +10,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dashboard;
-use crate::engine::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
+use crate::engine::api::request::pages::{Answers, AskPages, FoundQueues, PAGE_TIMEOUT};
 use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Gather, Gathered};
-use crate::engine::store::Store;
+use crate::engine::store::{BodyReads, Store};
+use crate::types::criteria::Criteria;
 use crate::types::extras::{ENDED, ENDED_IN};
-use crate::types::{JobId, JobSearch, NodeId, NodeIndex, NodeSet, Piece, UnixMillis};
+use crate::types::pages::{Answer, PageRequest};
+use crate::types::search::Search;
+use crate::types::{JobId, NodeId, NodeIndex, NodeSet, Piece, UnixMillis};
 
 /// How many jobs a lookup requests in one round. Each answer carries up to 64 KiB of the job's body.
 const JOBS_AT_ONCE: usize = 256;
 
 #[derive(Debug)]
 enum Round {
-    Pages { ticket: u64, pages: Vec<(NodeId, Piece<'static>)> },
+    /// The requests that have no answer yet, and the answers to the others.
+    Pages(BTreeMap<NodeIndex, PageRequest>, Answers),
     Lookup(Lookup),
 }
 
@@ -72,17 +76,25 @@ impl Pages {
 
     /// Requests one page from each node in `request`. The reply omits nodes that do not answer in time.
     pub(crate) fn ask_pages(&mut self, local: &mut Local, request: &AskPages, out: &mut Effects) {
-        let row = |(id, cursor): &(NodeId, u64)| Some((dashboard::responsive_index(local, id)?, *cursor));
-        let cursors: Vec<(NodeIndex, u64)> = request.cursors.iter().filter_map(row).collect();
-        let asked = cursors.iter().fold(NodeSet::EMPTY, |nodes, (node, _)| nodes.union(NodeSet::only(*node)));
+        let row = |(id, page): &(NodeId, PageRequest)| {
+            Some((dashboard::responsive_index(local, id)?, page.clone()))
+        };
+        let requests: Vec<(NodeIndex, PageRequest)> = request.pages.iter().filter_map(row).collect();
+        let asked =
+            requests.iter().fold(NodeSet::EMPTY, |nodes, (node, _)| nodes.union(NodeSet::only(*node)));
+        let answers = Answers { ticket: request.ticket, pages: Vec::new() };
         let id = self.begin(
             &mut local.store,
-            Round::Pages { ticket: request.ticket, pages: Vec::new() },
+            Round::Pages(requests.iter().cloned().collect(), answers),
             asked,
             asked,
         );
-        for (node, cursor) in cursors {
-            if let Some(page) = dashboard::ask_node(local, node, (id, cursor, request.search.as_ref()), out) {
+        for (node, request) in requests {
+            if node != NodeIndex::MYSELF {
+                dashboard::ask_node(local, node, id, &request, out);
+            } else if let Some(page) =
+                dashboard::answer_page(local, node, id, &request, &BodyReads::default(), out)
+            {
                 self.page_arrived(local, node, id, &page, out);
             }
         }
@@ -113,8 +125,9 @@ impl Pages {
         lookup.open.clone_from(&jobs);
         let id = self.begin(&mut local.store, Round::Lookup(lookup), local.nodes.members(), asked);
         for job in jobs {
-            let search = JobSearch { text: job.text().to_vec().into(), ..JobSearch::default() };
-            asked.iter().for_each(|node| _ = dashboard::ask_node(local, node, (id, 0, Some(&search)), out));
+            let search = Search { criteria: Criteria::finding(&job.text()), ..Search::default() };
+            let request = PageRequest::Jobs { search, slot: 0 };
+            asked.iter().for_each(|node| dashboard::ask_node(local, node, id, &request, out));
         }
         self.node_is_done(local, NodeIndex::MYSELF, id, out);
     }
@@ -142,11 +155,11 @@ impl Pages {
                     Reply::Piece { question: id, piece: Box::new(page.to_static()) },
                 );
             }
-            Some(Round::Pages { .. }) => self.rounds.reply(id, sender, |round| {
-                if let Round::Pages { pages, .. } = round {
-                    pages.push((local.nodes.id(sender), page.to_static()));
-                }
-            }),
+            Some(Round::Pages(open, answers)) => {
+                let answer = open.remove(&sender).map(|request| Answer::from_wire(request, page.to_static()));
+                answers.pages.extend(answer.map(|answer| (local.nodes.id(sender), answer)));
+                self.rounds.reply(id, sender, |_| ())
+            }
             Some(Round::Lookup(lookup)) => {
                 let is_last = lookup.take(sender, page);
                 if lookup.open.is_empty() {
@@ -181,9 +194,7 @@ impl Pages {
             Gathered::Partial(round, _) => (round, true),
         };
         let mut lookup = match round {
-            Round::Pages { ticket, pages } => {
-                return out.reply(ClientId::NOBODY, Reply::Pages { ticket, pages });
-            }
+            Round::Pages(_, answers) => return out.reply(ClientId::NOBODY, Reply::Pages(Box::new(answers))),
             Round::Lookup(lookup) => lookup,
         };
         if is_partial {

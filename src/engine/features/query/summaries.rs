@@ -1,26 +1,26 @@
 //! The pages from which the dashboard computes its failure groups, and its charts of failures and durations.
 //!
-//! A *failure group* is the jobs of one queue and schedule whose last errors have the same pattern. A page is a
-//! `Piece`, whose `next` is the cursor of the next page, or 0 at the end. *Extras* are a job's optional fields.
+//! A *failure group* is the jobs of one queue and schedule whose last errors have the same pattern.
 
 use std::collections::BTreeMap;
 
-use super::dashboard::{FIRST_ACTIVITY, FIRST_FAILURE, JOBS, QUEUES, reported_state};
+use super::dashboard::{JOBS, queue_slots, reported_state};
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::features::schedules::health::schedule_of;
 use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
+use crate::types::Activity;
 use crate::types::extras::ATTRIBUTES;
 use crate::types::failure::{self, FailureGroup, FailureKey, LastFailure};
-use crate::types::{Activity, Piece};
+use crate::types::pages::{Answer, Page, PageRequest};
 
 /// A page of failure groups ends after this many failed jobs, or this many bytes of their extras and queue names.
 const FAILURES_PER_PAGE: usize = 1024;
 const BYTES_PER_PAGE: usize = 1 << 20;
 
 /// Groups the dead letters and the retrying jobs in the job slots from `first` on.
-pub(super) fn page_of_failures(local: &Local, first: u64) -> Piece<'static> {
+pub(super) fn page_of_failures(local: &Local, first: u64) -> Answer {
     let (store, reachable) = (&local.store, local.nodes.timely());
     let mut groups: BTreeMap<FailureKey, FailureGroup> = BTreeMap::new();
     let (mut failures, mut bytes) = (0, 0);
@@ -54,25 +54,18 @@ pub(super) fn page_of_failures(local: &Local, first: u64) -> Piece<'static> {
         }
         failures < FAILURES_PER_PAGE && bytes < BYTES_PER_PAGE
     });
-    Piece {
-        next: if next == 0 { 0 } else { FIRST_FAILURE + next },
-        queues: groups.iter().map(|(key, group)| group.to_row(key)).collect(),
-        ..Piece::default()
-    }
+    let next = (next != 0).then_some(PageRequest::Failures { slot: next });
+    Answer { page: Page::Failures(groups.into_iter().collect()), next }
 }
 
 /// Lists the activity of the queues in the queue slots from `first` on. Queues without any are left out.
-pub(super) fn page_of_activity(store: &Store, first: usize) -> Piece<'static> {
-    let end = first.saturating_add(QUEUES).min(store.queues.slots());
-    let rows = (first..end).filter_map(|slot| {
+pub(super) fn page_of_activity(store: &Store, first: u64) -> Answer {
+    let (slots, next) = queue_slots(store, first);
+    let rows = slots.filter_map(|slot| {
         let (id, queue) = store.queues.slot(slot)?;
         let failed = queue.arrivals().nacked + queue.arrivals().timed_out;
         let activity = Activity::new(failed, queue.timing().map(|timing| &timing.durations));
-        (activity != Activity::default()).then(|| activity.to_row(store.queues.name(id)))
+        (activity != Activity::default()).then(|| (store.queues.name(id).into(), activity))
     });
-    Piece {
-        next: if end < store.queues.slots() { FIRST_ACTIVITY + end as u64 } else { 0 },
-        queues: rows.collect(),
-        ..Piece::default()
-    }
+    Answer { page: Page::Activity(rows.collect()), next: next.map(|slot| PageRequest::Activity { slot }) }
 }

@@ -17,7 +17,8 @@ use crate::engine::features::qconf;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
-use crate::types::{JobSearch, Millis, UnixMillis};
+use crate::types::search::Search;
+use crate::types::{Millis, UnixMillis};
 
 /// The bounds on the interval between two checks of a queue, which is otherwise a quarter of its idle time. The upper
 /// bound keeps the queue's record alive, which is what notices workers.
@@ -161,7 +162,7 @@ impl Subscriptions {
         if !name.ends_with(b"*") {
             qconf::qconf(local, QConf::Del { queue: name, fields: Vec::new() }, out);
         }
-        let search = JobSearch { queue: Some(name.to_vec().into()), ..JobSearch::default() };
+        let search = Search { queue: Some(name.to_vec()), ..Search::default() };
         bulk.begin_bulk(local, replicator, BulkCall { client: None, order: Order::End, search }, None, out);
     }
 }

@@ -195,7 +195,10 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
             words.add("STATE");
             words.add(JobStates::from_bits(search.states).words().next().unwrap_or("dead"));
-            with_text(words, "FIND", Some(&*search.text).filter(|text| !text.is_empty()))
+            let disque::internals::Criteria { find, contains, filter, error, .. } = &search.criteria;
+            let conditions = [("FIND", find), ("CONTAINS", contains), ("WHERE", filter), ("ERROR", error)];
+            let given = conditions.into_iter().filter(|(_, text)| !text.is_empty());
+            given.fold(words, |words, (option, text)| with_text(words, option, Some(text)))
         }
         Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => {
             unreachable!("it is no command")
