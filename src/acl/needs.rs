@@ -6,7 +6,7 @@
 
 use super::command_set::Form;
 use crate::command::internal::{ShellCommand, lookup};
-use crate::engine::internal::{PolicyField, QConf, Request};
+use crate::engine::internal::{PolicyField, QConf, Query, QueueRequest, Request, WorkerRequest};
 use crate::engine::{CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, ReplayJobs, TopicRequest};
 use crate::types::{Args, JobId};
 
@@ -37,7 +37,6 @@ pub enum Need<'a> {
 /// Calls `see` with each permission that a request needs. A malformed job ID names no job, so it needs none.
 ///
 /// `Fenced` is ACKJOB, NACK or WORKING with TOKEN, and `EndJob` is the acknowledgement in ACKJOB … THEN.
-/// `AskPiece`, `AskPages` and `FindQueues` are internal requests, for the dashboard and for permission checks.
 pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
@@ -59,53 +58,62 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }
         | Request::DelJob { ids }
-        | Request::Enqueue { ids }
-        | Request::Nack { ids, .. }
+        | Request::Worker(WorkerRequest::Enqueue { ids } | WorkerRequest::Nack { ids, .. })
         | Request::Dequeue { ids } => jobs(ids, Right::Read),
-        Request::Fenced(fenced, ..) => see(Need::Job(fenced.id, Right::Read)),
+        Request::Worker(WorkerRequest::Fenced(fenced, ..)) => see(Need::Job(fenced.id, Right::Read)),
         Request::Cancel { ids } => jobs(ids, Right::Write),
-        Request::Working { id, .. } | Request::Show { id, .. } => {
+        Request::Worker(WorkerRequest::Working { id, .. }) | Request::Query(Query::Show { id, .. }) => {
             id.iter().for_each(|id| see(Need::Job(*id, Right::Read)));
         }
-        Request::QLen { queue }
-        | Request::QPeek { queue, .. }
-        | Request::QStat { queue }
-        | Request::Global(Global::Len(queue) | Global::Queue(queue))
-        | Request::Pause { queue, change: None, broadcast: false } => see(Need::Queue(queue, Right::Read)),
-        Request::Pause { queue, .. } | Request::PauseFor { queue, .. } | Request::QPurge { queue, .. } => {
-            see(Need::Queue(queue, Right::Both))
+        Request::Query(Query::QLen { queue } | Query::QPeek { queue, .. } | Query::QStat { queue }) => {
+            see(Need::Queue(queue, Right::Read))
         }
-        Request::QConf(request) => needs_of_qconf(request, see),
-        Request::Move { from, what, .. } => {
-            see(Need::Queue(from, Right::Both));
-            need_of_move_target(what).into_iter().for_each(see);
-        }
-        Request::ReadKept(read) => see(Need::Queue(read.queue, Right::Read)),
-        Request::Replay { queue, what, .. } => {
-            see(Need::Queue(queue, Right::Both));
-            if let ReplayJobs::Start { into: Some(into), .. } = &**what {
-                see(Need::Queue(into, Right::Write));
-            }
-        }
-        Request::Topic(topic, _) => needs_of_topic(topic, see),
-        Request::JScan(scan) => match (scan.queue, &scan.filter) {
+        Request::Query(Query::JScan(scan)) => match (scan.queue, &scan.filter) {
             (Some(queue), _) => see(Need::Queue(queue, Right::Read)),
             // The cursor would reveal whether other users' jobs match the filter.
             (None, Some(_)) => see(Need::Queue(b"*", Right::Read)),
             // The shell filters the reply by the user's permissions, as it does for QSCAN.
             (None, None) => {}
         },
-        Request::QScan(_) => {}
+        Request::Query(Query::QScan(_)) | Request::Hello => {}
+        Request::Queue(request) => needs_of_queue_request(request, see),
+        Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
+    }
+}
+
+fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    match request {
+        QueueRequest::Global(Global::Len(queue) | Global::Queue(queue))
+        | QueueRequest::Pause { queue, change: None, broadcast: false } => {
+            see(Need::Queue(queue, Right::Read))
+        }
+        // The cursor of this scan is derived from a queue's name.
+        QueueRequest::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
+        QueueRequest::Pause { queue, .. }
+        | QueueRequest::PauseFor { queue, .. }
+        | QueueRequest::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
+        QueueRequest::QConf(request) => needs_of_qconf(request, see),
+        QueueRequest::Move { from, what, .. } => {
+            see(Need::Queue(from, Right::Both));
+            need_of_move_target(what).into_iter().for_each(see);
+        }
+        QueueRequest::ReadKept(read) => see(Need::Queue(read.queue, Right::Read)),
+        QueueRequest::Replay { queue, what, .. } => {
+            see(Need::Queue(queue, Right::Both));
+            if let ReplayJobs::Start { into: Some(into), .. } = &**what {
+                see(Need::Queue(into, Right::Write));
+            }
+        }
+        QueueRequest::Topic(topic, _) => needs_of_topic(topic, see),
         // ENQUEUE IN and CANCEL IN, which change all matching jobs.
-        Request::Order { search, .. } => {
+        QueueRequest::Order { search, .. } => {
             see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
-        Request::Cron(cron) => needs_of_cron(cron, see),
-        Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => see(Need::AllQueues),
-        // The cursor of this scan is derived from a queue's name.
-        Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
-        Request::Hello => {}
-        Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
+        QueueRequest::Cron(cron) => needs_of_cron(cron, see),
+        // These are internal requests, for the dashboard and for permission checks.
+        QueueRequest::AskPiece(_) | QueueRequest::AskPages(_) | QueueRequest::FindQueues(_) => {
+            see(Need::AllQueues)
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use super::error::CommandError;
 use super::job::{ID, IDS, KEY_FORM, is_key_form, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::{Attempt, Request};
+use crate::engine::internal::{Attempt, Request, WorkerRequest};
 use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
 use crate::types::extras::MAX_RESULT;
 use crate::types::limits::{THEN_KEY_PREFIX, THEN_REPEATABLE};
@@ -48,7 +48,7 @@ pub(super) fn fenced<'a>(
     attempt: Attempt,
 ) -> Result<Request<'a>, CommandError> {
     let id = arguments::job_id(id)?.ok_or(CommandError::BadJobId)?;
-    Ok(Request::Fenced(Box::new(Fenced { id, token, act }), None, attempt))
+    Ok(Request::Worker(WorkerRequest::Fenced(Box::new(Fenced { id, token, act }), None, attempt)))
 }
 
 /// Parses an ACKJOB whose arguments are not all IDs. They must then be `id TOKEN token`.

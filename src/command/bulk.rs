@@ -4,7 +4,7 @@ use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType};
-use crate::engine::internal::Request;
+use crate::engine::internal::{QueueRequest, Request};
 use crate::engine::{JobStates, Order};
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
 use crate::types::search::Search;
@@ -96,7 +96,7 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
         criteria: found.criteria,
         ..Search::default()
     };
-    Ok(Some(Request::Order { order, search: Box::new(search), restriction: None }))
+    Ok(Some(Request::Queue(QueueRequest::Order { order, search: Box::new(search), restriction: None })))
 }
 
 #[cfg(test)]

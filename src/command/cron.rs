@@ -4,7 +4,7 @@ use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options};
 use super::options::Follows;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::Request;
+use crate::engine::internal::{QueueRequest, Request};
 use crate::engine::{CronRequest, Missed, Schedule};
 use crate::types::{Args, BodyArg, Span};
 
@@ -74,7 +74,7 @@ fn parse_cron(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         4.. if is("set") => return parse_set(args),
         _ => return Err(FORM),
     };
-    Ok(Request::Cron(Box::new(request)))
+    Ok(Request::Queue(QueueRequest::Cron(Box::new(request))))
 }
 
 /// The options of CRON SET itself.
@@ -141,7 +141,7 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if schedule.bytes().len() > Schedule::MAX_LEN {
         return Err(TOO_LONG);
     }
-    Ok(Request::Cron(Box::new(CronRequest::Set { name: args.into_arg(2), schedule })))
+    Ok(Request::Queue(QueueRequest::Cron(Box::new(CronRequest::Set { name: args.into_arg(2), schedule }))))
 }
 
 fn parse_missed(word: &[u8]) -> Result<Missed, CommandError> {

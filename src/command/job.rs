@@ -11,7 +11,7 @@ use super::barrier::check_barrier;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::{PolicyField, Request};
+use crate::engine::internal::{PolicyField, Query, Request};
 use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, Replication, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
 use crate::types::value::{Value as _, ValueError};
@@ -140,7 +140,7 @@ fn parse_show(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.len() != 2 + usize::from(worker) + usize::from(history) {
         return Err(CommandError::WrongArity("show"));
     }
-    Ok(Request::Show { id: arguments::job_id(args.at(1))?, worker, history })
+    Ok(Request::Query(Query::Show { id: arguments::job_id(args.at(1))?, worker, history }))
 }
 
 /// The options of ADDJOB with their defaults.

@@ -5,7 +5,7 @@ use super::error::CommandError;
 use super::queue::QUEUE;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::PauseState;
-use crate::engine::internal::Request;
+use crate::engine::internal::{QueueRequest, Request};
 use crate::types::Args;
 
 pub(super) const PAUSE: CommandSpec = CommandSpec {
@@ -64,8 +64,12 @@ fn parse_pause(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     drop(words);
     let queue = args.into_arg(1);
     match span {
-        None => Ok(Request::Pause { queue, change: changes.then_some(state), broadcast }),
-        Some(span) if span.0 > 0 && state != PauseState::NONE => Ok(Request::PauseFor { queue, state, span }),
+        None => {
+            Ok(Request::Queue(QueueRequest::Pause { queue, change: changes.then_some(state), broadcast }))
+        }
+        Some(span) if span.0 > 0 && state != PauseState::NONE => {
+            Ok(Request::Queue(QueueRequest::PauseFor { queue, state, span }))
+        }
         Some(_) => Err(CommandError::PauseForm),
     }
 }

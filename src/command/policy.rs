@@ -6,7 +6,7 @@ use super::options;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
 use crate::engine::MoveJobs;
-use crate::engine::internal::{PolicyField, QConf, Request};
+use crate::engine::internal::{PolicyField, QConf, QueueRequest, Request};
 use crate::types::Args;
 
 pub(super) const QCONF: CommandSpec = CommandSpec {
@@ -83,7 +83,7 @@ fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if filter.as_ref().is_some_and(|filter| filter.reads_body()) {
         return Err(CommandError::PurgeByBody);
     }
-    Ok(Request::QPurge { queue: args.into_arg(1), filter })
+    Ok(Request::Queue(QueueRequest::QPurge { queue: args.into_arg(1), filter }))
 }
 
 /// Parses `MOVE queue STATE`, `MOVE queue STOP`, and `MOVE queue [to]` followed by pairs of option and value.
@@ -99,7 +99,7 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let len = args.len();
     if len == 3 && (is(2, "state") || is(2, "stop")) {
         let what = if is(2, "state") { MoveJobs::State } else { MoveJobs::Stop };
-        return Ok(Request::Move { from: args.into_arg(1), what, restriction: None });
+        return Ok(Request::Queue(QueueRequest::Move { from: args.into_arg(1), what, restriction: None }));
     }
     let names_target = len > 2 && !is(2, "count") && !is(2, "rate") && !is(2, "where");
     // By default all jobs move, and a rate of 0 selects the engine's default.
@@ -120,7 +120,11 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut queues = args.list_from(1).iter();
     let from = queues.next().unwrap_or_default();
     let to = queues.next().filter(|_| names_target).map(arguments::destination).transpose()?;
-    Ok(Request::Move { from, what: MoveJobs::Start { to, count, rate, filter }, restriction: None })
+    Ok(Request::Queue(QueueRequest::Move {
+        from,
+        what: MoveJobs::Start { to, count, rate, filter },
+        restriction: None,
+    }))
 }
 
 fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
@@ -151,7 +155,7 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         }
         _ => return Err(CommandError::QconfSubcommand),
     };
-    Ok(Request::QConf(request))
+    Ok(Request::Queue(QueueRequest::QConf(request)))
 }
 
 fn field(name: &[u8]) -> Result<PolicyField, CommandError> {

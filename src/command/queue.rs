@@ -8,7 +8,9 @@ use super::error::CommandError;
 use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::{Attempt, GetByPattern, GetJob, Request, With};
+use crate::engine::internal::{
+    Attempt, GetByPattern, GetJob, Query, QueueRequest, Request, With, WorkerRequest,
+};
 use crate::engine::{Failure, Fenced, FencedAct, Global, Order, Wait};
 use crate::types::extras::MAX_PROGRESS;
 use crate::types::{Args, JobId, Millis};
@@ -53,7 +55,7 @@ pub(super) const ENQUEUE: CommandSpec = CommandSpec {
 fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     match bulk::parse(&args, Order::Queue)? {
         Some(request) => Ok(request),
-        None => Ok(Request::Enqueue { ids: arguments::job_ids(args)? }),
+        None => Ok(Request::Worker(WorkerRequest::Enqueue { ids: arguments::job_ids(args)? })),
     }
 }
 
@@ -107,7 +109,11 @@ pub(super) const QLEN: CommandSpec = CommandSpec {
     runs: Runs::InEngine(|args| {
         let global = is_global("qlen", &args)?;
         let queue = args.into_arg(1);
-        Ok(if global { Request::Global(Global::Len(queue)) } else { Request::QLen { queue } })
+        Ok(if global {
+            Request::Queue(QueueRequest::Global(Global::Len(queue)))
+        } else {
+            Request::Query(Query::QLen { queue })
+        })
     }),
     ..CommandSpec::BASE
 };
@@ -125,7 +131,7 @@ pub(super) const QPEEK: CommandSpec = CommandSpec {
     ],
     runs: Runs::InEngine(|args| {
         let count = arguments::integer(args.at(2))?;
-        Ok(Request::QPeek { queue: args.into_arg(1), count })
+        Ok(Request::Query(Query::QPeek { queue: args.into_arg(1), count }))
     }),
     ..CommandSpec::BASE
 };
@@ -141,7 +147,11 @@ pub(super) const QSTAT: CommandSpec = CommandSpec {
     runs: Runs::InEngine(|args| {
         let global = is_global("qstat", &args)?;
         let queue = args.into_arg(1);
-        Ok(if global { Request::Global(Global::Queue(queue)) } else { Request::QStat { queue } })
+        Ok(if global {
+            Request::Queue(QueueRequest::Global(Global::Queue(queue)))
+        } else {
+            Request::Query(Query::QStat { queue })
+        })
     }),
     ..CommandSpec::BASE
 };
@@ -299,14 +309,16 @@ fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = WorkingOptions::default();
     options::parse(&WORKING_OPTIONS, &args, 2, &mut options, options::refuse)?;
     let WorkingOptions { lease, token, progress } = options;
-    let Some(token) = token else { return Ok(Request::Working { id, lease, progress }) };
+    let Some(token) = token else {
+        return Ok(Request::Worker(WorkerRequest::Working { id, lease, progress }));
+    };
     // `None` is an ID of the right shape that no job can have. Only the form without TOKEN accepts it.
     let id = id.ok_or(CommandError::BadJobId)?;
-    Ok(Request::Fenced(
+    Ok(Request::Worker(WorkerRequest::Fenced(
         Box::new(Fenced { id, token, act: FencedAct::Working { lease } }),
         progress,
         Attempt::Counted,
-    ))
+    )))
 }
 
 /// The options of NACK, which follow the IDs.
@@ -373,7 +385,7 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let reason = options.reason.and_then(|at| words.iter().nth(at - 1));
     let failure = Failure { delay: options.delay, reason, dead: options.dead };
     match (options.token, ids.iter().next()) {
-        (None, _) => Ok(Request::Nack { ids, failure, attempt }),
+        (None, _) => Ok(Request::Worker(WorkerRequest::Nack { ids, failure, attempt })),
         // A token belongs to one delivery, so it needs exactly one ID.
         (Some(token), Some(id)) if end == 2 => fenced(id, token, FencedAct::Nack(failure), attempt),
         (Some(_), _) => Err(CommandError::TokenForm),

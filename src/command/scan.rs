@@ -4,7 +4,7 @@ use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::Request;
+use crate::engine::internal::{Query, QueueRequest, Request};
 use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, ScanBudget};
 use crate::types::{Args, Filter};
 
@@ -135,15 +135,18 @@ fn parse_qscan(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             return Err(CommandError::GlobalGoesWithCount);
         }
         let count = options.paging.count.clamp(1, i64::from(u32::MAX)) as u32;
-        return Ok(Request::Global(Global::Scan { cursor: options.paging.cursor.unwrap_or(0), count }));
+        return Ok(Request::Queue(QueueRequest::Global(Global::Scan {
+            cursor: options.paging.cursor.unwrap_or(0),
+            count,
+        })));
     }
-    Ok(Request::QScan(QScan {
+    Ok(Request::Query(Query::QScan(QScan {
         cursor: options.paging.cursor.unwrap_or(0),
         budget: options.paging.budget(),
         min_len: options.min_len,
         max_len: options.max_len,
         import_rate: options.import_rate,
-    }))
+    })))
 }
 
 /// The options of JSCAN.
@@ -211,14 +214,14 @@ fn parse_jscan(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         filter: None,
     };
     options::parse(&JSCAN_OPTIONS, &args, 1, &mut options, |options, word| options.paging.set_cursor(word))?;
-    Ok(Request::JScan(JScan {
+    Ok(Request::Query(Query::JScan(JScan {
         cursor: options.paging.cursor.unwrap_or(0),
         budget: options.paging.budget(),
         queue: options.queue.map(|at| args.into_arg(at)),
         states: options.states,
         reply: options.reply,
         filter: options.filter,
-    }))
+    })))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Helpers for the tests of the command parsers.
 
 use super::internal::{CommandTable, Runs, resolve};
-use crate::engine::internal::{GetJob, QConf, Request};
+use crate::engine::internal::{GetJob, QConf, Query, QueueRequest, Request, WorkerRequest};
 use crate::engine::{AddUnique, Failure, Global, JScan, JobStates, MoveJobs, TopicRequest};
 use crate::types::{ArgList, Args, Span};
 
@@ -70,7 +70,7 @@ fn show(request: &Request<'_>) -> String {
             let AddUnique { job, unique } = &**add;
             format!("AddUnique {{ queue: {}, {unique:?} }}", text(job.queue))
         }
-        Request::Cron(request) => format!("{request:?}"),
+        Request::Queue(QueueRequest::Cron(request)) => format!("{request:?}"),
         Request::Key(request) => format!("{request:?}"),
         Request::GetJob(GetJob { queues, count, wait, with, lease }) => format!(
             "GetJob {{ queues: {}, count: {count}, wait: {}, with_counters: {}{}{} }}",
@@ -89,76 +89,93 @@ fn show(request: &Request<'_>) -> String {
         }
         Request::FastAck { ids } => format!("FastAck {{ ids: {} }}", list(ids)),
         Request::DelJob { ids } => format!("DelJob {{ ids: {} }}", list(ids)),
-        Request::Enqueue { ids } => format!("Enqueue {{ ids: {} }}", list(ids)),
-        Request::Nack { ids, failure: Failure { delay, reason, dead }, .. } => format!(
-            "Nack {{ ids: {}, failure: {:?} {:?} {dead} }}",
-            list(ids),
-            delay.map(|delay| delay.0),
-            reason.map(|reason| String::from_utf8_lossy(reason))
-        ),
+        Request::Worker(WorkerRequest::Enqueue { ids }) => format!("Enqueue {{ ids: {} }}", list(ids)),
+        Request::Worker(WorkerRequest::Nack { ids, failure: Failure { delay, reason, dead }, .. }) => {
+            format!(
+                "Nack {{ ids: {}, failure: {:?} {:?} {dead} }}",
+                list(ids),
+                delay.map(|delay| delay.0),
+                reason.map(|reason| String::from_utf8_lossy(reason))
+            )
+        }
         Request::Dequeue { ids } => format!("Dequeue {{ ids: {} }}", list(ids)),
-        Request::QLen { queue } => format!("QLen {{ queue: {} }}", text(queue)),
-        Request::QPeek { queue, count } => format!("QPeek {{ queue: {}, count: {count} }}", text(queue)),
-        Request::QStat { queue } => format!("QStat {{ queue: {} }}", text(queue)),
-        Request::QScan(scan) => format!("{scan:?}"),
-        Request::JScan(JScan { cursor, budget, queue, states, reply, .. }) => format!(
+        Request::Query(Query::QLen { queue }) => format!("QLen {{ queue: {} }}", text(queue)),
+        Request::Query(Query::QPeek { queue, count }) => {
+            format!("QPeek {{ queue: {}, count: {count} }}", text(queue))
+        }
+        Request::Query(Query::QStat { queue }) => format!("QStat {{ queue: {} }}", text(queue)),
+        Request::Query(Query::QScan(scan)) => format!("{scan:?}"),
+        Request::Query(Query::JScan(JScan { cursor, budget, queue, states, reply, .. })) => format!(
             "JScan {{ cursor: {cursor}, budget: {budget:?}, queue: {}, states: {states:?}, reply: {reply:?} }}",
             queue.map_or("None".to_owned(), |queue| format!("Some({})", text(queue)))
         ),
-        Request::Pause { queue, change, broadcast } => format!(
+        Request::Queue(QueueRequest::Pause { queue, change, broadcast }) => format!(
             "Pause {{ queue: {}, change: {}, broadcast: {broadcast} }}",
             text(queue),
             change.map_or("None".to_owned(), |change| format!("Some({})", change.word()))
         ),
-        Request::PauseFor { queue, state, span } => {
+        Request::Queue(QueueRequest::PauseFor { queue, state, span }) => {
             format!("PauseFor {} {} {}ms", text(queue), state.word(), span.0)
         }
-        Request::QConf(QConf::Set { queue, values }) => {
+        Request::Queue(QueueRequest::QConf(QConf::Set { queue, values })) => {
             let values =
                 values.iter().map(|(field, value)| format!("{}={}", field.name(), value.escape_ascii()));
             format!("Set {} {}", text(queue), values.collect::<Vec<_>>().join(" "))
         }
-        Request::QConf(QConf::Get { queue, fields }) => format!("Get {} {fields:?}", text(queue)),
-        Request::QConf(QConf::Del { queue, fields }) => format!("Del {} {fields:?}", text(queue)),
-        Request::Global(Global::Len(queue)) => format!("Global(Len({}))", text(queue)),
-        Request::Global(Global::Queue(queue)) => format!("Global(Queue({}))", text(queue)),
-        Request::Global(scan) => format!("Global({scan:?})"),
-        Request::Order { order, search, .. } => {
+        Request::Queue(QueueRequest::QConf(QConf::Get { queue, fields })) => {
+            format!("Get {} {fields:?}", text(queue))
+        }
+        Request::Queue(QueueRequest::QConf(QConf::Del { queue, fields })) => {
+            format!("Del {} {fields:?}", text(queue))
+        }
+        Request::Queue(QueueRequest::Global(Global::Len(queue))) => format!("Global(Len({}))", text(queue)),
+        Request::Queue(QueueRequest::Global(Global::Queue(queue))) => {
+            format!("Global(Queue({}))", text(queue))
+        }
+        Request::Queue(QueueRequest::Global(scan)) => format!("Global({scan:?})"),
+        Request::Queue(QueueRequest::Order { order, search, .. }) => {
             let queue =
                 search.queue.as_deref().map_or("*".to_owned(), |queue| queue.escape_ascii().to_string());
             let state = JobStates::from_bits(search.states).words().next().unwrap_or("dead");
             format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.criteria.find))
         }
-        Request::AskPiece(asked) => format!("{asked:?}"),
-        Request::AskPages(asked) => format!("{asked:?}"),
-        Request::FindQueues(ids) => format!("{ids:?}"),
-        Request::Move { from, what: MoveJobs::Start { to, count, rate, filter: None }, .. } => {
+        Request::Queue(QueueRequest::AskPiece(asked)) => format!("{asked:?}"),
+        Request::Queue(QueueRequest::AskPages(asked)) => format!("{asked:?}"),
+        Request::Queue(QueueRequest::FindQueues(ids)) => format!("{ids:?}"),
+        Request::Queue(QueueRequest::Move {
+            from,
+            what: MoveJobs::Start { to, count, rate, filter: None },
+            ..
+        }) => {
             format!("Move {} to {} {count} {rate}", text(from), to.map_or("where it was".to_owned(), text))
         }
-        Request::Move { from, what, .. } => format!("Move {} {what:?}", text(from)),
+        Request::Queue(QueueRequest::Move { from, what, .. }) => format!("Move {} {what:?}", text(from)),
         Request::GetByPattern(request) => format!("{request:?}"),
-        Request::ReadKept(request) => format!("{request:?}"),
-        Request::Replay { queue, what, .. } => format!("Replay {} {what:?}", text(queue)),
-        Request::Topic(TopicRequest::Bind { topic, queue, filter }, _) => {
+        Request::Queue(QueueRequest::ReadKept(request)) => format!("{request:?}"),
+        Request::Queue(QueueRequest::Replay { queue, what, .. }) => {
+            format!("Replay {} {what:?}", text(queue))
+        }
+        Request::Queue(QueueRequest::Topic(TopicRequest::Bind { topic, queue, filter }, _)) => {
             let filter = filter.as_ref().map(|filter| String::from_utf8_lossy(filter.text()));
             format!("Bind {{ topic: {}, queue: {}, filter: {filter:?} }}", text(topic), text(queue))
         }
-        Request::Topic(TopicRequest::Unbind { topic, queue }, _) => {
+        Request::Queue(QueueRequest::Topic(TopicRequest::Unbind { topic, queue }, _)) => {
             format!("Unbind {{ topic: {}, queue: {} }}", text(topic), text(queue))
         }
-        Request::Topic(TopicRequest::List { topic }, _) => {
+        Request::Queue(QueueRequest::Topic(TopicRequest::List { topic }, _)) => {
             format!("List {{ topic: {:?} }}", topic.map(|topic| String::from_utf8_lossy(topic)))
         }
-        Request::QPurge { queue, filter: None } => format!("QPurge {{ queue: {} }}", text(queue)),
+        Request::Queue(QueueRequest::QPurge { queue, filter: None }) => {
+            format!("QPurge {{ queue: {} }}", text(queue))
+        }
         Request::Cancel { ids } => format!("Cancel {{ ids: {} }}", list(ids)),
-        Request::QConf(QConf::List) => "List".to_owned(),
-        Request::Working { .. }
-        | Request::Show { .. }
-        | Request::Fenced(..)
-        | Request::QPurge { .. }
-        | Request::Hello
-        | Request::Cluster(_)
-        | Request::FlushAll => {
+        Request::Queue(QueueRequest::QConf(QConf::List)) => "List".to_owned(),
+        Request::Worker(request @ (WorkerRequest::Working { .. } | WorkerRequest::Fenced(..))) => {
+            format!("{request:?}")
+        }
+        Request::Query(request @ Query::Show { .. }) => format!("{request:?}"),
+        Request::Queue(request @ QueueRequest::QPurge { .. }) => format!("{request:?}"),
+        Request::Hello | Request::Cluster(_) | Request::FlushAll => {
             format!("{request:?}")
         }
     }

@@ -11,8 +11,8 @@ use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::Binder;
 use crate::engine::internal::Request;
+use crate::engine::internal::{Binder, QueueRequest};
 use crate::engine::{ReadKept, ReplayJobs, TopicRequest};
 use crate::types::extras::MAX_KEY;
 use crate::types::{Args, Ctime, Filter, parse_instant};
@@ -54,7 +54,7 @@ pub(super) const QUNBIND: CommandSpec = CommandSpec {
     runs: Runs::InEngine(|args| {
         let mut names = args.list_from(1).iter();
         let (topic, queue) = (names.next().unwrap_or_default(), names.next().unwrap_or_default());
-        Ok(Request::Topic(TopicRequest::Unbind { topic, queue }, Binder::Owner))
+        Ok(Request::Queue(QueueRequest::Topic(TopicRequest::Unbind { topic, queue }, Binder::Owner)))
     }),
     ..QBIND
 };
@@ -70,7 +70,7 @@ pub(super) const QBINDINGS: CommandSpec = CommandSpec {
     options: &[],
     runs: Runs::InEngine(|args| {
         let topic = args.list_from(1).iter().next();
-        Ok(Request::Topic(TopicRequest::List { topic }, Binder::Owner))
+        Ok(Request::Queue(QueueRequest::Topic(TopicRequest::List { topic }, Binder::Owner)))
     }),
     ..QBIND
 };
@@ -88,7 +88,7 @@ fn parse_qbind(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
     let mut names = args.list_from(1).iter();
     let (topic, queue) = (names.next().unwrap_or_default(), names.next().unwrap_or_default());
-    Ok(Request::Topic(TopicRequest::Bind { topic, queue, filter }, Binder::Owner))
+    Ok(Request::Queue(QueueRequest::Topic(TopicRequest::Bind { topic, queue, filter }, Binder::Owner)))
 }
 
 /// The options of QREAD and REPLAY, which select a range of retained jobs.
@@ -190,7 +190,13 @@ pub(super) const QREAD: CommandSpec = CommandSpec {
         let mut options = DEFAULT_RANGE;
         options::parse(&RANGE_OPTIONS[..4], &args, 2, &mut options, options::refuse)?;
         let RangeOptions { count, from, to, filter, .. } = options;
-        Ok(Request::ReadKept(Box::new(ReadKept { queue: args.into_arg(1), from, to, count, filter })))
+        Ok(Request::Queue(QueueRequest::ReadKept(Box::new(ReadKept {
+            queue: args.into_arg(1),
+            from,
+            to,
+            count,
+            filter,
+        }))))
     }),
     ..QBIND
 };
@@ -216,7 +222,11 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             word if word.eq_ignore_ascii_case(b"STOP") => ReplayJobs::Stop,
             _ => return Err(CommandError::Syntax),
         };
-        return Ok(Request::Replay { queue: args.into_arg(1), what: Box::new(what), restriction: None });
+        return Ok(Request::Queue(QueueRequest::Replay {
+            queue: args.into_arg(1),
+            what: Box::new(what),
+            restriction: None,
+        }));
     }
     let mut options = DEFAULT_RANGE;
     options::parse(&RANGE_OPTIONS[1..], &args, 2, &mut options, options::refuse)?;
@@ -231,7 +241,11 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
     let into = into.and_then(word).map(arguments::destination).transpose()?;
     let what = ReplayJobs::Start { from, to, into, filter, name };
-    Ok(Request::Replay { queue: word(1).unwrap_or_default(), what: Box::new(what), restriction: None })
+    Ok(Request::Queue(QueueRequest::Replay {
+        queue: word(1).unwrap_or_default(),
+        what: Box::new(what),
+        restriction: None,
+    }))
 }
 
 #[cfg(test)]

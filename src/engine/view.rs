@@ -13,6 +13,7 @@ use crate::bus::internal::Message;
 use crate::engine::admission::unique::KeyTotals;
 use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
+use crate::engine::api::request::QueueRequest;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::schedules::health::ScheduleTroubles;
 use crate::engine::features::{qconf, schedules};
@@ -273,7 +274,7 @@ impl PolicyView<'_> {
     /// Whether a user that is restricted to some queues stays within its share of the policy map with this
     /// request. `is_own` identifies the user's queue names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
-        if let Request::QPurge { queue, filter: Some(filter) } = request
+        if let Request::Queue(QueueRequest::QPurge { queue, filter: Some(filter) }) = request
             && !self.has_capacity_for_purge(queue, filter)
         {
             return false;
@@ -335,7 +336,7 @@ mod tests {
         for number in 0..count {
             let queue = format!("q{number}").into_bytes();
             let change = Some(PauseState { input: true, output: false });
-            let request = Request::Pause { queue: &queue, change, broadcast: false };
+            let request = Request::Queue(QueueRequest::Pause { queue: &queue, change, broadcast: false });
             effects.clear();
             engine.step(NOW, Input::Request { client: ClientId(1), request }, &mut effects);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use disque::engine::{AskPiece, JobStates};
-use disque::internals::{Input, Reply, Request};
+use disque::internals::{Input, QueueRequest, Reply, Request};
 use disque::types::{FoundJob, JobId, JobSearch, Millis, Piece, QueueFigures};
 
 use crate::net::{Net, id};
@@ -16,7 +16,8 @@ fn ask(net: &mut Net, search: Option<&JobSearch<'static>>) -> Vec<Piece<'static>
         let mut cursor = 0;
         loop {
             let asked = AskPiece { node: id(place + 1), question: 7, cursor, search: search.cloned() };
-            let Reply::Piece { question: 7, piece } = net.request(place, Request::AskPiece(Box::new(asked)))
+            let Reply::Piece { question: 7, piece } =
+                net.request(place, Request::Queue(QueueRequest::AskPiece(Box::new(asked))))
             else {
                 panic!("no piece from {place}")
             };
@@ -147,7 +148,7 @@ fn look_up(before: impl FnOnce(&mut Net), meanwhile: impl FnOnce(&mut Net)) -> (
     let ids = ids.iter().map(|id| JobId::parse(id.as_bytes()).expect("an ID")).collect();
     before(&mut net);
     let (client, began) = (net.new_client(), net.now);
-    net.step(1, Input::Request { client, request: Request::FindQueues(ids) });
+    net.step(1, Input::Request { client, request: Request::Queue(QueueRequest::FindQueues(ids)) });
     meanwhile(&mut net);
     (net.await_answer(1, client, Millis(5000)).expect("a reply"), net.now.since(began))
 }

@@ -1,7 +1,7 @@
 //! The released `Request`, and its conversions from and to the core's.
 
 use crate::compat::Convert;
-use crate::engine::internal::{Attempt, Request as CoreRequest};
+use crate::engine::internal::{Attempt, Query, QueueRequest, Request as CoreRequest, WorkerRequest};
 use crate::engine::{
     AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, CronRequest, Failure, Fenced, GetByPattern, GetJob,
     Global, JScan, KeyRequest, MoveJobs, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, TopicRequest,
@@ -95,36 +95,50 @@ impl<'a> Convert<CoreRequest<'a>> for Request<'a> {
             Request::AddJobs(value) => CoreRequest::AddJobs(value),
             Request::AddUnique(value) => CoreRequest::AddUnique(value),
             Request::Key(value) => CoreRequest::Key(value),
-            Request::Cron(value) => CoreRequest::Cron(value),
+            Request::Cron(value) => CoreRequest::Queue(QueueRequest::Cron(value)),
             Request::GetJob(value) => CoreRequest::GetJob(value.convert()),
             Request::GetByPattern(value) => CoreRequest::GetByPattern(value.convert()),
             Request::WaitJob(value) => CoreRequest::WaitJob(value, Default::default()),
-            Request::Fenced(value) => CoreRequest::Fenced(value, None, Attempt::Counted),
+            Request::Fenced(value) => {
+                CoreRequest::Worker(WorkerRequest::Fenced(value, None, Attempt::Counted))
+            }
             Request::AckJob { ids, result } => CoreRequest::AckJob { ids, result },
             Request::FastAck { ids } => CoreRequest::FastAck { ids },
             Request::DelJob { ids } => CoreRequest::DelJob { ids },
-            Request::Enqueue { ids } => CoreRequest::Enqueue { ids },
-            Request::Nack { ids, failure } => CoreRequest::Nack { ids, failure, attempt: Attempt::Counted },
-            Request::Dequeue { ids } => CoreRequest::Dequeue { ids },
-            Request::Working { id, lease } => CoreRequest::Working { id, lease, progress: None },
-            Request::Show { id, worker } => CoreRequest::Show { id, worker, history: false },
-            Request::QLen { queue } => CoreRequest::QLen { queue },
-            Request::QPeek { queue, count } => CoreRequest::QPeek { queue, count },
-            Request::QStat { queue } => CoreRequest::QStat { queue },
-            Request::QScan(value) => CoreRequest::QScan(value),
-            Request::JScan(value) => CoreRequest::JScan(value),
-            Request::Pause { queue, change, broadcast } => CoreRequest::Pause { queue, change, broadcast },
-            Request::QConf(value) => CoreRequest::QConf(value.convert()),
-            Request::Global(value) => CoreRequest::Global(value),
-            Request::ReadKept(value) => CoreRequest::ReadKept(value),
-            Request::Replay { queue, what } => CoreRequest::Replay { queue, what, restriction: None },
-            Request::Topic(value) => CoreRequest::Topic(value, Default::default()),
-            Request::AskPiece(value) => CoreRequest::AskPiece(value),
-            Request::Order { order, search } => {
-                CoreRequest::Order { order, search: Box::new(Search::from_wire(&search)), restriction: None }
+            Request::Enqueue { ids } => CoreRequest::Worker(WorkerRequest::Enqueue { ids }),
+            Request::Nack { ids, failure } => {
+                CoreRequest::Worker(WorkerRequest::Nack { ids, failure, attempt: Attempt::Counted })
             }
-            Request::Move { from, what } => CoreRequest::Move { from, what, restriction: None },
-            Request::QPurge { queue, filter } => CoreRequest::QPurge { queue, filter },
+            Request::Dequeue { ids } => CoreRequest::Dequeue { ids },
+            Request::Working { id, lease } => {
+                CoreRequest::Worker(WorkerRequest::Working { id, lease, progress: None })
+            }
+            Request::Show { id, worker } => CoreRequest::Query(Query::Show { id, worker, history: false }),
+            Request::QLen { queue } => CoreRequest::Query(Query::QLen { queue }),
+            Request::QPeek { queue, count } => CoreRequest::Query(Query::QPeek { queue, count }),
+            Request::QStat { queue } => CoreRequest::Query(Query::QStat { queue }),
+            Request::QScan(value) => CoreRequest::Query(Query::QScan(value)),
+            Request::JScan(value) => CoreRequest::Query(Query::JScan(value)),
+            Request::Pause { queue, change, broadcast } => {
+                CoreRequest::Queue(QueueRequest::Pause { queue, change, broadcast })
+            }
+            Request::QConf(value) => CoreRequest::Queue(QueueRequest::QConf(value.convert())),
+            Request::Global(value) => CoreRequest::Queue(QueueRequest::Global(value)),
+            Request::ReadKept(value) => CoreRequest::Queue(QueueRequest::ReadKept(value)),
+            Request::Replay { queue, what } => {
+                CoreRequest::Queue(QueueRequest::Replay { queue, what, restriction: None })
+            }
+            Request::Topic(value) => CoreRequest::Queue(QueueRequest::Topic(value, Default::default())),
+            Request::AskPiece(value) => CoreRequest::Queue(QueueRequest::AskPiece(value)),
+            Request::Order { order, search } => CoreRequest::Queue(QueueRequest::Order {
+                order,
+                search: Box::new(Search::from_wire(&search)),
+                restriction: None,
+            }),
+            Request::Move { from, what } => {
+                CoreRequest::Queue(QueueRequest::Move { from, what, restriction: None })
+            }
+            Request::QPurge { queue, filter } => CoreRequest::Queue(QueueRequest::QPurge { queue, filter }),
             Request::Cancel { ids } => CoreRequest::Cancel { ids },
             Request::Hello => CoreRequest::Hello,
             Request::Cluster(value) => CoreRequest::Cluster(value),
@@ -141,41 +155,45 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
             CoreRequest::AddJobs(value) => Request::AddJobs(value),
             CoreRequest::AddUnique(value) => Request::AddUnique(value),
             CoreRequest::Key(value) => Request::Key(value),
-            CoreRequest::Cron(value) => Request::Cron(value),
+            CoreRequest::Queue(QueueRequest::Cron(value)) => Request::Cron(value),
             CoreRequest::GetJob(value) => Request::GetJob(value.convert()),
             CoreRequest::GetByPattern(value) => Request::GetByPattern(value.convert()),
             CoreRequest::WaitJob(value, ..) => Request::WaitJob(value),
-            CoreRequest::Fenced(value, ..) => Request::Fenced(value),
+            CoreRequest::Worker(WorkerRequest::Fenced(value, ..)) => Request::Fenced(value),
             CoreRequest::AckJob { ids, result } => Request::AckJob { ids, result },
             CoreRequest::FastAck { ids } => Request::FastAck { ids },
             CoreRequest::DelJob { ids } => Request::DelJob { ids },
-            CoreRequest::Enqueue { ids } => Request::Enqueue { ids },
-            CoreRequest::Nack { ids, failure, .. } => Request::Nack { ids, failure },
+            CoreRequest::Worker(WorkerRequest::Enqueue { ids }) => Request::Enqueue { ids },
+            CoreRequest::Worker(WorkerRequest::Nack { ids, failure, .. }) => Request::Nack { ids, failure },
             CoreRequest::Dequeue { ids } => Request::Dequeue { ids },
-            CoreRequest::Working { id, lease, .. } => Request::Working { id, lease },
-            CoreRequest::Show { id, worker, .. } => Request::Show { id, worker },
-            CoreRequest::QLen { queue } => Request::QLen { queue },
-            CoreRequest::QPeek { queue, count } => Request::QPeek { queue, count },
-            CoreRequest::QStat { queue } => Request::QStat { queue },
-            CoreRequest::QScan(value) => Request::QScan(value),
-            CoreRequest::JScan(value) => Request::JScan(value),
-            CoreRequest::Pause { queue, change, broadcast } => Request::Pause { queue, change, broadcast },
-            CoreRequest::QConf(value) => Request::QConf(QConf::of_core(value)?),
-            CoreRequest::Global(value) => Request::Global(value),
-            CoreRequest::ReadKept(value) => Request::ReadKept(value),
-            CoreRequest::Replay { queue, what, .. } => Request::Replay { queue, what },
-            CoreRequest::Topic(value, ..) => Request::Topic(value),
-            CoreRequest::AskPiece(value) => Request::AskPiece(value),
-            CoreRequest::Order { order, search, .. } => {
+            CoreRequest::Worker(WorkerRequest::Working { id, lease, .. }) => Request::Working { id, lease },
+            CoreRequest::Query(Query::Show { id, worker, .. }) => Request::Show { id, worker },
+            CoreRequest::Query(Query::QLen { queue }) => Request::QLen { queue },
+            CoreRequest::Query(Query::QPeek { queue, count }) => Request::QPeek { queue, count },
+            CoreRequest::Query(Query::QStat { queue }) => Request::QStat { queue },
+            CoreRequest::Query(Query::QScan(value)) => Request::QScan(value),
+            CoreRequest::Query(Query::JScan(value)) => Request::JScan(value),
+            CoreRequest::Queue(QueueRequest::Pause { queue, change, broadcast }) => {
+                Request::Pause { queue, change, broadcast }
+            }
+            CoreRequest::Queue(QueueRequest::QConf(value)) => Request::QConf(QConf::of_core(value)?),
+            CoreRequest::Queue(QueueRequest::Global(value)) => Request::Global(value),
+            CoreRequest::Queue(QueueRequest::ReadKept(value)) => Request::ReadKept(value),
+            CoreRequest::Queue(QueueRequest::Replay { queue, what, .. }) => Request::Replay { queue, what },
+            CoreRequest::Queue(QueueRequest::Topic(value, ..)) => Request::Topic(value),
+            CoreRequest::Queue(QueueRequest::AskPiece(value)) => Request::AskPiece(value),
+            CoreRequest::Queue(QueueRequest::Order { order, search, .. }) => {
                 Request::Order { order, search: Box::new(search.to_wire()) }
             }
-            CoreRequest::Move { from, what, .. } => Request::Move { from, what },
-            CoreRequest::QPurge { queue, filter } => Request::QPurge { queue, filter },
+            CoreRequest::Queue(QueueRequest::Move { from, what, .. }) => Request::Move { from, what },
+            CoreRequest::Queue(QueueRequest::QPurge { queue, filter }) => Request::QPurge { queue, filter },
             CoreRequest::Cancel { ids } => Request::Cancel { ids },
             CoreRequest::Hello => Request::Hello,
             CoreRequest::Cluster(value) => Request::Cluster(value),
             CoreRequest::FlushAll => Request::FlushAll,
-            CoreRequest::PauseFor { .. } | CoreRequest::AskPages(_) | CoreRequest::FindQueues(_) => {
+            CoreRequest::Queue(
+                QueueRequest::PauseFor { .. } | QueueRequest::AskPages(_) | QueueRequest::FindQueues(_),
+            ) => {
                 return None;
             }
         })

@@ -3,7 +3,8 @@
 //! while the fencing token of an ACKJOB … THEN is checked.
 
 use crate::engine::api::request::AddJobs;
-use crate::engine::api::{AddJob, AddUnique, Request, Unique};
+use crate::engine::api::request::nested::AddRequest;
+use crate::engine::api::{AddJob, AddUnique, Unique};
 use crate::types::{BodyArg, Millis};
 
 /// ADDJOB in any form, or ADDJOBS.
@@ -53,12 +54,12 @@ impl OwnedAdd {
     }
 
     /// Calls `run` with the original request.
-    pub(crate) fn run(self, run: impl FnOnce(Request<'_>)) {
+    pub(crate) fn run(self, run: impl FnOnce(AddRequest<'_>)) {
         let job = AddJob { queue: &self.queue, ..self.job };
         run(match self.form {
-            Form::Plain => Request::AddJob(job),
-            Form::Unique(unique) => Request::AddUnique(Box::new(AddUnique { job, unique })),
-            Form::Batch(bodies) => Request::AddJobs(Box::new(AddJobs { model: job, bodies })),
+            Form::Plain => AddRequest::Job(job),
+            Form::Unique(unique) => AddRequest::Unique(AddUnique { job, unique }),
+            Form::Batch(bodies) => AddRequest::Batch(AddJobs { model: job, bodies }),
         });
     }
 }

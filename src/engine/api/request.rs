@@ -6,6 +6,7 @@
 //! bodies a queue with `keep-body` still stores.
 
 pub(crate) mod fenced;
+pub(crate) mod nested;
 pub(crate) mod pages;
 pub(crate) mod restriction;
 pub(crate) mod scans;
@@ -16,11 +17,10 @@ use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use super::policy::PolicyField;
-use super::schedule::CronRequest;
-use crate::types::search::Search;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
+pub use nested::{Query, QueueRequest, WorkerRequest};
 pub use restriction::Restriction;
 pub(crate) use restriction::WaitRestriction;
 pub use scans::{JScan, JScanReply, QScan, ScanBudget};
@@ -38,16 +38,12 @@ pub enum Request<'a> {
     AddUnique(Box<AddUnique<'a>>),
     /// SHOW KEY and CANCEL KEY.
     Key(KeyRequest<'a>),
-    /// CRON.
-    Cron(Box<CronRequest<'a>>),
     /// GETJOB.
     GetJob(GetJob<'a>),
     /// GETJOB … FROM PATTERN.
     GetByPattern(Box<GetByPattern<'a>>),
     /// WAITJOB, with the ACL restrictions of its client.
     WaitJob(WaitJob<'a>, WaitRestriction),
-    /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
-    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
     AckJob {
         /// The jobs.
@@ -65,129 +61,10 @@ pub enum Request<'a> {
         /// The jobs.
         ids: ArgList<'a>,
     },
-    /// ENQUEUE: queues active jobs now.
-    Enqueue {
-        /// The jobs.
-        ids: ArgList<'a>,
-    },
-    /// NACK: returns jobs that a worker has failed to process.
-    Nack {
-        /// The jobs.
-        ids: ArgList<'a>,
-        /// The worker's options.
-        failure: Failure<'a>,
-        /// Whether the attempt counts as a failure.
-        attempt: Attempt,
-    },
     /// DEQUEUE: takes jobs out of their queue.
     Dequeue {
         /// The jobs.
         ids: ArgList<'a>,
-    },
-    /// WORKING: renews a job's lease.
-    Working {
-        /// The job, or `None` for a well-shaped ID that no job can have.
-        id: Option<JobId>,
-        /// The new lease duration. `None` means the job's retry time.
-        lease: Option<Millis>,
-        /// The text of PROGRESS.
-        progress: Option<Box<[u8]>>,
-    },
-    /// SHOW: returns the details of one job.
-    Show {
-        /// The job, or `None` for a well-shaped ID that no job can have.
-        id: Option<JobId>,
-        /// Whether to include the worker that has the job.
-        worker: bool,
-        /// Whether to list its failed attempts.
-        history: bool,
-    },
-    /// QLEN: how many jobs are queued here.
-    QLen {
-        /// The queue.
-        queue: &'a [u8],
-    },
-    /// QPEEK: returns jobs from either end of a queue without fetching them.
-    QPeek {
-        /// The queue.
-        queue: &'a [u8],
-        /// How many jobs, oldest first. If negative, newest first.
-        count: i64,
-    },
-    /// QSTAT: returns the statistics of one queue.
-    QStat {
-        /// The queue.
-        queue: &'a [u8],
-    },
-    /// QSCAN: returns a page of queues.
-    QScan(QScan),
-    /// JSCAN: returns a page of jobs.
-    JScan(JScan<'a>),
-    /// PAUSE: stops jobs from entering or leaving a queue.
-    Pause {
-        /// The queue.
-        queue: &'a [u8],
-        /// The new state, or `None` to only read the state.
-        change: Option<PauseState>,
-        /// Whether to apply the state on all nodes.
-        broadcast: bool,
-    },
-    /// PAUSE … FOR: pauses a queue on all nodes for some time.
-    PauseFor {
-        /// The queue.
-        queue: &'a [u8],
-        /// The directions; at least one.
-        state: PauseState,
-        /// How long.
-        span: Millis,
-    },
-    /// QCONF: reads or changes queue policies.
-    QConf(QConf<'a>),
-    /// QLEN, QSTAT and QSCAN with GLOBAL: collects statistics from all nodes.
-    Global(Global<'a>),
-    /// QREAD: reads retained jobs.
-    ReadKept(Box<ReadKept<'a>>),
-    /// REPLAY: delivers retained jobs again.
-    Replay {
-        /// The queue that retains the jobs.
-        queue: &'a [u8],
-        /// What to do.
-        what: Box<ReplayJobs<'a>>,
-        /// The user's ACL restriction, or `None` if the user may use all queues.
-        restriction: Option<Box<Restriction>>,
-    },
-    /// QBIND, QUNBIND and QBINDINGS.
-    Topic(TopicRequest<'a>, Binder),
-    /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
-    AskPiece(Box<AskPiece>),
-    /// Internal: requests a page from each of several nodes, for the dashboard.
-    AskPages(Box<pages::AskPages>),
-    /// Internal: looks up the queues of jobs that only other nodes know, for a permission check.
-    FindQueues(Vec<JobId>),
-    /// ENQUEUE IN and CANCEL IN: a bulk operation on all matching jobs, on all nodes.
-    Order {
-        /// The operation.
-        order: Order,
-        /// Selects the jobs.
-        search: Box<Search>,
-        /// The user's ACL restriction, or `None` if the user may use all queues.
-        restriction: Option<Box<Restriction>>,
-    },
-    /// MOVE: moves waiting jobs to another queue.
-    Move {
-        /// The source queue.
-        from: &'a [u8],
-        /// What to do.
-        what: MoveJobs<'a>,
-        /// The user's ACL restriction, or `None` if the user may use all queues.
-        restriction: Option<Box<Restriction>>,
-    },
-    /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
-    QPurge {
-        /// The queue's name, or a prefix followed by `*`.
-        queue: &'a [u8],
-        /// Selects the jobs. `None` selects all.
-        filter: Option<Box<Filter>>,
     },
     /// CANCEL: ends jobs on all nodes, so that workers stop processing them.
     Cancel {
@@ -200,6 +77,12 @@ pub enum Request<'a> {
     Cluster(ClusterRequest),
     /// DEBUG FLUSHALL: forgets all jobs and queues of this node.
     FlushAll,
+    /// A command that runs on the owner of its jobs.
+    Worker(WorkerRequest<'a>),
+    /// A request about whole queues.
+    Queue(QueueRequest<'a>),
+    /// A command that only reads this node's state.
+    Query(Query<'a>),
 }
 
 // Each request is moved several times, and above this size every move is a call to `memcpy`. Box the

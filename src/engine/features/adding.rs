@@ -10,7 +10,8 @@ use super::job_commands::Context;
 use crate::engine::admission::add;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::admission::unique::Searches;
-use crate::engine::api::{ClientId, Effects, OnceAdded, Refusal, Request};
+use crate::engine::api::request::nested::AddRequest;
+use crate::engine::api::{ClientId, Effects, OnceAdded, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::types::JobId;
@@ -23,23 +24,22 @@ impl FeatureSet {
         replicator: &mut Replicator,
         searches: &mut Searches,
         client: ClientId,
-        request: Request<'_>,
+        request: AddRequest<'_>,
         out: &mut Effects,
     ) {
         let is_joining = self.joining.is_waiting();
         match request {
-            Request::AddJob(job) if is_joining => self.joining.hold(local, client, OwnedAdd::plain(job)),
-            Request::AddJobs(jobs) if is_joining => self.joining.hold(local, client, OwnedAdd::batch(*jobs)),
-            Request::AddUnique(job) if is_joining => self.joining.hold(local, client, OwnedAdd::unique(*job)),
-            Request::AddJob(job) => add::add_job(local, replicator, client, job, out),
-            Request::AddJobs(jobs) => add::add_jobs(local, replicator, client, *jobs, out),
-            Request::AddUnique(job) => {
+            AddRequest::Job(job) if is_joining => self.joining.hold(local, client, OwnedAdd::plain(job)),
+            AddRequest::Batch(jobs) if is_joining => self.joining.hold(local, client, OwnedAdd::batch(jobs)),
+            AddRequest::Unique(job) if is_joining => self.joining.hold(local, client, OwnedAdd::unique(job)),
+            AddRequest::Job(job) => add::add_job(local, replicator, client, job, out),
+            AddRequest::Batch(jobs) => add::add_jobs(local, replicator, client, jobs, out),
+            AddRequest::Unique(job) => {
                 let cx = &mut Context { local, replicator, searches, out };
-                if let Some(job) = self.forwards.verify_token(cx, &mut self.commands, client, *job) {
+                if let Some(job) = self.forwards.verify_token(cx, &mut self.commands, client, job) {
                     searches.add_unique(local, replicator, Some(client), job, out);
                 }
             }
-            _ => unreachable!("the caller has handled the others"),
         }
     }
 
@@ -77,8 +77,8 @@ impl FeatureSet {
     ) {
         for (client, request) in self.forwards.take_verified() {
             request.run(|request| {
-                if let Request::AddUnique(job) = request {
-                    searches.add_unique(local, replicator, client, *job, out);
+                if let AddRequest::Unique(job) = request {
+                    searches.add_unique(local, replicator, client, job, out);
                 }
             });
         }

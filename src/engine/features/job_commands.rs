@@ -14,8 +14,9 @@ use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::request::fenced::FencedAct;
-use crate::engine::api::request::{Attempt, Failure};
-use crate::engine::api::{ClientId, Effects, Reply, Request};
+use crate::engine::api::request::nested::AddRequest;
+use crate::engine::api::request::{Attempt, Failure, WorkerRequest};
+use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::WaitsFor;
@@ -202,8 +203,8 @@ impl JobCommands {
             Act::Then(request) => {
                 let client = client.filter(|client| cx.local.rt.blocked.remove(*client).is_some());
                 request.run(|request| {
-                    if let Request::AddUnique(job) = request {
-                        cx.searches.add_unique(cx.local, cx.replicator, client, *job, cx.out);
+                    if let AddRequest::Unique(job) = request {
+                        cx.searches.add_unique(cx.local, cx.replicator, client, job, cx.out);
                     }
                 });
                 None
@@ -241,18 +242,17 @@ impl JobCommands {
 
 impl FeatureSet {
     /// Dispatches a client's command that must run on the owner of its jobs.
-    pub(crate) fn job_command(&mut self, cx: &mut Context<'_>, client: ClientId, request: Request<'_>) {
+    pub(crate) fn job_command(&mut self, cx: &mut Context<'_>, client: ClientId, request: WorkerRequest<'_>) {
         let commands = &mut self.commands;
         match request {
-            Request::Enqueue { ids } => commands.enqueue(cx, client, ids),
-            Request::Nack { ids, failure, attempt } => commands.nack(cx, client, ids, failure, attempt),
-            Request::Working { id, lease, progress } => {
+            WorkerRequest::Enqueue { ids } => commands.enqueue(cx, client, ids),
+            WorkerRequest::Nack { ids, failure, attempt } => commands.nack(cx, client, ids, failure, attempt),
+            WorkerRequest::Working { id, lease, progress } => {
                 commands.working(cx, client, id, lease, progress.as_deref())
             }
-            Request::Fenced(request, progress, attempt) => {
+            WorkerRequest::Fenced(request, progress, attempt) => {
                 self.forwards.fenced(cx, commands, client, &request, (progress.as_deref(), attempt))
             }
-            _ => unreachable!("the caller has handled the others"),
         }
     }
 }

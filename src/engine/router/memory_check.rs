@@ -4,6 +4,7 @@
 //! reserves that.
 
 use crate::engine::api::request::fenced::FencedAct;
+use crate::engine::api::request::{Query, QueueRequest, WorkerRequest};
 use crate::engine::api::{Refusal, Request};
 use crate::engine::features::qconf;
 use crate::engine::local::Local;
@@ -27,7 +28,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         Request::AckJob { ids, result: Some(result) } => {
             local.store.check_node(Purpose::Result, Cost::payload(ids.len() * result.len()))
         }
-        Request::Fenced(fenced, ..) => match fenced.act {
+        Request::Worker(WorkerRequest::Fenced(fenced, ..)) => match fenced.act {
             FencedAct::Ack { result: Some(result) } => {
                 local.store.check_node(Purpose::Result, Cost::payload(result.len()))
             }
@@ -37,39 +38,47 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
             local.store.check_node(Purpose::Wait, Cost::NONE)
         }
-        Request::QConf(_)
-        | Request::Pause { .. }
-        | Request::PauseFor { .. }
-        | Request::Topic(..)
-        | Request::Cron(_) => qconf::check_memory(local, request),
+        Request::Queue(
+            QueueRequest::QConf(_)
+            | QueueRequest::Pause { .. }
+            | QueueRequest::PauseFor { .. }
+            | QueueRequest::Topic(..)
+            | QueueRequest::Cron(_),
+        ) => qconf::check_memory(local, request),
         // These reserve memory when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A failure reason or a progress report is dropped if it does not fit.
-        Request::Nack { .. } | Request::Working { .. } => Ok(()),
+        Request::Worker(WorkerRequest::Nack { .. } | WorkerRequest::Working { .. }) => Ok(()),
         // A node runs a bounded number of these tasks, and admission reserves their jobs.
-        Request::Move { .. } | Request::Replay { .. } | Request::Order { .. } => Ok(()),
+        Request::Queue(
+            QueueRequest::Move { .. } | QueueRequest::Replay { .. } | QueueRequest::Order { .. },
+        ) => Ok(()),
         // These hold only their reply.
         Request::Key(_)
-        | Request::Show { .. }
-        | Request::QLen { .. }
-        | Request::QPeek { .. }
-        | Request::QStat { .. }
-        | Request::QScan(_)
-        | Request::JScan(_)
-        | Request::Global(_)
-        | Request::ReadKept(_)
-        | Request::AskPiece(_)
-        | Request::AskPages(_)
-        | Request::FindQueues(_)
+        | Request::Query(
+            Query::Show { .. }
+            | Query::QLen { .. }
+            | Query::QPeek { .. }
+            | Query::QStat { .. }
+            | Query::QScan(_)
+            | Query::JScan(_),
+        )
+        | Request::Queue(
+            QueueRequest::Global(_)
+            | QueueRequest::ReadKept(_)
+            | QueueRequest::AskPiece(_)
+            | QueueRequest::AskPages(_)
+            | QueueRequest::FindQueues(_),
+        )
         | Request::Hello => Ok(()),
         // These must work on a full node.
         Request::AckJob { result: None, .. }
         | Request::FastAck { .. }
         | Request::DelJob { .. }
-        | Request::Enqueue { .. }
+        | Request::Worker(WorkerRequest::Enqueue { .. })
         | Request::Dequeue { .. }
         | Request::Cancel { .. }
-        | Request::QPurge { .. }
+        | Request::Queue(QueueRequest::QPurge { .. })
         | Request::Cluster(_)
         | Request::FlushAll => Ok(()),
     }

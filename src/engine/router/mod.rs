@@ -13,6 +13,8 @@ use crate::engine::Seed;
 use crate::engine::admission::add;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::input::{Control, Input};
+use crate::engine::api::request::nested::AddRequest;
+use crate::engine::api::request::{Query, QueueRequest};
 use crate::engine::api::{ClientId, Effects, EngineSettings, Refusal, Reply, Request};
 use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
@@ -266,10 +268,9 @@ impl Engine {
     fn request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
         let reply = match request {
             Request::GetJob(_) | Request::AckJob { .. } => unreachable!("a step sees to them itself"),
-            Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
-                let Engine { local, replicator, searches, features, .. } = self;
-                return features.add(local, replicator, searches, client, request, out);
-            }
+            Request::AddJob(job) => return self.add(client, AddRequest::Job(job), out),
+            Request::AddJobs(jobs) => return self.add(client, AddRequest::Batch(*jobs), out),
+            Request::AddUnique(job) => return self.add(client, AddRequest::Unique(*job), out),
             Request::Key(request) => return self.searches.ask_about_key(&mut self.local, client, &request),
             Request::WaitJob(request, restriction) => {
                 return self.features.end_waits.wait_job(
@@ -282,10 +283,7 @@ impl Engine {
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.local, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.local, ids, out),
-            Request::Enqueue { .. }
-            | Request::Nack { .. }
-            | Request::Fenced(..)
-            | Request::Working { .. } => {
+            Request::Worker(request) => {
                 let Engine { local, replicator, searches, features, .. } = self;
                 return features.job_command(
                     &mut Context { local, replicator, searches, out },
@@ -306,26 +304,8 @@ impl Engine {
                 self.flush(out);
                 Reply::Ok
             }
-            Request::Cron { .. }
-            | Request::Pause { .. }
-            | Request::PauseFor { .. }
-            | Request::QConf { .. }
-            | Request::Global { .. }
-            | Request::ReadKept { .. }
-            | Request::Replay { .. }
-            | Request::Topic { .. }
-            | Request::AskPiece { .. }
-            | Request::AskPages { .. }
-            | Request::FindQueues { .. }
-            | Request::Order { .. }
-            | Request::Move { .. }
-            | Request::QPurge { .. } => return self.queue_request(client, request, out),
-            Request::Show { .. }
-            | Request::QLen { .. }
-            | Request::QPeek { .. }
-            | Request::QStat { .. }
-            | Request::QScan { .. }
-            | Request::JScan { .. } => {
+            Request::Queue(request) => return self.queue_request(client, request, out),
+            Request::Query(request) => {
                 let reply = self.query(request, out);
                 self.local.store.jobs.request_bodies_for_reply(&reply, out);
                 reply
@@ -334,24 +314,31 @@ impl Engine {
         out.reply(client, reply);
     }
 
+    fn add(&mut self, client: ClientId, request: AddRequest<'_>, out: &mut Effects) {
+        let Engine { local, replicator, searches, features, .. } = self;
+        features.add(local, replicator, searches, client, request, out);
+    }
+
     /// Handles the requests about whole queues, their policies and schedules.
-    fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
+    fn queue_request(&mut self, client: ClientId, request: QueueRequest<'_>, out: &mut Effects) {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
             _ if versions::is_too_new(local, &request) => Reply::Refused(Refusal::MemberTooOld),
-            Request::Cron(request) => {
+            QueueRequest::Cron(request) => {
                 return features.schedules.cron(local, replicator, searches, client, &request, out);
             }
-            Request::Pause { queue, change, broadcast } => qconf::pause(local, queue, change, broadcast, out),
-            Request::PauseFor { queue, state, span } => qconf::pause_for(local, queue, state, span, out),
-            Request::QConf(request) => qconf::qconf(local, request, out),
-            Request::Global(request) => {
+            QueueRequest::Pause { queue, change, broadcast } => {
+                qconf::pause(local, queue, change, broadcast, out)
+            }
+            QueueRequest::PauseFor { queue, state, span } => qconf::pause_for(local, queue, state, span, out),
+            QueueRequest::QConf(request) => qconf::qconf(local, request, out),
+            QueueRequest::Global(request) => {
                 return features.questions.ask_all_nodes(local, client, request, out);
             }
-            Request::ReadKept(request) => {
+            QueueRequest::ReadKept(request) => {
                 return features.readings.read_kept(local, client, &request, out);
             }
-            Request::Replay { queue, what, restriction } => {
+            QueueRequest::Replay { queue, what, restriction } => {
                 return features.replays.replay(
                     local,
                     replicator,
@@ -362,43 +349,41 @@ impl Engine {
                     out,
                 );
             }
-            Request::Topic(request, binder) => topics::topic(local, request, binder, out),
-            Request::AskPiece(asked) => return dashboard::ask_piece(local, &asked, out),
-            Request::AskPages(asked) => return features.pages.ask_pages(local, &asked, out),
-            Request::FindQueues(ids) => {
+            QueueRequest::Topic(request, binder) => topics::topic(local, request, binder, out),
+            QueueRequest::AskPiece(asked) => return dashboard::ask_piece(local, &asked, out),
+            QueueRequest::AskPages(asked) => return features.pages.ask_pages(local, &asked, out),
+            QueueRequest::FindQueues(ids) => {
                 return features.pages.find_queues(local, client, ids, out);
             }
-            Request::Order { order, search, restriction } => {
+            QueueRequest::Order { order, search, restriction } => {
                 let call = BulkCall { client: Some(client), order, search: *search };
                 let user = restriction.map(|restriction| restriction.user);
                 return features.bulk.begin_bulk(local, replicator, call, user, out);
             }
-            Request::Move { from, what, restriction } => {
+            QueueRequest::Move { from, what, restriction } => {
                 features.moves.move_jobs(local, replicator, from, &what, restriction, out)
             }
-            Request::QPurge { queue, filter } => {
+            QueueRequest::QPurge { queue, filter } => {
                 let reply = purge::purge(local, queue, filter.as_deref(), out);
                 return features.purges.reply_when_purged(local, client, filter, reply, out);
             }
-            _ => unreachable!("the caller has handled the others"),
         };
         out.reply(client, reply);
     }
 
     /// Handles the requests that only read this node's state.
-    fn query(&mut self, request: Request<'_>, out: &mut Effects) -> Reply {
+    fn query(&mut self, request: Query<'_>, out: &mut Effects) -> Reply {
         match request {
-            Request::Show { id, worker, history } => {
+            Query::Show { id, worker, history } => {
                 let shown =
                     if history { inspect::show_with_history(&self.local, id) } else { self.local.show(id) };
                 if worker { inspect::with_worker(shown) } else { shown }
             }
-            Request::QLen { queue } => inspect::queue_len(&self.local.store, queue),
-            Request::QPeek { queue, count } => inspect::peek(&self.local.store, queue, count, out),
-            Request::QStat { queue } => inspect::queue_stat(&self.local, queue),
-            Request::QScan(request) => scan::scan_queues(&self.local.store, &request, out),
-            Request::JScan(request) => scan::scan_jobs(&mut self.local, &request, out),
-            _ => unreachable!("the caller has handled the others"),
+            Query::QLen { queue } => inspect::queue_len(&self.local.store, queue),
+            Query::QPeek { queue, count } => inspect::peek(&self.local.store, queue, count, out),
+            Query::QStat { queue } => inspect::queue_stat(&self.local, queue),
+            Query::QScan(request) => scan::scan_queues(&self.local.store, &request, out),
+            Query::JScan(request) => scan::scan_jobs(&mut self.local, &request, out),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::bus::NodesConf;
 use crate::engine::Seed;
 use crate::engine::api::input::Input;
 use crate::engine::api::reply::GlobalAbout;
-use crate::engine::api::request::{GetByPattern, GetJob, Global, QConf, Wait, With};
+use crate::engine::api::request::{GetByPattern, GetJob, Global, QConf, QueueRequest, Wait, With};
 use crate::engine::api::{
     AddJob, ClientId, Effect, Effects, EngineSettings, PolicyField, Replication, Reply, Request,
 };
@@ -78,10 +78,10 @@ impl Node {
     fn set(&mut self, queue: &str, values: &[(PolicyField, &str)]) -> usize {
         let parsed =
             |(field, word): &(PolicyField, &str)| (*field, field.parse(word.as_bytes()).expect("a value"));
-        self.ask(Request::QConf(QConf::Set {
+        self.ask(Request::Queue(QueueRequest::QConf(QConf::Set {
             queue: queue.as_bytes(),
             values: values.iter().map(parsed).collect(),
-        }))
+        })))
     }
 
     /// Fetches up to 100 jobs from a queue without blocking, and returns how many there were.
@@ -162,7 +162,7 @@ fn a_global_scan_looks_at_each_queue_once() {
     let mut node = Node::with_queues();
     let (mut cursor, mut names) = (0, Vec::new());
     loop {
-        let visits = node.ask(Request::Global(Global::Scan { cursor, count: 1000 }));
+        let visits = node.ask(Request::Queue(QueueRequest::Global(Global::Scan { cursor, count: 1000 })));
         assert!(visits <= if cursor == 0 { MAX_VISITS } else { 0 }, "{visits}");
         let Some(Effect::Reply { reply: Reply::Global(page), .. }) = node.out.iter().last() else {
             panic!("no page")
@@ -207,7 +207,7 @@ fn a_limit_that_a_wildcard_has_lifted_drops_no_job() {
 #[test]
 fn a_wildcard_purge_holds_at_once_and_spares_later_jobs() {
     let mut node = Node::with_queues();
-    let request = Request::QPurge { queue: b"news.*", filter: None };
+    let request = Request::Queue(QueueRequest::QPurge { queue: b"news.*", filter: None });
     node.visits();
     node.engine.step(node.now, Input::Request { client: ClientId(2), request }, &mut node.out);
     assert!(node.visits() <= MAX_VISITS && node.engine.is_blocked(ClientId(2)));

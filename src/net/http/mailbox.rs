@@ -17,7 +17,7 @@ use super::response::Response;
 use super::{Settings, Shared};
 use crate::admin::HttpFacts;
 use crate::config::Configuration;
-use crate::engine::internal::{AskPages, Engine, Request};
+use crate::engine::internal::{AskPages, Engine, QueueRequest, Request};
 use crate::net::security::{HttpTls, Security};
 use crate::types::pages::PageRequest;
 use crate::types::{NodeId, UnixMillis};
@@ -208,7 +208,7 @@ impl Mailbox {
     ) -> Request<'static> {
         let ticket = self.waiting.last_key_value().map_or(0, |(last, _)| last + 1);
         self.waiting.insert(ticket, to);
-        Request::AskPages(Box::new(AskPages { ticket, pages }))
+        Request::Queue(QueueRequest::AskPages(Box::new(AskPages { ticket, pages })))
     }
 
     /// Returns the next call in this iteration's time slice. The caller must repeat this until it returns `None`.

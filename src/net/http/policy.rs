@@ -14,7 +14,7 @@ use super::mailbox::Unavailable;
 use super::response::Response;
 use super::{App, json};
 use crate::engine::TopicRequest;
-use crate::engine::internal::{Binder, PolicyField, QConf};
+use crate::engine::internal::{Binder, PolicyField, QConf, QueueRequest};
 use crate::engine::internal::{Reply, Request};
 use crate::types::{EndReason, QueueFigures};
 
@@ -38,9 +38,13 @@ pub(super) type Row = [Vec<u8>; 3];
 impl Table {
     pub(in crate::net) fn request(&self) -> Request<'_> {
         match self {
-            Table::Policy(queue) => Request::QConf(QConf::Get { queue, fields: Vec::new() }),
-            Table::Policies => Request::QConf(QConf::List),
-            Table::Bindings => Request::Topic(TopicRequest::List { topic: None }, Binder::Owner),
+            Table::Policy(queue) => {
+                Request::Queue(QueueRequest::QConf(QConf::Get { queue, fields: Vec::new() }))
+            }
+            Table::Policies => Request::Queue(QueueRequest::QConf(QConf::List)),
+            Table::Bindings => {
+                Request::Queue(QueueRequest::Topic(TopicRequest::List { topic: None }, Binder::Owner))
+            }
         }
     }
 
@@ -166,7 +170,10 @@ async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> 
     }
     let rows = app.event_loop.call(|to| Call::Table(Table::Bindings, to)).await?.into_iter();
     let rows = rows.filter(|[topic, ..]| {
-        caller.may(&Request::Topic(TopicRequest::List { topic: Some(topic) }, Binder::Owner))
+        caller.may(&Request::Queue(QueueRequest::Topic(
+            TopicRequest::List { topic: Some(topic) },
+            Binder::Owner,
+        )))
     });
     Ok(rows.map(|[topic, queue, filter]| Binding { topic, queue, filter }).collect())
 }

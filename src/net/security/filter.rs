@@ -5,7 +5,7 @@
 //! key can be computed from its queue and key.
 
 use crate::acl::{Need, Right, User};
-use crate::engine::internal::{Engine, QConf, Refusal, Reply, Request};
+use crate::engine::internal::{Engine, QConf, QueueRequest, Refusal, Reply, Request, WorkerRequest};
 use crate::engine::{JobEnd, OnceAdded, ScheduleDetails, TopicRequest};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
@@ -21,8 +21,7 @@ pub(super) fn without_unknown_jobs<'a>(
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }
         | Request::DelJob { ids }
-        | Request::Enqueue { ids }
-        | Request::Nack { ids, .. }
+        | Request::Worker(WorkerRequest::Enqueue { ids } | WorkerRequest::Nack { ids, .. })
         | Request::Dequeue { ids }
         | Request::Cancel { ids } => {
             *ids = ids.filtered(spans, |id| !JobId::parse(id).is_ok_and(|id| is_unknown(&id)));
@@ -41,8 +40,12 @@ pub(super) fn without_unknown_jobs<'a>(
 /// the row's first column.
 pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
     match request {
-        Request::QConf(QConf::List) => Some(Right::Read),
-        Request::Topic(topic, _) if matches!(*topic, TopicRequest::List { topic: None }) => Some(Right::Both),
+        Request::Queue(QueueRequest::QConf(QConf::List)) => Some(Right::Read),
+        Request::Queue(QueueRequest::Topic(topic, _))
+            if matches!(*topic, TopicRequest::List { topic: None }) =>
+        {
+            Some(Right::Both)
+        }
         _ => None,
     }
 }

@@ -12,7 +12,7 @@ use super::Security;
 use crate::acl::User;
 use crate::command::internal::CommandSpec;
 use crate::engine::ClientId;
-use crate::engine::internal::{Engine, FoundQueues, Input, Request};
+use crate::engine::internal::{Engine, FoundQueues, Input, QueueRequest, Request};
 use crate::net::connections::{Client, Connections};
 use crate::types::{Args, JobId, UnixMillis};
 
@@ -92,7 +92,7 @@ impl Security {
         }
         let client = client.block();
         self.lookups.held.insert(client, HeldCommand { slot, spec, words: args.to_vecs(), may_wait });
-        Some(Input::Request { client, request: Request::FindQueues(unknown) })
+        Some(Input::Request { client, request: Request::Queue(QueueRequest::FindQueues(unknown)) })
     }
 
     /// Queues the engine's reply to a lookup.

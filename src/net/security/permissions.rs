@@ -14,7 +14,9 @@ use super::{Security, filter};
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::internal::{CommandError, CommandSpec, Runs, refusal_text};
 use crate::config::Configuration;
-use crate::engine::internal::{Binder, Engine, PolicyField, Reply, Request};
+use crate::engine::internal::{
+    Binder, Engine, PolicyField, Query, QueueRequest, Reply, Request, WorkerRequest,
+};
 use crate::engine::{ClientId, TopicRequest};
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
@@ -137,7 +139,7 @@ impl Security {
             return Err(Denial::Error(SHARE_IS_FULL.into()));
         }
         // `Fenced` is an ACKJOB, NACK or WORKING with a fencing token.
-        if let Request::Fenced(fenced, ..) = &request
+        if let Request::Worker(WorkerRequest::Fenced(fenced, ..)) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()
         {
             return Err(Denial::UnknownJob(fenced.id));
@@ -153,7 +155,7 @@ impl Security {
         match request {
             // A completion record without a queue name may belong to any user, so it needs read access to all
             // queues.
-            Request::Show { id, .. } => {
+            Request::Query(Query::Show { id, .. }) => {
                 *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")))
             }
             Request::WaitJob(wait, restriction) if !user.may_read(b"*") => {
@@ -167,14 +169,18 @@ impl Security {
                     user.patterns().find(|name| engine.policies().has_tenant(name)).map(Into::into);
             }
             // A user who may only add jobs must not make `idle-delete` remove the queue through a binding.
-            Request::Topic(TopicRequest::Bind { queue, .. }, binder) if !user.may_read(queue) => {
+            Request::Queue(QueueRequest::Topic(TopicRequest::Bind { queue, .. }, binder))
+                if !user.may_read(queue) =>
+            {
                 *binder = Binder::Writer;
             }
             // These run as background tasks, which the engine checks itself. `Order` is ENQUEUE IN or CANCEL
             // IN.
-            Request::Move { restriction, .. }
-            | Request::Replay { restriction, .. }
-            | Request::Order { restriction, .. } => {
+            Request::Queue(
+                QueueRequest::Move { restriction, .. }
+                | QueueRequest::Replay { restriction, .. }
+                | QueueRequest::Order { restriction, .. },
+            ) => {
                 *restriction = Some(Box::new(user.restriction()));
             }
             _ => {}
@@ -195,15 +201,21 @@ impl Security {
             .map_err(|why| self.deny_request(client, &user, why, now).text().to_vec())?;
         let mut has_long_name = false;
         // A background task stores the name of its queue, so the limit applies whichever permission it needs.
-        let is_task =
-            matches!(request, Request::Move { .. } | Request::Replay { .. } | Request::Order { .. });
+        let is_task = matches!(
+            request,
+            Request::Queue(
+                QueueRequest::Move { .. } | QueueRequest::Replay { .. } | QueueRequest::Order { .. }
+            )
+        );
         acl::internal::needs(request, &mut |need| {
             if let Need::Queue(name, right) = need {
                 has_long_name |= name.len() > MAX_QUEUE_NAME && (is_task || right == Right::Write);
             }
         });
-        let only_removes =
-            matches!(request, Request::Topic(TopicRequest::Unbind { .. }, _) | Request::Key(_));
+        let only_removes = matches!(
+            request,
+            Request::Queue(QueueRequest::Topic(TopicRequest::Unbind { .. }, _)) | Request::Key(_)
+        );
         if has_long_name && !only_removes && !user.has_all_queues() {
             Err(NAME_IS_TOO_LONG.into())
         } else {
@@ -232,12 +244,12 @@ impl Security {
         // Some requests need further permissions that depend on the node's current state.
         match request {
             // An existing schedule also needs the permission for the queue to which it adds jobs.
-            Request::Cron(cron) => acl::schedule_of(cron)
+            Request::Queue(QueueRequest::Cron(cron)) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
                 .map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None)),
             // A binding that lets `idle-delete` remove the queue with its jobs needs full access to the
             // queue.
-            Request::Topic(TopicRequest::Bind { topic, queue, .. }, _)
+            Request::Queue(QueueRequest::Topic(TopicRequest::Bind { topic, queue, .. }, _))
                 if engine.policies().exposes_to_idle_delete(topic, queue) =>
             {
                 user.may(Need::Queue(queue, Right::Both), |_| None)
@@ -271,14 +283,14 @@ impl Security {
         let is_enough = match (request, need) {
             // Committing a prepared job only completes adding it, so write access is enough. On a node without a
             // replica, committing is all that ENQUEUE can do.
-            (Request::Enqueue { .. }, Need::Job(id, _)) => {
+            (Request::Worker(WorkerRequest::Enqueue { .. }), Need::Job(id, _)) => {
                 self.lookups.queue_of(&id, engine).is_some_and(may_write)
                     && engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
             }
             // Dead letters return to the queues that use `from` as their dead-letter queue, so write access to
             // those is enough. The engine also checks each dead letter, since policies change and dead letters can
             // be moved.
-            (Request::Move { from, .. }, Need::AllQueues) => {
+            (Request::Queue(QueueRequest::Move { from, .. }), Need::AllQueues) => {
                 let mut senders = engine.stored().rows().filter(|row| {
                     *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
                 });

@@ -38,7 +38,7 @@ use super::telemetry::{Telemetry, notify};
 
 use crate::config::Configuration;
 use crate::engine::MemoryLevel;
-use crate::engine::internal::{Control, Effects, Engine, Input, Request, SpillInput};
+use crate::engine::internal::{Control, Effects, Engine, Input, Request, SpillInput, WorkerRequest};
 
 use crate::types::Args;
 
@@ -359,7 +359,9 @@ impl Server {
     fn update_conditions(&mut self) {
         if !self.storage.is_loading() && self.engine.memory_level() == MemoryLevel::Critical {
             // An ENQUEUE without jobs triggers the eviction that may free memory for ADDJOB.
-            self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut []).list_from(0) });
+            self.query(Request::Worker(WorkerRequest::Enqueue {
+                ids: Args::new(&[], &[], &mut []).list_from(0),
+            }));
         }
         let now = self.reactor.now();
         let found = diagnosis::diagnose(&self.engine, &self.storage, &self.config, now);

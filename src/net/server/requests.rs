@@ -11,7 +11,7 @@ use super::step::Requester;
 use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
 use crate::command::{self, ClusterInShell, Flags, write_command_info};
 use crate::engine::Wait;
-use crate::engine::internal::{GetJob, Input, Refusal, Reply, Request};
+use crate::engine::internal::{GetJob, Input, Refusal, Reply, Request, WorkerRequest};
 use crate::net::connections::{Budget, QueuedCommand, RunOutcome};
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
@@ -256,8 +256,11 @@ impl Server {
             // The request has a fencing token, but no node has its job. Ask the engine only whether the job
             // was cancelled, to choose the error.
             Err(Denial::UnknownJob(id)) => {
-                let refusal = match self.query(Request::Working { id: Some(id), lease: None, progress: None })
-                {
+                let refusal = match self.query(Request::Worker(WorkerRequest::Working {
+                    id: Some(id),
+                    lease: None,
+                    progress: None,
+                })) {
                     Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
                     _ => Refusal::Stale,
                 };

@@ -11,8 +11,8 @@ pub(crate) mod transfers;
 
 use crate::engine::api::policy::binding::is_binding_field;
 use crate::engine::api::policy::purge::is_purge_field;
-use crate::engine::api::request::QConf;
 use crate::engine::api::request::topics::TopicRequest;
+use crate::engine::api::request::{QConf, QueueRequest};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::api::{Effects, PauseState, PolicyField, Refusal, Reply, Request};
 use crate::engine::features::topics;
@@ -214,8 +214,10 @@ pub(crate) fn check_memory(local: &Local, request: &Request<'_>) -> Result<(), R
     const SMALL: usize = 1024;
     let Some(stored) = stored_by(local, request) else { return Ok(()) };
     let is_urgent = match request {
-        Request::QConf(QConf::Set { queue, values }) => are_urgent(&local.store, queue, values),
-        _ => matches!(request, Request::Pause { .. } | Request::PauseFor { .. }),
+        Request::Queue(QueueRequest::QConf(QConf::Set { queue, values })) => {
+            are_urgent(&local.store, queue, values)
+        }
+        _ => matches!(request, Request::Queue(QueueRequest::Pause { .. } | QueueRequest::PauseFor { .. })),
     };
     match local.store.check_node(Purpose::Settings, stored.cost()) {
         Err(_) if is_urgent && stored.bytes <= SMALL => Ok(()),
@@ -272,17 +274,21 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
         }
     };
     let (name, bytes) = match request {
-        Request::QConf(QConf::Set { queue, values }) => (*queue, of_values(queue, values)),
-        Request::Pause { queue, change: Some(state), broadcast: false }
+        Request::Queue(QueueRequest::QConf(QConf::Set { queue, values })) => {
+            (*queue, of_values(queue, values))
+        }
+        Request::Queue(QueueRequest::Pause { queue, change: Some(state), broadcast: false })
             if !policies.needs_local_pause(queue, *state) =>
         {
             return None;
         }
-        Request::Pause { queue, change: Some(state), .. } => {
+        Request::Queue(QueueRequest::Pause { queue, change: Some(state), .. }) => {
             (*queue, of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())]))
         }
-        Request::PauseFor { queue, state, span } => (*queue, timed_growth(local, queue, *state, *span)),
-        Request::QPurge { queue, filter }
+        Request::Queue(QueueRequest::PauseFor { queue, state, span }) => {
+            (*queue, timed_growth(local, queue, *state, *span))
+        }
+        Request::Queue(QueueRequest::QPurge { queue, filter })
             if !relieves(
                 queue,
                 filter.is_none().then_some(PolicyField::PurgedUntil),
@@ -291,7 +297,7 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
         {
             (*queue, row(queue, filter.as_deref().map_or(0, |filter| filter.text().len())))
         }
-        Request::Topic(TopicRequest::Bind { topic, queue, filter }, binder) => (
+        Request::Queue(QueueRequest::Topic(TopicRequest::Bind { topic, queue, filter }, binder)) => (
             *topic,
             topics::growth(
                 &local.store,
@@ -299,7 +305,7 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
                 &topics::binding(&local.store, topic, queue, filter.as_ref(), *binder),
             ),
         ),
-        Request::Cron(cron) => match &**cron {
+        Request::Queue(QueueRequest::Cron(cron)) => match &**cron {
             // The schedule's state and its last run take one row each.
             CronRequest::Set { name, schedule } => {
                 (*name, row(name, schedule.bytes().len()) + 2 * row(name, 0))

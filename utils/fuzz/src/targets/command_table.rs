@@ -13,8 +13,8 @@ use disque::engine::{
     TopicRequest, Wait,
 };
 use disque::internals::{
-    Attempt, COMMANDS, CommandError, CommandTable, GetJob, QConf, Request, Runs, ShellCommand, With,
-    command_reply, lookup, resolve,
+    Attempt, COMMANDS, CommandError, CommandTable, GetJob, QConf, Query, QueueRequest, Request, Runs,
+    ShellCommand, With, WorkerRequest, command_reply, lookup, resolve,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -169,8 +169,7 @@ fn check_promises(request: &Request<'_>) {
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }
         | Request::DelJob { ids }
-        | Request::Enqueue { ids }
-        | Request::Nack { ids, .. }
+        | Request::Worker(WorkerRequest::Enqueue { ids } | WorkerRequest::Nack { ids, .. })
         | Request::Dequeue { ids } => assert!(ids.iter().all(JobId::is_well_shaped)),
         _ => {}
     }
@@ -189,7 +188,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         words
     };
     let words = match request {
-        Request::Order { order, search, .. } => {
+        Request::Queue(QueueRequest::Order { order, search, .. }) => {
             let mut words = Words::new(if *order == Order::End { "CANCEL" } else { "ENQUEUE" });
             words.add("IN");
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
@@ -200,7 +199,9 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             let given = conditions.into_iter().filter(|(_, text)| !text.is_empty());
             given.fold(words, |words, (option, text)| with_text(words, option, Some(text)))
         }
-        Request::AskPiece(_) | Request::AskPages(_) | Request::FindQueues(_) => {
+        Request::Queue(
+            QueueRequest::AskPiece(_) | QueueRequest::AskPages(_) | QueueRequest::FindQueues(_),
+        ) => {
             unreachable!("it is no command")
         }
         Request::AddJob(add) => addjob(add),
@@ -214,7 +215,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(key);
             words
         }
-        Request::Cron(request) => cron(request),
+        Request::Queue(QueueRequest::Cron(request)) => cron(request),
         Request::GetJob(get) => getjob(get),
         Request::AckJob { ids, result } => {
             let mut words = on_ids("ACKJOB", ids);
@@ -233,9 +234,11 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         }
         Request::FastAck { ids } => on_ids("FASTACK", ids),
         Request::DelJob { ids } => on_ids("DELJOB", ids),
-        Request::Enqueue { ids } => on_ids("ENQUEUE", ids),
-        Request::Nack { ids, failure, attempt } => with_failure(on_ids("NACK", ids), failure, *attempt),
-        Request::Fenced(fenced, progress, attempt) => {
+        Request::Worker(WorkerRequest::Enqueue { ids }) => on_ids("ENQUEUE", ids),
+        Request::Worker(WorkerRequest::Nack { ids, failure, attempt }) => {
+            with_failure(on_ids("NACK", ids), failure, *attempt)
+        }
+        Request::Worker(WorkerRequest::Fenced(fenced, progress, attempt)) => {
             let begin = |name| {
                 let mut words = on_queue(name, &fenced.id.text());
                 words.option("TOKEN", Some(fenced.token));
@@ -252,47 +255,51 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             }
         }
         Request::Dequeue { ids } => on_ids("DEQUEUE", ids),
-        Request::Working { id, lease, progress } => {
+        Request::Worker(WorkerRequest::Working { id, lease, progress }) => {
             let mut words = on_queue("WORKING", &id_text(*id));
             words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
             with_text(words, "PROGRESS", progress.as_deref())
         }
-        Request::Show { id, worker, history } => {
+        Request::Query(Query::Show { id, worker, history }) => {
             let mut words = on_queue("SHOW", &id_text(*id));
             words.option("WORKER", worker.then_some(""));
             words.option("HISTORY", history.then_some(""));
             words
         }
-        Request::QLen { queue } => on_queue("QLEN", queue),
-        Request::QStat { queue } => on_queue("QSTAT", queue),
-        Request::QPeek { queue, count } => {
+        Request::Query(Query::QLen { queue }) => on_queue("QLEN", queue),
+        Request::Query(Query::QStat { queue }) => on_queue("QSTAT", queue),
+        Request::Query(Query::QPeek { queue, count }) => {
             let mut words = on_queue("QPEEK", queue);
             words.add(count);
             words
         }
-        Request::QScan(scan) => qscan(scan),
-        Request::JScan(scan) => jscan(scan),
-        Request::Pause { queue, change, broadcast } => {
+        Request::Query(Query::QScan(scan)) => qscan(scan),
+        Request::Query(Query::JScan(scan)) => jscan(scan),
+        Request::Queue(QueueRequest::Pause { queue, change, broadcast }) => {
             let mut words = on_queue("PAUSE", queue);
             words.add(change.map_or("state", |change| change.word()));
             words.option("bcast", broadcast.then_some(""));
             words
         }
-        Request::PauseFor { queue, state, span } => {
+        Request::Queue(QueueRequest::PauseFor { queue, state, span }) => {
             let mut words = on_queue("PAUSE", queue);
             words.add(state.word());
             words.add("FOR");
             words.add(format!("{}ms", span.0));
             words
         }
-        Request::QConf(request) => qconf(request),
-        Request::Global(Global::Len(queue) | Global::Queue(queue)) => {
-            let name = if matches!(request, Request::Global(Global::Len(_))) { "QLEN" } else { "QSTAT" };
+        Request::Queue(QueueRequest::QConf(request)) => qconf(request),
+        Request::Queue(QueueRequest::Global(Global::Len(queue) | Global::Queue(queue))) => {
+            let name = if matches!(request, Request::Queue(QueueRequest::Global(Global::Len(_)))) {
+                "QLEN"
+            } else {
+                "QSTAT"
+            };
             let mut words = on_queue(name, queue);
             words.add("GLOBAL");
             words
         }
-        Request::Global(Global::Scan { cursor, count }) => {
+        Request::Queue(QueueRequest::Global(Global::Scan { cursor, count })) => {
             let mut words = Words::new("QSCAN");
             words.add(cursor);
             words.add("GLOBAL");
@@ -305,15 +312,15 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(get.pattern);
             words
         }
-        Request::ReadKept(request) => {
+        Request::Queue(QueueRequest::ReadKept(request)) => {
             let mut words =
                 range("QREAD", request.queue, (request.from, request.to), request.filter.as_ref());
             words.option("COUNT", Some(request.count));
             words
         }
-        Request::Replay { queue, what, .. } => replay(queue, what),
-        Request::Topic(request, _) => topic(request),
-        Request::Move { from, what, .. } => {
+        Request::Queue(QueueRequest::Replay { queue, what, .. }) => replay(queue, what),
+        Request::Queue(QueueRequest::Topic(request, _)) => topic(request),
+        Request::Queue(QueueRequest::Move { from, what, .. }) => {
             let mut words = on_queue("MOVE", from);
             match what {
                 MoveJobs::Start { to, count, rate, filter } => {
@@ -327,7 +334,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             }
             words
         }
-        Request::QPurge { queue, filter } => {
+        Request::Queue(QueueRequest::QPurge { queue, filter }) => {
             with_text(on_queue("QPURGE", queue), "WHERE", filter.as_deref().map(Filter::text))
         }
         Request::Cancel { ids } => on_ids("CANCEL", ids),

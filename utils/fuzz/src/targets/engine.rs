@@ -18,7 +18,8 @@ use disque::engine::{
     JobStates, PauseState, QScan, Replication, ScanBudget, Seed, Wait,
 };
 use disque::internals::{
-    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Refusal, Reply, Request, With, encode_reply,
+    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Query, QueueRequest, Refusal, Reply, Request,
+    With, WorkerRequest, encode_reply,
 };
 use disque::resp::{Output, Protocol};
 use disque::types::{Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
@@ -278,9 +279,13 @@ impl World {
             0 => (Request::AckJob { ids: list, result: None }, forgetting),
             1 => (Request::FastAck { ids: list }, forgetting),
             2 => (Request::DelJob { ids: list }, forgetting),
-            3 | 4 => (Request::Enqueue { ids: list }, Asked::Other),
+            3 | 4 => (Request::Worker(WorkerRequest::Enqueue { ids: list }), Asked::Other),
             5 | 6 => (
-                Request::Nack { ids: list, failure: Failure::default(), attempt: Attempt::Counted },
+                Request::Worker(WorkerRequest::Nack {
+                    ids: list,
+                    failure: Failure::default(),
+                    attempt: Attempt::Counted,
+                }),
                 Asked::Other,
             ),
             _ => (Request::Dequeue { ids: list }, Asked::Other),
@@ -292,11 +297,15 @@ impl World {
     fn on_one_id(&mut self, client: ClientId, input: &mut Unstructured<'_>) -> Result<()> {
         let id = JobId::parse(&self.id_text(input)?).ok();
         if input.ratio(2, 3)? {
-            self.ask(client, Request::Working { id, lease: None, progress: None }, Asked::Other);
+            self.ask(
+                client,
+                Request::Worker(WorkerRequest::Working { id, lease: None, progress: None }),
+                Asked::Other,
+            );
         } else {
             self.ask(
                 client,
-                Request::Show { id, worker: false, history: false },
+                Request::Query(Query::Show { id, worker: false, history: false }),
                 id.map_or(Asked::Other, |id| Asked::Show { id }),
             );
         }
@@ -306,12 +315,12 @@ impl World {
     fn on_queue(&mut self, client: ClientId, input: &mut Unstructured<'_>) -> Result<()> {
         let name = queue(input)?;
         match input.int_in_range(0..=3)? {
-            0 => self.ask(client, Request::QLen { queue: &name }, Asked::Other),
-            1 => self.ask(client, Request::QStat { queue: &name }, Asked::Other),
+            0 => self.ask(client, Request::Query(Query::QLen { queue: &name }), Asked::Other),
+            1 => self.ask(client, Request::Query(Query::QStat { queue: &name }), Asked::Other),
             _ => {
                 let count = i64::from(input.arbitrary::<i8>()?);
                 let asked = Asked::Peek { queue: name.clone(), back: count < 0 };
-                self.ask(client, Request::QPeek { queue: &name, count }, asked);
+                self.ask(client, Request::Query(Query::QPeek { queue: &name, count }), asked);
             }
         }
         Ok(())
@@ -327,7 +336,11 @@ impl World {
             _ => Some(PauseState::NONE),
         };
         let asked = Asked::Pause { queue: name.clone(), changes: change.is_some() };
-        self.ask(client, Request::Pause { queue: &name, change, broadcast: false }, asked);
+        self.ask(
+            client,
+            Request::Queue(QueueRequest::Pause { queue: &name, change, broadcast: false }),
+            asked,
+        );
         Ok(())
     }
 
@@ -345,7 +358,7 @@ impl World {
             let min_len = *input.choose(&[None, Some(1), Some(i64::MIN)])?;
             let max_len = *input.choose(&[None, Some(1), Some(i64::MAX)])?;
             let scan = QScan { cursor, budget, min_len, max_len, import_rate: None };
-            self.ask(client, Request::QScan(scan), Asked::Other);
+            self.ask(client, Request::Query(Query::QScan(scan)), Asked::Other);
             return Ok(());
         }
         let name = queue(input)?;
@@ -357,7 +370,7 @@ impl World {
         let reply = *input.choose(&[JScanReply::Id, JScanReply::All])?;
         self.ask(
             client,
-            Request::JScan(JScan { cursor, budget, queue: name, states, reply, filter: None }),
+            Request::Query(Query::JScan(JScan { cursor, budget, queue: name, states, reply, filter: None })),
             Asked::Other,
         );
         Ok(())
@@ -505,7 +518,7 @@ impl World {
         for id in ids {
             self.ask(
                 ClientId(u64::MAX),
-                Request::Show { id: Some(id), worker: false, history: false },
+                Request::Query(Query::Show { id: Some(id), worker: false, history: false }),
                 Asked::Show { id },
             );
         }

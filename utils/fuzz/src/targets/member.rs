@@ -18,7 +18,8 @@ use disque::engine::{
     Replication, Seed, SendTo, Via, Wait,
 };
 use disque::internals::{
-    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Message, Reply, Request, With,
+    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Message, Query, QueueRequest, Reply, Request,
+    With, WorkerRequest,
 };
 use disque::types::extras::Tag;
 use disque::types::{Args, BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
@@ -270,8 +271,11 @@ impl World {
             5 => {
                 let name = queue(input)?;
                 let state = PauseState { input: input.arbitrary()?, output: input.arbitrary()? };
-                let request =
-                    Request::Pause { queue: &name, change: Some(state), broadcast: input.arbitrary()? };
+                let request = Request::Queue(QueueRequest::Pause {
+                    queue: &name,
+                    change: Some(state),
+                    broadcast: input.arbitrary()?,
+                });
                 self.ask(client, request);
             }
             6 if input.ratio(1, 8)? => self.ask(client, Request::FlushAll),
@@ -327,15 +331,15 @@ impl World {
             0 | 1 => Request::AckJob { ids, result: None },
             2 => Request::FastAck { ids },
             3 => Request::DelJob { ids },
-            4 => Request::Enqueue { ids },
-            5 => Request::Nack {
+            4 => Request::Worker(WorkerRequest::Enqueue { ids }),
+            5 => Request::Worker(WorkerRequest::Nack {
                 ids,
                 failure: Failure { dead: input.arbitrary()?, ..Failure::default() },
                 attempt: Attempt::Counted,
-            },
+            }),
             6 => Request::Dequeue { ids },
-            7 => Request::Working { id, lease: None, progress: None },
-            _ => Request::Show { id, worker: false, history: false },
+            7 => Request::Worker(WorkerRequest::Working { id, lease: None, progress: None }),
+            _ => Request::Query(Query::Show { id, worker: false, history: false }),
         };
         self.ask(client, request);
         Ok(())

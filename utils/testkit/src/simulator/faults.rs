@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use disque::aof::SyncPolicy;
 use disque::bus::NodeFlags;
 use disque::engine::{JScan, JScanReply, JobDetails, JobState, JobStates, Persistence, ScanBudget};
-use disque::internals::{Control, Effect, Effects, Input, Reply, Request};
+use disque::internals::{Control, Effect, Effects, Input, Query, Reply, Request};
 use disque::types::{Millis, NodeId};
 
 use super::addresses::Addresses;
@@ -516,7 +516,11 @@ impl World {
             reply: JScanReply::All,
             filter: None,
         };
-        engine.step(axis, Input::Request { client: OPERATOR, request: Request::JScan(scan) }, &mut effects);
+        engine.step(
+            axis,
+            Input::Request { client: OPERATOR, request: Request::Query(Query::JScan(scan)) },
+            &mut effects,
+        );
         for effect in effects.iter() {
             if let Effect::SaveNodes(changes) = effect {
                 state.save_nodes(changes);

@@ -1,0 +1,157 @@
+//! The parts of [`Request`](super::Request) that have a handler of their own. Each handler matches its enum without a
+//! wildcard, so the compiler asks for an arm for each new request.
+
+use super::{
+    AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, MoveJobs, Order,
+    PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest, pages,
+};
+use crate::engine::api::schedule::CronRequest;
+use crate::types::search::Search;
+use crate::types::{ArgList, Filter, JobId, Millis};
+
+/// A request to add jobs. `FeatureSet::add` handles it. Its forms are at the top level of `Request`, because ADDJOB has
+/// a fast path there.
+#[derive(Debug)]
+pub(crate) enum AddRequest<'a> {
+    Job(AddJob<'a>),
+    Batch(AddJobs<'a>),
+    Unique(AddUnique<'a>),
+}
+
+/// A command that changes a job, and therefore runs on its owner. `FeatureSet::job_command` handles it.
+#[derive(Debug)]
+pub enum WorkerRequest<'a> {
+    /// ENQUEUE: queues active jobs now.
+    Enqueue {
+        /// The jobs.
+        ids: ArgList<'a>,
+    },
+    /// NACK: returns jobs that a worker has failed to process.
+    Nack {
+        /// The jobs.
+        ids: ArgList<'a>,
+        /// The worker's options.
+        failure: Failure<'a>,
+        /// Whether the attempt counts as a failure.
+        attempt: Attempt,
+    },
+    /// WORKING: renews a job's lease.
+    Working {
+        /// The job, or `None` for a well-shaped ID that no job can have.
+        id: Option<JobId>,
+        /// The new lease duration. `None` means the job's retry time.
+        lease: Option<Millis>,
+        /// The text of PROGRESS.
+        progress: Option<Box<[u8]>>,
+    },
+    /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
+    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
+}
+
+/// A request about whole queues, their policies, bindings or schedules. `Engine::queue_request` handles it.
+#[derive(Debug)]
+pub enum QueueRequest<'a> {
+    /// PAUSE: stops jobs from entering or leaving a queue.
+    Pause {
+        /// The queue.
+        queue: &'a [u8],
+        /// The new state, or `None` to only read the state.
+        change: Option<PauseState>,
+        /// Whether to apply the state on all nodes.
+        broadcast: bool,
+    },
+    /// PAUSE … FOR: pauses a queue on all nodes for some time.
+    PauseFor {
+        /// The queue.
+        queue: &'a [u8],
+        /// The directions; at least one.
+        state: PauseState,
+        /// How long.
+        span: Millis,
+    },
+    /// QCONF: reads or changes queue policies.
+    QConf(QConf<'a>),
+    /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
+    QPurge {
+        /// The queue's name, or a prefix followed by `*`.
+        queue: &'a [u8],
+        /// Selects the jobs. `None` selects all.
+        filter: Option<Box<Filter>>,
+    },
+    /// MOVE: moves waiting jobs to another queue.
+    Move {
+        /// The source queue.
+        from: &'a [u8],
+        /// What to do.
+        what: MoveJobs<'a>,
+        /// The user's ACL restriction, or `None` if the user may use all queues.
+        restriction: Option<Box<Restriction>>,
+    },
+    /// ENQUEUE IN and CANCEL IN: a bulk operation on all matching jobs, on all nodes.
+    Order {
+        /// The operation.
+        order: Order,
+        /// Selects the jobs.
+        search: Box<Search>,
+        /// The user's ACL restriction, or `None` if the user may use all queues.
+        restriction: Option<Box<Restriction>>,
+    },
+    /// QBIND, QUNBIND and QBINDINGS.
+    Topic(TopicRequest<'a>, Binder),
+    /// CRON.
+    Cron(Box<CronRequest<'a>>),
+    /// QREAD: reads retained jobs.
+    ReadKept(Box<ReadKept<'a>>),
+    /// REPLAY: delivers retained jobs again.
+    Replay {
+        /// The queue that retains the jobs.
+        queue: &'a [u8],
+        /// What to do.
+        what: Box<ReplayJobs<'a>>,
+        /// The user's ACL restriction, or `None` if the user may use all queues.
+        restriction: Option<Box<Restriction>>,
+    },
+    /// QLEN, QSTAT and QSCAN with GLOBAL: collects statistics from all nodes.
+    Global(Global<'a>),
+    /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
+    AskPiece(Box<AskPiece>),
+    /// Internal: requests a page from each of several nodes, for the dashboard.
+    AskPages(Box<pages::AskPages>),
+    /// Internal: looks up the queues of jobs that only other nodes know, for a permission check.
+    FindQueues(Vec<JobId>),
+}
+
+/// A command that only reads this node's state. `Engine::query` handles it.
+#[derive(Debug)]
+pub enum Query<'a> {
+    /// SHOW: returns the details of one job.
+    Show {
+        /// The job, or `None` for a well-shaped ID that no job can have.
+        id: Option<JobId>,
+        /// Whether to include the worker that has the job.
+        worker: bool,
+        /// Whether to list its failed attempts.
+        history: bool,
+    },
+    /// QLEN: how many jobs are queued here.
+    QLen {
+        /// The queue.
+        queue: &'a [u8],
+    },
+    /// QPEEK: returns jobs from either end of a queue without fetching them.
+    QPeek {
+        /// The queue.
+        queue: &'a [u8],
+        /// How many jobs, oldest first. If negative, newest first.
+        count: i64,
+    },
+    /// QSTAT: returns the statistics of one queue.
+    QStat {
+        /// The queue.
+        queue: &'a [u8],
+    },
+    /// QSCAN: returns a page of queues.
+    QScan(QScan),
+    /// JSCAN: returns a page of jobs.
+    JScan(JScan<'a>),
+}
