@@ -5,7 +5,10 @@
 //! RC1 are clamped, and the totals of QUEUED and the digest of SETACK are omitted.
 
 use super::header::{Envelope, Header, ip_field, set_len};
-use super::message::{Counts, Gossip, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, flag, kind};
+use super::message::{
+    Counts, Gossip, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, extensions, flag, kind,
+    long_entries, short_entries,
+};
 use crate::types::{Form, JobId, JobImage, Span32, UnixMillis};
 
 /// What is known about the node that will receive a frame.
@@ -44,7 +47,9 @@ pub(super) fn encode(
         Message::Pause { queue, input, output } => {
             encode_queue(queue, pause_bits(*input, *output), out);
         }
-        _ => unreachable!("{} has no envelope", message.name()),
+        short_entries::any!() | long_entries::any!() | extensions::any!() => {
+            unreachable!("{} has no envelope", message.name())
+        }
     }
     set_len(start, out);
     true
@@ -91,7 +96,7 @@ fn envelope(message: &Message<'_>) -> Option<Envelope> {
         Message::YourJobs { .. } => plain(kind::YOURJOBS),
         Message::Pause { .. } => plain(kind::PAUSE),
         // Messages that RC1 does not know exist only in batches.
-        _ => return None,
+        short_entries::any!() | long_entries::any!() | extensions::any!() => return None,
     })
 }
 

@@ -14,7 +14,7 @@
 //! | 1      | 8    | a number, little-endian              |
 //! | 9      | …    | a list of extras, which may be empty |
 
-use super::message::{Durability, Message};
+use super::message::{Durability, Message, extensions, frames, long_entries, short_entries};
 use crate::types::extras::{BATCH_PART, ENDED, ENDED_IN, PROGRESS, Tag};
 use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId};
 
@@ -38,59 +38,52 @@ pub(crate) fn pack(message: &Message<'_>) -> Option<Message<'static>> {
     Some(Message::Kept { question: CARRIER, whole: message.durability() != Durability::Immediate, jobs })
 }
 
-/// Encodes an extension message as a row, or returns `None` for any other message. The first argument of
-/// `plain`, `with` and `row` is the kind, which must match `parse`.
+/// Encodes an extension message as a row, or returns `None` for any other message.
 fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
-    let plain = |kind: u8, number: u64| row(kind, number, &Extras::NONE);
-    let with =
-        |kind: u8, number: u64, tag: Tag, value: &[u8]| row(kind, number, &Extras::NONE.with(tag, value));
+    let row = |number: u64, extras: &Extras<'_>| {
+        [&[message.kind() as u8][..], &number.to_le_bytes(), extras.bytes()].concat()
+    };
+    let plain = |number: u64| row(number, &Extras::NONE);
+    let with = |number: u64, tag: Tag, value: &[u8]| row(number, &Extras::NONE.with(tag, value));
     Some(match *message {
-        Message::Failures { job, ref extras } => (job, row(1, 0, extras)),
-        Message::Lease { job, left } => (job, plain(2, left.0)),
-        Message::Ended { job, reason } => (job, with(3, 0, ENDED, reason.word().as_bytes())),
-        Message::Outcome { job, left, ref extras } => (job, row(4, left.0, extras)),
-        Message::OutcomeStored { job, is_new } => (job, plain(5, is_new.into())),
-        Message::Forward { job, request, ref command } => (job, row(6, request, command)),
-        Message::Forwarded { job, request, ref result } => (job, row(7, request, result)),
-        Message::PermitsExhausted { ref queue } => (NO_JOB, with(8, 0, ENDED_IN, queue)),
-        Message::InTransit { job } => (job, plain(9, 0)),
-        Message::PermitUnused { ref queue } => (NO_JOB, with(13, 0, ENDED_IN, queue)),
-        Message::Probe { follows_policies } => (NO_JOB, plain(20, follows_policies.into())),
+        Message::Failures { job, ref extras } => (job, row(0, extras)),
+        Message::Lease { job, left } => (job, plain(left.0)),
+        Message::Ended { job, reason } => (job, with(0, ENDED, reason.word().as_bytes())),
+        Message::Outcome { job, left, ref extras } => (job, row(left.0, extras)),
+        Message::OutcomeStored { job, is_new } => (job, plain(is_new.into())),
+        Message::Forward { job, request, ref command } => (job, row(request, command)),
+        Message::Forwarded { job, request, ref result } => (job, row(request, result)),
+        Message::PermitsExhausted { ref queue } => (NO_JOB, with(0, ENDED_IN, queue)),
+        Message::InTransit { job } => (job, plain(0)),
+        Message::PermitUnused { ref queue } => (NO_JOB, with(0, ENDED_IN, queue)),
+        Message::Probe { follows_policies } => (NO_JOB, plain(follows_policies.into())),
         Message::ProbeReply { follows_policies, reached } => {
-            (NO_JOB, plain(21, u64::from(reached) << 1 | u64::from(follows_policies)))
+            (NO_JOB, plain(u64::from(reached) << 1 | u64::from(follows_policies)))
         }
-        Message::Release { job, delay } => (job, plain(22, delay.0)),
-        Message::Released { job } => (job, plain(23, 0)),
+        Message::Release { job, delay } => (job, plain(delay.0)),
+        Message::Released { job } => (job, plain(0)),
         Message::Withdrawn { job, ref others } => {
-            (job, with(24, 0, BATCH_PART, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
+            (job, with(0, BATCH_PART, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
         }
-        Message::Shipped { ref queue, is_partial } => (NO_JOB, with(25, is_partial.into(), ENDED_IN, queue)),
-        Message::OrderIncomplete { request, cause } => {
-            (NO_JOB, with(26, request, CAUSE, &cause.to_le_bytes()))
-        }
+        Message::Shipped { ref queue, is_partial } => (NO_JOB, with(is_partial.into(), ENDED_IN, queue)),
+        Message::OrderIncomplete { request, cause } => (NO_JOB, with(request, CAUSE, &cause.to_le_bytes())),
         Message::Progress { job, earlier_attempts, ref text } => {
-            (job, with(30, earlier_attempts, PROGRESS, text))
+            (job, with(earlier_attempts, PROGRESS, text))
         }
-        Message::NeedBody { job, lacking: None } => (job, plain(34, 0)),
-        Message::NeedBody { job, lacking: Some(other) } => (job, with(34, 0, OTHER_JOB, other.bytes())),
-        Message::LacksReplicas { job } => (job, plain(35, 0)),
-        Message::AskForgotten { node } => (NO_JOB, with(36, 0, NODE, node.bytes())),
-        Message::Forgotten { node } => (NO_JOB, with(37, 0, NODE, node.bytes())),
+        Message::NeedBody { job, lacking: None } => (job, plain(0)),
+        Message::NeedBody { job, lacking: Some(other) } => (job, with(0, OTHER_JOB, other.bytes())),
+        Message::LacksReplicas { job } => (job, plain(0)),
+        Message::AskForgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
+        Message::Forgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::Silent { ref nodes } => {
-            (NO_JOB, with(38, 0, NODE, &nodes.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
+            (NO_JOB, with(0, NODE, &nodes.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
         }
-        Message::DeletionsStored { until, digest } => {
-            (NO_JOB, with(40, until.0, DIGEST, &digest.to_le_bytes()))
-        }
-        Message::PollMany { ref queue, jobs } => (NO_JOB, with(50, jobs.into(), ENDED_IN, queue)),
-        Message::AskRepaired => (NO_JOB, plain(51, 0)),
-        Message::Repaired { reached } => (NO_JOB, plain(52, reached.into())),
-        _ => return None,
+        Message::DeletionsStored { until, digest } => (NO_JOB, with(until.0, DIGEST, &digest.to_le_bytes())),
+        Message::PollMany { ref queue, jobs } => (NO_JOB, with(jobs.into(), ENDED_IN, queue)),
+        Message::AskRepaired => (NO_JOB, plain(0)),
+        Message::Repaired { reached } => (NO_JOB, plain(reached.into())),
+        frames::any!() | short_entries::any!() | long_entries::any!() => return None,
     })
-}
-
-fn row(kind: u8, number: u64, extras: &Extras<'_>) -> Vec<u8> {
-    [&[kind][..], &number.to_le_bytes(), extras.bytes()].concat()
 }
 
 /// Decodes the next message from the rows of a carrier. Skips rows that are malformed or of an unknown kind.
@@ -110,48 +103,60 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let (kind, number, extras) = split(row)?;
     let span = Millis(number.min(MAX_SPAN_MS));
     let node = || Some(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?));
-    Some(match kind {
-        1 => Message::Failures { job, extras },
-        2 => Message::Lease { job, left: span },
-        3 => {
+    Some(match u16::from(kind) {
+        extensions::FAILURES => Message::Failures { job, extras },
+        extensions::LEASE => Message::Lease { job, left: span },
+        extensions::ENDED => {
             let word = extras.get(ENDED)?;
             Message::Ended { job, reason: *EndReason::ALL.iter().find(|why| why.word().as_bytes() == word)? }
         }
-        4 => Message::Outcome { job, left: span, extras },
-        5 => Message::OutcomeStored { job, is_new: number != 0 },
-        6 => Message::Forward { job, request: number, command: extras },
-        7 => Message::Forwarded { job, request: number, result: extras },
-        8 => Message::PermitsExhausted { queue: extras.get(ENDED_IN)?.to_vec().into() },
-        9 => Message::InTransit { job },
-        13 => Message::PermitUnused { queue: extras.get(ENDED_IN)?.to_vec().into() },
-        20 => Message::Probe { follows_policies: number != 0 },
-        21 => Message::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 },
-        22 => Message::Release { job, delay: span },
-        23 => Message::Released { job },
-        24 => {
+        extensions::OUTCOME => Message::Outcome { job, left: span, extras },
+        extensions::OUTCOMESTORED => Message::OutcomeStored { job, is_new: number != 0 },
+        extensions::FORWARD => Message::Forward { job, request: number, command: extras },
+        extensions::FORWARDED => Message::Forwarded { job, request: number, result: extras },
+        extensions::PERMITSEXHAUSTED => {
+            Message::PermitsExhausted { queue: extras.get(ENDED_IN)?.to_vec().into() }
+        }
+        extensions::INTRANSIT => Message::InTransit { job },
+        extensions::PERMITUNUSED => Message::PermitUnused { queue: extras.get(ENDED_IN)?.to_vec().into() },
+        extensions::PROBE => Message::Probe { follows_policies: number != 0 },
+        extensions::PROBEREPLY => {
+            Message::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 }
+        }
+        extensions::RELEASE => Message::Release { job, delay: span },
+        extensions::RELEASED => Message::Released { job },
+        extensions::WITHDRAWN => {
             let others = extras.get(BATCH_PART)?.as_chunks().0.iter().copied().map(JobId::from_bytes);
             Message::Withdrawn { job, others: others.collect() }
         }
-        25 => Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 },
-        26 => Message::OrderIncomplete { request: number, cause: extras.number(CAUSE)? },
-        30 => Message::Progress { job, earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
-        34 => {
+        extensions::SHIPPED => {
+            Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 }
+        }
+        extensions::ORDERINCOMPLETE => {
+            Message::OrderIncomplete { request: number, cause: extras.number(CAUSE)? }
+        }
+        extensions::PROGRESS => {
+            Message::Progress { job, earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() }
+        }
+        extensions::NEEDBODY => {
             let lacking = extras.get(OTHER_JOB).map(|id| id.try_into().map(JobId::from_bytes));
             Message::NeedBody { job, lacking: lacking.transpose().ok()? }
         }
-        35 => Message::LacksReplicas { job },
-        36 => Message::AskForgotten { node: node()? },
-        37 => Message::Forgotten { node: node()? },
-        38 => {
+        extensions::LACKSREPLICAS => Message::LacksReplicas { job },
+        extensions::ASKFORGOTTEN => Message::AskForgotten { node: node()? },
+        extensions::FORGOTTEN => Message::Forgotten { node: node()? },
+        extensions::SILENT => {
             let nodes = extras.get(NODE)?.as_chunks().0.iter().copied().map(NodeId::from_bytes);
             Message::Silent { nodes: nodes.collect() }
         }
-        40 => Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? },
-        50 => {
+        extensions::DELETIONSSTORED => {
+            Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? }
+        }
+        extensions::POLLMANY => {
             Message::PollMany { queue: extras.get(ENDED_IN)?.to_vec().into(), jobs: number.try_into().ok()? }
         }
-        51 => Message::AskRepaired,
-        52 => Message::Repaired { reached: number.try_into().ok()? },
+        extensions::ASKREPAIRED => Message::AskRepaired,
+        extensions::REPAIRED => Message::Repaired { reached: number.try_into().ok()? },
         _ => return None,
     })
 }

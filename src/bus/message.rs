@@ -7,6 +7,7 @@
 //! such as a command or a message. RC1 is Disque 1.0-rc1, this server's predecessor.
 
 mod bodies;
+mod generate;
 pub(super) mod kind;
 mod table;
 mod to_static;
@@ -16,6 +17,7 @@ use std::net::IpAddr;
 use super::nodes_conf::NodeFlags;
 use crate::types::{NodeId, Span32};
 pub use table::Message;
+pub(crate) use table::{extensions, frames, long_entries, short_entries};
 
 /// The most jobs that one NEEDJOBS requests or one YOURJOBS carries: 100.
 ///

@@ -68,6 +68,7 @@ pub use writer::FrameWriter;
 pub(crate) mod internal {
     pub use super::decode::{Messages, decode};
     pub use super::message::{Durability, Message};
+    pub(crate) use super::message::{extensions, frames, long_entries, short_entries};
     pub use super::ownership::{Bid, End, EndRange, JobReport};
     pub use super::policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
     pub use super::transit::TransitClock;

@@ -108,6 +108,7 @@ mod decode;
 mod encode;
 mod entries;
 mod ownership;
+mod payload;
 
 pub(crate) use encode::encode;
 pub(super) use encode::{encode_your_jobs, put_with_length};

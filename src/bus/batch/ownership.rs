@@ -25,7 +25,7 @@
 use super::super::message::{Message, kind};
 use super::super::ownership::{Bid, End, EndRange, JobReport};
 use super::decode::{Decoded, Input};
-use super::encode::{head, put_name, put_nodes, put_number, put_with_length};
+use super::encode::{head, put_name, put_nodes, put_number};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
@@ -53,39 +53,7 @@ pub(super) fn encode_end(job: &JobId, end: &End, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes);
 }
 
-/// Appends an ownership message other than END. Returns false, and appends nothing, for any other message.
-pub(super) fn encode(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) -> bool {
-    let put_range = |kind: u16, range: &EndRange, out: &mut Vec<u8>| {
-        put_with_length(kind, out, |out| {
-            out.extend([range.first, range.len].map(u32::to_le_bytes).as_flattened())
-        })
-    };
-    match message {
-        Message::State { jobs } => {
-            put_with_length(kind::STATE, out, |out| jobs.iter().for_each(|job| put_report(job, now, out)))
-        }
-        Message::Bids { bids } => put_with_length(kind::BID, out, |out| {
-            for bid in bids {
-                out.extend_from_slice(&bid.number.to_le_bytes());
-                out.push(u8::from(bid.is_for_command));
-                put_report(&bid.report, now, out);
-            }
-        }),
-        Message::Consent { bids } => put_with_length(kind::CONSENT, out, |out| {
-            for (job, number) in bids {
-                out.extend_from_slice(job.bytes());
-                out.extend_from_slice(&number.to_le_bytes());
-            }
-        }),
-        Message::Stored { ends } => put_range(kind::STORED, ends, out),
-        Message::Settled { ends } => put_range(kind::SETTLED, ends, out),
-        Message::Stopping => put_with_length(kind::STOPPING, out, |_| {}),
-        _ => return false,
-    }
-    true
-}
-
-fn put_report(report: &JobReport, now: UnixMillis, out: &mut Vec<u8>) {
+pub(super) fn put_report(report: &JobReport, now: UnixMillis, out: &mut Vec<u8>) {
     let record = &report.record;
     out.extend_from_slice(report.job.bytes());
     out.extend_from_slice(&record.version.to_bytes());

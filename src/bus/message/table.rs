@@ -1,8 +1,8 @@
 //! The table of all cluster bus messages, from which a macro generates [`Message`] and its methods.
 //!
-//! Each row gives a variant and its fields. After `=` follow its name in the protocol, the features that a
-//! peer needs to receive it, and what must be stored before it is sent. A field named `question` is a request
-//! ID.
+//! The table has a section for each encoding. Each row gives a variant and its fields. After `=` follow its name and
+//! number in the protocol, the features that a peer needs to receive it, and what must be stored before it is sent. A
+//! field named `question` is a request ID.
 //!
 //! Terms: RC1 is Disque 1.0-rc1, the predecessor. A job's *holders* store its replicas, and one of them, the
 //! *owner*, queues and delivers it. Another holder *bids* to become the owner. *Extras* are the optional
@@ -13,6 +13,7 @@
 use std::borrow::Cow;
 
 use super::Durability::{self, AfterLog, AfterLogAndNodeTable, Immediate};
+use super::generate::messages;
 use super::to_static::ToStatic;
 use super::{Gossip, Notice, Totals};
 use crate::bus::header::Features;
@@ -37,90 +38,200 @@ const OWNERSHIP: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).an
 const SILENCE: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::SILENCE));
 const BATCH_POLLS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::BATCH_POLLS));
 
-macro_rules! messages {
-    ($(
-        $(#[$doc:meta])* $variant:ident
-        $(($value:ident: $value_type:ty))?
-        $({ $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })?
-        = $name:expr, $needs:expr, $durability:expr;
-    )+) => {
-        /// A message between two nodes.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum Message<'a> {
-            $($(#[$doc])* $variant $(($value_type))? $({ $($(#[$field_doc])* $field: $type,)+ })?,)+
-        }
-
-        #[allow(unused_variables, reason = "a row may use its fields")]
-        impl Message<'_> {
-            /// Returns the message's name in the protocol, for display.
-            pub const fn name(&self) -> &'static str {
-                match self { $(Message::$variant { $($($field,)+)? .. } => $name,)+ }
-            }
-
-            /// Returns the features that a peer needs to understand the message, or `None` if RC1 understands
-            /// it.
-            pub const fn needs(&self) -> Option<Features> {
-                match self { $(Message::$variant { .. } => $needs,)+ }
-            }
-
-            /// Returns what must be stored before the message is sent.
-            #[inline]
-            pub fn durability(&self) -> Durability {
-                match self { $(Message::$variant { $($($field,)+)? .. } => $durability,)+ }
-            }
-
-            /// Returns an owned copy.
-            pub fn to_static(&self) -> Message<'static> {
-                match self {
-                    $(Message::$variant $(($value))? $({ $($field,)+ })? => {
-                        Message::$variant $((ToStatic::to_static($value)))? $({ $($field: ToStatic::to_static($field),)+ })?
-                    })+
-                }
-            }
-        }
-    };
-}
-
 messages! {
+    // The messages of Disque 1.0-rc1. Each can be a frame of its own (`encode.rs`), and all but the heartbeats can also be
+    // entries of a batch.
+    [frames]
     /// A heartbeat, which is answered with PONG on the same link.
     Ping {
         /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
-    } = "PING", RC1, Immediate;
+    } = PING(0), RC1, Immediate;
     /// Answers PING or MEET. It is the only message that is sent on a link that the peer opened.
     Pong {
         /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
-    } = "PONG", RC1, Immediate;
+    } = PONG(1), RC1, Immediate;
     /// A PING from a node that wants to be a member.
     Meet {
         /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
-    } = "MEET", RC1, Immediate;
+    } = MEET(2), RC1, Immediate;
     /// A majority considers a node failed.
     Fail {
         /// The node.
         node: NodeId,
-    } = "FAIL", RC1, Immediate;
+    } = FAIL(3), RC1, Immediate;
     /// Asks the receiver to store a replica.
     ReplJob {
         /// The job.
         job: JobImage<'a>,
         /// Whether the receiver must skip the confirmation.
         no_reply: bool,
-    } = "REPLJOB", RC1, Immediate;
+    } = REPLJOB(4), RC1, Immediate;
+    /// A message that refers to a job only by its ID.
+    Notice {
+        /// The job.
+        job: JobId,
+        /// The kind of notice.
+        notice: Notice,
+    } = GOTJOB(5) | ENQUEUE(6) | QUEUED(7) | SETACK(8) | WILLQUEUE(9) | GOTACK(10) | DELJOB(11) | WORKING(14),
+        RC1, notice.durability(job);
+    /// Requests jobs for the sender's waiting workers.
+    NeedJobs {
+        /// Their queue.
+        queue: Cow<'a, [u8]>,
+        /// The number of jobs wanted. It is clamped to between 1 and [`MAX_JOBS`] on the wire.
+        count: u32,
+    } = NEEDJOBS(12), RC1, Immediate;
+    /// Transfers jobs to the receiver's queue, for its workers.
+    YourJobs {
+        /// At least one job. More than [`MAX_JOBS`] are split over several messages.
+        jobs: Vec<JobImage<'a>>,
+    } = YOURJOBS(13), RC1, AfterLog;
+    /// Pauses or resumes a queue.
+    Pause {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// Whether new jobs are refused.
+        input: bool,
+        /// Whether delivery is suspended.
+        output: bool,
+    } = PAUSE(15), RC1, Immediate;
+
+    // Entries of a batch without a length, which a peer cannot skip (`batch/encode.rs`). Their numbers are at most 30.
+    [short_entries]
+    /// Names further nodes that may hold a job.
+    Holders {
+        /// The job.
+        job: JobId,
+        /// The nodes, which may or may not include the sender.
+        nodes: Cow<'a, [NodeId]>,
+    } = HOLDERS(17), BATCH, Immediate;
+    /// The sender now has jobs in a queue for which the receiver had asked without success.
+    HaveJobs {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+    } = HAVEJOBS(18), BATCH, Immediate;
+    /// Asks the receiver to store a replica, and to confirm it once it is on disk.
+    SyncJob {
+        /// The job.
+        job: JobImage<'a>,
+    } = SYNCJOB(19), DISK, Immediate;
+    /// The sender has lost records, and asks which jobs it should hold.
+    LostJobs = LOSTJOBS(20), LOSSES, Immediate;
+    /// A job has ended.
+    End {
+        /// The job.
+        job: JobId,
+        /// How.
+        end: End,
+    } = END(21), OWNERSHIP, Immediate;
+
+    // Entries of a batch with a length (`batch/payload.rs`). Their numbers are at least 32.
+    [long_entries]
+    /// Digests of the sender's queue policies, for anti-entropy. It is one digest of all policies or, in
+    /// reply to a digest that differs, one for each partition of them.
+    PolicyDigests {
+        /// The digests.
+        digests: Vec<u64>,
+    } = POLICYDIGESTS(32), SKIPS, Immediate;
+    /// Policies of queues.
+    Policies {
+        /// One value per row. The receiver keeps those that are newer than its own.
+        rows: Vec<PolicyRow>,
+    } = POLICIES(33), SKIPS, Immediate;
+    /// An operator has ended these jobs. This only informs workers that ask; the acknowledgement is sent
+    /// separately.
+    Cancelled {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    } = CANCELLED(34), SKIPS, Immediate;
+    /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes share.
+    AskFigures {
+        /// The request ID.
+        question: u64,
+        /// The queue; `None` asks for several.
+        queue: Option<Cow<'a, [u8]>>,
+        /// The position in that order after which the page starts.
+        after: u64,
+        /// The number of queues to return.
+        count: u32,
+    } = ASKFIGURES(35), SKIPS, Immediate;
+    /// A worker has failed a job, which must not be queued before its backoff has passed.
+    HeldBack {
+        /// The job.
+        job: JobId,
+        /// The backoff, counted from reception.
+        pause: Millis,
+        /// The sender's counters.
+        totals: Totals,
+    } = HELDBACK(36), SKIPS, Immediate;
+    /// Answers ASKFIGURES.
+    Figures {
+        /// The request ID.
+        question: u64,
+        /// Whether this is the last page.
+        whole: bool,
+        /// The queues, in order.
+        queues: Vec<QueueFigures>,
+    } = FIGURES(37), SKIPS, Immediate;
+    /// A message between a queue's coordinator and another node, about supply, demand or permits.
+    Match {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// The content of the message.
+        word: Matching,
+    } = MATCH(38), MATCHES, Immediate;
+    /// Reports how a job ended. Without extras, it reports that the sender knows the job and it has not
+    /// ended.
+    Trace {
+        /// The job.
+        job: JobId,
+        /// How much longer the sender keeps the completion record.
+        left: Millis,
+        /// Reason, time and result.
+        extras: Extras<'a>,
+    } = TRACE(40), SKIPS, Immediate;
+    /// Asks how a job ended.
+    AskEnd {
+        /// The job.
+        job: JobId,
+    } = ASKEND(41), SKIPS, Immediate;
+    /// Asks which job has a unique key.
+    AskKey {
+        /// The key.
+        key: KeyMark,
+        /// The request ID.
+        question: u64,
+        /// The ID that the job would get if it were added now.
+        job: JobId,
+        /// True if the sender is about to add the job, false for a lookup.
+        adds: bool,
+    } = ASKKEY(42), KEYS, Immediate;
+    /// Answers ASKKEY.
+    KeyIs {
+        /// The key.
+        key: KeyMark,
+        /// The request ID.
+        question: u64,
+        /// What the sender knows.
+        answer: KeyAnswer,
+        /// The job, in reply to a lookup.
+        job: Option<Box<JobImage<'a>>>,
+    } = KEYIS(43), KEYS, AfterLog;
     /// Asks the receiver to store replicas of all these jobs, or of none. Older peers get a REPLJOB for each.
     ReplJobs {
         /// The first of them.
         first: Box<JobImage<'a>>,
         /// The others.
         others: Vec<Sibling<'a>>,
-    } = "REPLJOBS", SKIPS, Immediate;
+    } = REPLJOBS(44), SKIPS, Immediate;
     /// Confirms the replicas that arrived in one message.
     GotJobs {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = "GOTJOBS", SKIPS, AfterLog;
+    } = GOTJOBS(45), SKIPS, AfterLog;
     /// Requests the ended jobs of a queue that the receiver has retained.
     AskKept {
         /// The request ID.
@@ -135,7 +246,7 @@ messages! {
         count: u32,
         /// A filter on the jobs' attributes, or empty for all jobs.
         filter: Cow<'a, [u8]>,
-    } = "ASKKEPT", SKIPS, Immediate;
+    } = ASKKEPT(46), SKIPS, Immediate;
     /// Answers ASKKEPT. With the request ID 0, it carries extension messages instead (`extension.rs`).
     Kept {
         /// The request ID.
@@ -144,107 +255,72 @@ messages! {
         whole: bool,
         /// The jobs in order of creation, each with its retained data.
         jobs: Vec<(JobId, Vec<u8>)>,
-    } = "KEPT", SKIPS, Immediate;
+    } = KEPT(47), SKIPS, Immediate;
     /// Requests the names of the queues with this prefix that have waiting jobs. There is no reply if none
     /// has.
     AskNames {
         /// The prefix of the names.
         prefix: Cow<'a, [u8]>,
-    } = "ASKNAMES", SKIPS, Immediate;
+    } = ASKNAMES(48), SKIPS, Immediate;
     /// Answers ASKNAMES.
     Names {
         /// The prefix from the request.
         prefix: Cow<'a, [u8]>,
         /// The queues.
         names: Vec<Box<[u8]>>,
-    } = "NAMES", SKIPS, Immediate;
-    /// A message that refers to a job only by its ID.
-    Notice {
-        /// The job.
-        job: JobId,
-        /// The kind of notice.
-        notice: Notice,
-    } = notice.name(), RC1, notice.durability(job);
-    /// Requests jobs for the sender's waiting workers.
-    NeedJobs {
+    } = NAMES(49), SKIPS, Immediate;
+    /// A request or reply about the delivery order of a job group.
+    Group(word: Box<GroupWord>) = GROUP(50), KEYS, AfterLog;
+    /// Requests the waiting jobs that match a filter, for MOVE.
+    NeedMatches {
         /// Their queue.
-        queue: Cow<'a, [u8]>,
-        /// The number of jobs wanted. It is clamped to between 1 and [`MAX_JOBS`] on the wire.
-        count: u32,
-    } = "NEEDJOBS", RC1, Immediate;
-    /// Transfers jobs to the receiver's queue, for its workers.
-    YourJobs {
-        /// At least one job. More than [`MAX_JOBS`] are split over several messages.
-        jobs: Vec<JobImage<'a>>,
-    } = "YOURJOBS", RC1, AfterLog;
-    /// Pauses or resumes a queue.
-    Pause {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-        /// Whether new jobs are refused.
-        input: bool,
-        /// Whether delivery is suspended.
-        output: bool,
-    } = "PAUSE", RC1, Immediate;
-    /// Names further nodes that may hold a job.
-    Holders {
-        /// The job.
-        job: JobId,
-        /// The nodes, which may or may not include the sender.
-        nodes: Cow<'a, [NodeId]>,
-    } = "HOLDERS", BATCH, Immediate;
-    /// The sender now has jobs in a queue for which the receiver had asked without success.
-    HaveJobs {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-    } = "HAVEJOBS", BATCH, Immediate;
-    /// Asks the receiver to store a replica, and to confirm it once it is on disk.
-    SyncJob {
-        /// The job.
-        job: JobImage<'a>,
-    } = "SYNCJOB", DISK, Immediate;
-    /// The sender has lost records, and asks which jobs it should hold.
-    LostJobs = "LOSTJOBS", LOSSES, Immediate;
-    /// A worker has failed a job, which must not be queued before its backoff has passed.
-    HeldBack {
-        /// The job.
-        job: JobId,
-        /// The backoff, counted from reception.
-        pause: Millis,
-        /// The sender's counters.
-        totals: Totals,
-    } = "HELDBACK", SKIPS, Immediate;
-    /// Digests of the sender's queue policies, for anti-entropy. It is one digest of all policies or, in
-    /// reply to a digest that differs, one for each partition of them.
-    PolicyDigests {
-        /// The digests.
-        digests: Vec<u64>,
-    } = "POLICYDIGESTS", SKIPS, Immediate;
-    /// Policies of queues.
-    Policies {
-        /// One value per row. The receiver keeps those that are newer than its own.
-        rows: Vec<PolicyRow>,
-    } = "POLICIES", SKIPS, Immediate;
-    /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes share.
-    AskFigures {
-        /// The request ID.
-        question: u64,
-        /// The queue; `None` asks for several.
-        queue: Option<Cow<'a, [u8]>>,
-        /// The position in that order after which the page starts.
-        after: u64,
-        /// The number of queues to return.
-        count: u32,
-    } = "ASKFIGURES", SKIPS, Immediate;
-    /// Answers ASKFIGURES.
-    Figures {
-        /// The request ID.
-        question: u64,
-        /// Whether this is the last page.
-        whole: bool,
-        /// The queues, in order.
-        queues: Vec<QueueFigures>,
-    } = "FIGURES", SKIPS, Immediate;
+        queue: Box<[u8]>,
+        /// The text of the filter; empty for all jobs.
+        filter: Box<[u8]>,
+    } = NEEDMATCHES(51), SKIPS, Immediate;
+    /// Asks the receiver to queue those of these jobs that are prepared. The sender holds none of them.
+    Commit {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    } = COMMIT(52), SKIPS, Immediate;
+    /// Like YOURJOBS, but sends only the IDs, because the receiver has replicas.
+    TakeJobs {
+        /// The jobs, in the order of their queue.
+        jobs: Vec<JobId>,
+    } = TAKEJOBS(53), SKIPS, Immediate;
+    /// The sender has no replicas of these jobs. A node of 0.2 or 0.3 that has sent TAKEJOBS then sends them
+    /// in full.
+    LackJobs {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    } = LACKJOBS(54), SKIPS, Immediate;
+    /// The sender's ownership records of jobs. The receiver adopts a newer record, and answers an older one.
+    State {
+        /// The jobs.
+        jobs: Vec<JobReport>,
+    } = STATE(55), OWNERSHIP, if jobs.iter().all(|report| report.job.is_at_least_once()) { Immediate } else { AfterLogAndNodeTable };
+    /// The sender wants to own these jobs.
+    Bids {
+        /// One for each job.
+        bids: Vec<Bid>,
+    } = BID(56), OWNERSHIP, Immediate;
+    /// The sender has no objection to these bids.
+    Consent {
+        /// The jobs, and the numbers of the bids.
+        bids: Vec<(JobId, u32)>,
+    } = CONSENT(57), OWNERSHIP, Immediate;
+    /// The sender has stored these ends.
+    Stored {
+        /// The sequence numbers of the END messages.
+        ends: EndRange,
+    } = STORED(58), OWNERSHIP, AfterLog;
+    /// All holders have stored these ends, so the receiver may forget the jobs.
+    Settled {
+        /// The sequence numbers of the END messages.
+        ends: EndRange,
+    } = SETTLED(59), OWNERSHIP, AfterLog;
+    /// The sender has announced all its leases, and delivers nothing more.
+    Stopping = STOPPING(60), OWNERSHIP, Immediate;
     /// Requests one page of jobs or queues for a cluster-wide listing.
     AskPiece {
         /// The request ID.
@@ -253,14 +329,14 @@ messages! {
         cursor: u64,
         /// The jobs to search for, or `None` to list all queues.
         search: Option<Box<JobSearch<'a>>>,
-    } = "ASKPIECE", SKIPS, Immediate;
+    } = ASKPIECE(64), SKIPS, Immediate;
     /// Answers ASKPIECE.
     Piece {
         /// The request ID.
         question: u64,
         /// The page of results.
         piece: Box<Piece<'a>>,
-    } = "PIECE", SKIPS, Immediate;
+    } = PIECE(65), SKIPS, Immediate;
     /// Runs a bulk operation on the receiver's jobs that match a search, on behalf of a client of the sender.
     Order {
         /// The ID of the bulk operation.
@@ -269,124 +345,38 @@ messages! {
         ends: bool,
         /// Which jobs.
         search: Box<JobSearch<'a>>,
-    } = "ORDER", SKIPS, Immediate;
+    } = ORDER(66), SKIPS, Immediate;
     /// Answers ORDER when the bulk operation has finished.
     OrderDone {
         /// The ID of the bulk operation.
         number: u64,
         /// How many jobs there were.
         jobs: u64,
-    } = "ORDERDONE", SKIPS, Immediate;
-    /// An operator has ended these jobs. This only informs workers that ask; the acknowledgement is sent
-    /// separately.
-    Cancelled {
-        /// The jobs.
-        jobs: Vec<JobId>,
-    } = "CANCELLED", SKIPS, Immediate;
-    /// A message between a queue's coordinator and another node, about supply, demand or permits.
-    Match {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-        /// The content of the message.
-        word: Matching,
-    } = "MATCH", MATCHES, Immediate;
-    /// Reports how a job ended. Without extras, it reports that the sender knows the job and it has not
-    /// ended.
-    Trace {
-        /// The job.
-        job: JobId,
-        /// How much longer the sender keeps the completion record.
-        left: Millis,
-        /// Reason, time and result.
-        extras: Extras<'a>,
-    } = "TRACE", SKIPS, Immediate;
-    /// A request or reply about the delivery order of a job group.
-    Group(word: Box<GroupWord>) = "GROUP", KEYS, AfterLog;
-    /// Requests the waiting jobs that match a filter, for MOVE.
-    NeedMatches {
-        /// Their queue.
-        queue: Box<[u8]>,
-        /// The text of the filter; empty for all jobs.
-        filter: Box<[u8]>,
-    } = "NEEDMATCHES", SKIPS, Immediate;
-    /// Asks the receiver to queue those of these jobs that are prepared. The sender holds none of them.
-    Commit {
-        /// The jobs.
-        jobs: Vec<JobId>,
-    } = "COMMIT", SKIPS, Immediate;
-    /// Like YOURJOBS, but sends only the IDs, because the receiver has replicas.
-    TakeJobs {
-        /// The jobs, in the order of their queue.
-        jobs: Vec<JobId>,
-    } = "TAKEJOBS", SKIPS, Immediate;
-    /// The sender has no replicas of these jobs. A node of 0.2 or 0.3 that has sent TAKEJOBS then sends them
-    /// in full.
-    LackJobs {
-        /// The jobs.
-        jobs: Vec<JobId>,
-    } = "LACKJOBS", SKIPS, Immediate;
-    /// Asks how a job ended.
-    AskEnd {
-        /// The job.
-        job: JobId,
-    } = "ASKEND", SKIPS, Immediate;
-    /// Asks which job has a unique key.
-    AskKey {
-        /// The key.
-        key: KeyMark,
-        /// The request ID.
-        question: u64,
-        /// The ID that the job would get if it were added now.
-        job: JobId,
-        /// True if the sender is about to add the job, false for a lookup.
-        adds: bool,
-    } = "ASKKEY", KEYS, Immediate;
-    /// Answers ASKKEY.
-    KeyIs {
-        /// The key.
-        key: KeyMark,
-        /// The request ID.
-        question: u64,
-        /// What the sender knows.
-        answer: KeyAnswer,
-        /// The job, in reply to a lookup.
-        job: Option<Box<JobImage<'a>>>,
-    } = "KEYIS", KEYS, AfterLog;
+    } = ORDERDONE(67), SKIPS, Immediate;
+
+    // Rows of a carrier (`extension.rs`). They have their own numbers, up to 255. A new message usually belongs here.
+    [extensions]
     /// A delivery has failed.
     Failures {
         /// The job.
         job: JobId,
         /// The extras that record failures.
         extras: Extras<'a>,
-    } = "FAILURES", EXTENSIONS, Immediate;
+    } = FAILURES(1), EXTENSIONS, Immediate;
     /// A worker has leased the job for longer than its retry time.
     Lease {
         /// The job.
         job: JobId,
         /// For how long.
         left: Millis,
-    } = "LEASE", EXTENSIONS, Immediate;
-    /// The sender has just sent the job to the queue of another node.
-    InTransit {
-        /// The job.
-        job: JobId,
-    } = "INTRANSIT", EXTENSIONS, Immediate;
-    /// Carries the progress that a worker reported with WORKING … PROGRESS.
-    Progress {
-        /// The job.
-        job: JobId,
-        /// How many attempts came before this one.
-        earlier_attempts: u64,
-        /// What the worker reports.
-        text: Vec<u8>,
-    } = "PROGRESS", EXTENSIONS, Immediate;
+    } = LEASE(2), EXTENSIONS, Immediate;
     /// The job is about to end.
     Ended {
         /// The job.
         job: JobId,
         /// Why.
         reason: EndReason,
-    } = "ENDED", EXTENSIONS, Immediate;
+    } = ENDED(3), EXTENSIONS, Immediate;
     /// The receiver is to keep this outcome.
     Outcome {
         /// The job.
@@ -395,14 +385,14 @@ messages! {
         left: Millis,
         /// The outcome.
         extras: Extras<'a>,
-    } = "OUTCOME", EXTENSIONS, Immediate;
+    } = OUTCOME(4), EXTENSIONS, Immediate;
     /// The sender has stored the outcome.
     OutcomeStored {
         /// The job.
         job: JobId,
         /// False if the sender already had the outcome.
         is_new: bool,
-    } = "OUTCOMESTORED", EXTENSIONS, AfterLogAndNodeTable;
+    } = OUTCOMESTORED(5), EXTENSIONS, AfterLogAndNodeTable;
     /// A worker's command with a token, from a node that does not hold the job.
     Forward {
         /// The job.
@@ -411,7 +401,7 @@ messages! {
         request: u64,
         /// The command.
         command: Extras<'a>,
-    } = "FORWARD", EXTENSIONS, Immediate;
+    } = FORWARD(6), EXTENSIONS, Immediate;
     /// The result of a forwarded command.
     Forwarded {
         /// The job.
@@ -420,144 +410,124 @@ messages! {
         request: u64,
         /// Empty from a node that did not run it.
         result: Extras<'a>,
-    } = "FORWARDED", EXTENSIONS, AfterLogAndNodeTable;
+    } = FORWARDED(7), EXTENSIONS, AfterLogAndNodeTable;
+    /// The coordinator of a queue has no more permits at the moment.
+    PermitsExhausted {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+    } = PERMITSEXHAUSTED(8), EXTENSIONS, Immediate;
+    /// The sender has just sent the job to the queue of another node.
+    InTransit {
+        /// The job.
+        job: JobId,
+    } = INTRANSIT(9), EXTENSIONS, Immediate;
+    /// No worker has used the sender's last permit.
+    PermitUnused {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+    } = PERMITUNUSED(13), OWNERSHIP, Immediate;
     /// A node that has just joined or restarted asks for a reply.
     Probe {
         /// Whether the sender has asked for the policies before.
         follows_policies: bool,
-    } = "PROBE", EXTENSIONS, Immediate;
+    } = PROBE(20), EXTENSIONS, Immediate;
     /// Answers PROBE.
     ProbeReply {
         /// As in the probe.
         follows_policies: bool,
         /// How many other nodes the sender reaches.
         reached: u32,
-    } = "PROBEREPLY", EXTENSIONS, Immediate;
-    /// A node that has started without jobs asks for REPAIRED.
-    AskRepaired = "ASKREPAIRED", EXTENSIONS, Immediate;
-    /// Answers ASKREPAIRED, once none of the sender's jobs lacks a replica that some node could take.
-    Repaired {
-        /// How many other nodes answer the sender.
-        reached: u32,
-    } = "REPAIRED", EXTENSIONS, Immediate;
-    /// These members have not answered the sender for the takeover timeout. Replaces its earlier list.
-    Silent {
-        /// The members.
-        nodes: Vec<NodeId>,
-    } = "SILENT", SILENCE, Immediate;
+    } = PROBEREPLY(21), EXTENSIONS, Immediate;
     /// The sender has released an at-most-once job, and the receiver must queue its replica.
     Release {
         /// The job.
         job: JobId,
         /// The delay, counted from reception.
         delay: Millis,
-    } = "RELEASE", EXTENSIONS, AfterLogAndNodeTable;
+    } = RELEASE(22), EXTENSIONS, AfterLogAndNodeTable;
     /// Confirms RELEASE.
     Released {
         /// The job.
         job: JobId,
-    } = "RELEASED", EXTENSIONS, AfterLogAndNodeTable;
+    } = RELEASED(23), EXTENSIONS, AfterLogAndNodeTable;
     /// These jobs were added as a batch, which was refused.
     Withdrawn {
         /// The first.
         job: JobId,
         /// The others.
         others: Vec<JobId>,
-    } = "WITHDRAWN", EXTENSIONS, Immediate;
+    } = WITHDRAWN(24), EXTENSIONS, Immediate;
     /// The sender has sent all jobs that NEEDMATCHES asked for.
     Shipped {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// Whether it has skipped a job because the filter needs a body that cannot be read.
         is_partial: bool,
-    } = "SHIPPED", EXTENSIONS, Immediate;
+    } = SHIPPED(25), EXTENSIONS, Immediate;
     /// The sender has left out jobs that ORDER asked for. Precedes its ORDERDONE.
     OrderIncomplete {
         /// The ID of the bulk operation.
         request: u64,
         /// Why, as the number of the engine's `Omission`.
         cause: u64,
-    } = "ORDERINCOMPLETE", EXTENSIONS, Immediate;
-    /// The coordinator of a queue has no more permits at the moment.
-    PermitsExhausted {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-    } = "PERMITSEXHAUSTED", EXTENSIONS, Immediate;
-    /// No worker has used the sender's last permit.
-    PermitUnused {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-    } = "PERMITUNUSED", OWNERSHIP, Immediate;
-    /// The sender has stored the tombstones of policies.
-    DeletionsStored {
-        /// Up to this time.
-        until: HybridClock,
-        /// Their digest.
-        digest: u64,
-    } = "DELETIONSSTORED", EXTENSIONS, AfterLogAndNodeTable;
-    /// The sender has placed the job on too few nodes, and keeps no replica. The receiver is to repair it.
-    LacksReplicas {
+    } = ORDERINCOMPLETE(26), EXTENSIONS, Immediate;
+    /// Carries the progress that a worker reported with WORKING … PROGRESS.
+    Progress {
         /// The job.
         job: JobId,
-    } = "LACKSREPLICAS", EXTENSIONS, Immediate;
+        /// How many attempts came before this one.
+        earlier_attempts: u64,
+        /// What the worker reports.
+        text: Vec<u8>,
+    } = PROGRESS(30), EXTENSIONS, Immediate;
     /// The sender cannot read the job's body, or has none. The receiver is to send a replica.
     NeedBody {
         /// The job.
         job: JobId,
         /// The job that a replica has named in place of its body, if the sender has neither.
         lacking: Option<JobId>,
-    } = "NEEDBODY", EXTENSIONS, Immediate;
+    } = NEEDBODY(34), EXTENSIONS, Immediate;
+    /// The sender has placed the job on too few nodes, and keeps no replica. The receiver is to repair it.
+    LacksReplicas {
+        /// The job.
+        job: JobId,
+    } = LACKSREPLICAS(35), EXTENSIONS, Immediate;
     /// Asks whether a non-member that the sender's jobs list as a holder has been forgotten.
     AskForgotten {
         /// The node.
         node: NodeId,
-    } = "ASKFORGOTTEN", EXTENSIONS, Immediate;
+    } = ASKFORGOTTEN(36), EXTENSIONS, Immediate;
     /// Answers ASKFORGOTTEN, if an operator has made the sender forget that node.
     Forgotten {
         /// The node.
         node: NodeId,
-    } = "FORGOTTEN", EXTENSIONS, Immediate;
-    /// The sender's ownership records of jobs. The receiver adopts a newer record, and answers an older one.
-    State {
-        /// The jobs.
-        jobs: Vec<JobReport>,
-    } = "STATE", OWNERSHIP, if jobs.iter().all(|report| report.job.is_at_least_once()) { Immediate } else { AfterLogAndNodeTable };
-    /// The sender wants to own these jobs.
-    Bids {
-        /// One for each job.
-        bids: Vec<Bid>,
-    } = "BID", OWNERSHIP, Immediate;
-    /// The sender has no objection to these bids.
-    Consent {
-        /// The jobs, and the numbers of the bids.
-        bids: Vec<(JobId, u32)>,
-    } = "CONSENT", OWNERSHIP, Immediate;
-    /// A job has ended.
-    End {
-        /// The job.
-        job: JobId,
-        /// How.
-        end: End,
-    } = "END", OWNERSHIP, Immediate;
-    /// The sender has stored these ends.
-    Stored {
-        /// The sequence numbers of the END messages.
-        ends: EndRange,
-    } = "STORED", OWNERSHIP, AfterLog;
-    /// All holders have stored these ends, so the receiver may forget the jobs.
-    Settled {
-        /// The sequence numbers of the END messages.
-        ends: EndRange,
-    } = "SETTLED", OWNERSHIP, AfterLog;
-    /// The sender has announced all its leases, and delivers nothing more.
-    Stopping = "STOPPING", OWNERSHIP, Immediate;
+    } = FORGOTTEN(37), EXTENSIONS, Immediate;
+    /// These members have not answered the sender for the takeover timeout. Replaces its earlier list.
+    Silent {
+        /// The members.
+        nodes: Vec<NodeId>,
+    } = SILENT(38), SILENCE, Immediate;
+    /// The sender has stored the tombstones of policies.
+    DeletionsStored {
+        /// Up to this time.
+        until: HybridClock,
+        /// Their digest.
+        digest: u64,
+    } = DELETIONSSTORED(40), EXTENSIONS, AfterLogAndNodeTable;
     /// Like [`Matching::Poll`], for a client that takes several jobs.
     PollMany {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// How many jobs the client takes at most.
         jobs: u32,
-    } = "POLLMANY", BATCH_POLLS, Immediate;
+    } = POLLMANY(50), BATCH_POLLS, Immediate;
+    /// A node that has started without jobs asks for REPAIRED.
+    AskRepaired = ASKREPAIRED(51), EXTENSIONS, Immediate;
+    /// Answers ASKREPAIRED, once none of the sender's jobs lacks a replica that some node could take.
+    Repaired {
+        /// How many other nodes answer the sender.
+        reached: u32,
+    } = REPAIRED(52), EXTENSIONS, Immediate;
 }
 
 impl Notice {

@@ -12,14 +12,14 @@ use crate::types::NodeIndex;
 const PREFETCHED_JOBS: usize = 32;
 
 impl Replicator {
-    /// Handles a message of the replication protocol. Returns any other message to the caller.
-    pub(crate) fn message<'a>(
+    /// Handles a message of the replication protocol.
+    pub(crate) fn message(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        message: Message<'a>,
+        message: Message<'_>,
         out: &mut Effects,
-    ) -> Option<Message<'a>> {
+    ) {
         match message {
             Message::State { jobs } => {
                 for reports in jobs.chunks(PREFETCHED_JOBS) {
@@ -64,8 +64,7 @@ impl Replicator {
             Message::Cancelled { jobs } => jobs.iter().for_each(|job| self.note_cancelled(local, job, out)),
             Message::Repaired { reached } => self.bootstrap.repaired_message(local, sender, reached),
             Message::Stopping => self.stopping_message(local, sender),
-            other => return self.legacy_message(local, sender, other, out),
+            other => self.legacy_message(local, sender, other, out),
         }
-        None
     }
 }

@@ -1,11 +1,10 @@
 //! Dispatches the messages from other nodes: checks that the sender is a member, and calls the component that
 //! handles the message.
 //!
-//! `message` handles the most frequent messages. Each function passes those that it does not know to the
-//! next: `feature_message`, `coordination_message` and last `query_message`. A *notice* is a short message
-//! about one job.
+//! `message` handles the frequent messages, and has a function for each other section of the message table. These match
+//! without a wildcard, so a message without a handler does not compile. A *notice* is a short message about one job.
 
-use crate::bus::internal::Message;
+use crate::bus::internal::{Message, extensions, frames, long_entries, short_entries};
 use crate::bus::{Header, Matching, Notice};
 use crate::engine::api::Effects;
 use crate::engine::api::input::Via;
@@ -30,7 +29,7 @@ impl Engine {
     /// Handles one message. Messages from non-members are ignored, except for those by which they become
     /// members.
     pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
-        let Engine { local, replicator, delivery, searches, features } = self;
+        let Engine { local, replicator, delivery, .. } = self;
         local.nodes.count_received();
         if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
             return self.heartbeat_message(via, header, &message, out);
@@ -47,10 +46,34 @@ impl Engine {
             Message::ReplJob { job, no_reply: true } => {
                 replicator.repl_job(local, sender, job, Confirm::No, out)
             }
-            Message::ReplJobs { first, others } => replicator.repl_jobs(local, sender, &first, &others, out),
-            Message::GotJobs { jobs } => replicator.got_jobs(local, sender, &jobs, out),
             Message::SyncJob { job } => replicator.repl_job(local, sender, job, Confirm::OnDisk, out),
             Message::LostJobs => replicator.lost_jobs(local, sender),
+            Message::Notice { job, notice } => self.notice(sender, job, notice, out),
+            Message::End { job, end } => {
+                // A topic job has fanned out, and the digest shows that the sender holds it. The fan-out
+                // handles such an end.
+                if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
+                    return fan_out::take_end(local, replicator, sender, job, end, out);
+                }
+                replicator.end_message(local, sender, job, end, out)
+            }
+            Message::NeedJobs { .. } => self.delivery_message(sender, message, out),
+            Message::HaveJobs { queue } => delivery.on_have_jobs(local, sender, &queue, out),
+            Message::YourJobs { .. } | Message::Pause { .. } | Message::Holders { .. } => {
+                replicator.message(local, sender, message, out)
+            }
+            long_entries::any!() => self.long_entry(sender, message, out),
+            extensions::any!() => self.extension(sender, message, out),
+        }
+    }
+
+    /// Dispatches the messages of the section `long_entries`.
+    #[inline(never)]
+    fn long_entry(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        let Engine { local, replicator, searches, features, .. } = self;
+        match message {
+            Message::ReplJobs { first, others } => replicator.repl_jobs(local, sender, &first, &others, out),
+            Message::GotJobs { jobs } => replicator.got_jobs(local, sender, &jobs, out),
             Message::Trace { job, left, extras } => {
                 outcome::outcome_message(&mut local.store, job, left, &extras)
             }
@@ -61,27 +84,36 @@ impl Engine {
             Message::KeyIs { key, question, answer, job } => {
                 searches.key_is(local, replicator, sender, key, question, (answer, job.as_deref()), out);
             }
-            Message::Notice { job, notice } => self.notice(sender, job, notice, out),
-            Message::End { job, end } => {
-                // A topic job has fanned out, and the digest shows that the sender holds it. The fan-out
-                // handles such an end.
-                if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
-                    return fan_out::take_end(local, replicator, sender, job, end, out);
-                }
-                replicator.end_message(local, sender, job, end, out)
+            Message::Commit { jobs } => {
+                features.commands.commit_message(&mut Context { local, replicator, searches, out }, &jobs)
             }
             Message::AskNames { .. }
             | Message::Names { .. }
-            | Message::NeedJobs { .. }
             | Message::Group { .. }
-            | Message::PollMany { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
-            _ => {
-                if let Some(message) = replicator.message(local, sender, message, out)
-                    && let Some(message) = delivery.legacy_message(local, sender, message, out)
-                {
-                    self.feature_message(sender, message, out)
-                }
+            Message::State { .. }
+            | Message::Bids { .. }
+            | Message::Consent { .. }
+            | Message::Stored { .. }
+            | Message::Settled { .. }
+            | Message::Stopping
+            | Message::Cancelled { .. }
+            | Message::HeldBack { .. }
+            | Message::TakeJobs { .. }
+            | Message::LackJobs { .. } => replicator.message(local, sender, message, out),
+            Message::AskKept { .. }
+            | Message::Kept { .. }
+            | Message::PolicyDigests { .. }
+            | Message::Policies { .. }
+            | Message::Order { .. }
+            | Message::OrderDone { .. }
+            | Message::NeedMatches { .. } => self.feature_message(sender, message, out),
+            Message::AskFigures { .. }
+            | Message::Figures { .. }
+            | Message::AskPiece { .. }
+            | Message::Piece { .. } => self.query_message(sender, message, out),
+            frames::any!() | short_entries::any!() | extensions::any!() => {
+                unreachable!("it is of another section")
             }
         }
     }
@@ -179,17 +211,15 @@ impl Engine {
             Message::NeedMatches { queue, filter } => {
                 features.shipments.need_matches(local, sender, &queue, &filter)
             }
-            _ => self.coordination_message(sender, message, out),
+            _ => unreachable!("the caller has handled the others"),
         }
     }
 
-    /// Handles the messages by which the holders of jobs, and joining nodes, keep each other informed.
-    fn coordination_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+    /// Dispatches the messages of the section `extensions`.
+    #[inline(never)]
+    fn extension(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, searches, features } = self;
         match message {
-            Message::Commit { jobs } => {
-                features.commands.commit_message(&mut Context { local, replicator, searches, out }, &jobs)
-            }
             Message::NeedBody { job, lacking: None } => unreadable::body_requested(local, sender, job, out),
             Message::NeedBody { job, lacking: Some(other) } => {
                 body_reference::send_again(local, sender, job, other, out)
@@ -199,14 +229,6 @@ impl Engine {
             }
             Message::Silent { nodes: silent } => {
                 self.in_cluster(out, |nodes, step| nodes.silent_message(sender, &silent, step))
-            }
-            Message::AskRepaired => {
-                // The replicas of a member that has vanished count until it is suspected.
-                if local.store.jobs.len() == 0
-                    || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step))
-                {
-                    self.replicator.ask_repaired_message(&mut self.local, sender, out);
-                }
             }
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, step| nodes.forget_non_member(node, step))
@@ -244,7 +266,29 @@ impl Engine {
             Message::PermitUnused { queue } => {
                 limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
             }
-            _ => self.query_message(sender, message, out),
+            Message::AskRepaired => self.ask_repaired_message(sender, out),
+            Message::PollMany { .. } => self.delivery_message(sender, message, out),
+            Message::Failures { .. }
+            | Message::Lease { .. }
+            | Message::Ended { .. }
+            | Message::InTransit { .. }
+            | Message::Release { .. }
+            | Message::Released { .. }
+            | Message::Progress { .. }
+            | Message::LacksReplicas { .. }
+            | Message::Repaired { .. } => replicator.message(local, sender, message, out),
+            frames::any!() | short_entries::any!() | long_entries::any!() => {
+                unreachable!("it is of another section")
+            }
+        }
+    }
+
+    fn ask_repaired_message(&mut self, sender: NodeIndex, out: &mut Effects) {
+        // The replicas of a member that has vanished count until it is suspected.
+        if self.local.store.jobs.len() == 0
+            || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step))
+        {
+            self.replicator.ask_repaired_message(&mut self.local, sender, out);
         }
     }
 

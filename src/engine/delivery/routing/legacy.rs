@@ -39,19 +39,6 @@ pub(crate) enum Need {
 }
 
 impl Delivery {
-    /// Handles a routing message that only legacy nodes send. Returns any other message unchanged.
-    pub(crate) fn legacy_message<'a>(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        message: Message<'a>,
-        out: &mut Effects,
-    ) -> Option<Message<'a>> {
-        let Message::HaveJobs { queue } = message else { return Some(message) };
-        self.on_have_jobs(local, sender, &queue, out);
-        None
-    }
-
     /// Asks the legacy nodes for jobs of a queue, as far as the backoffs allow.
     pub(in crate::engine::delivery) fn ask_legacy_nodes(
         &mut self,
@@ -210,7 +197,13 @@ impl Delivery {
     }
 
     /// Handles HAVEJOBS: a node that had no job for an earlier request has some now.
-    fn on_have_jobs(&mut self, local: &mut Local, sender: NodeIndex, name: &[u8], out: &mut Effects) {
+    pub(crate) fn on_have_jobs(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        name: &[u8],
+        out: &mut Effects,
+    ) {
         let now = local.store.now;
         let Some(queue_id) = local.store.queues.find(name) else { return };
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };

@@ -38,14 +38,14 @@ pub(super) use outgoing::{
 };
 
 impl Replicator {
-    /// Handles a message that only legacy nodes send. Returns any other message to the caller.
-    pub(crate) fn legacy_message<'a>(
+    /// Handles a message that only legacy nodes send.
+    pub(crate) fn legacy_message(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        message: Message<'a>,
+        message: Message<'_>,
         out: &mut Effects,
-    ) -> Option<Message<'a>> {
+    ) {
         match message {
             Message::Notice { job, notice } => self.legacy_notice(local, sender, job, notice, out),
             Message::HeldBack { job, pause, totals } => {
@@ -80,9 +80,8 @@ impl Replicator {
             Message::Pause { queue, input, output } => {
                 local.policies.set_local_pause(&mut local.store, &queue, PauseState { input, output })
             }
-            other => return Some(other),
+            other => unreachable!("the router handles {} elsewhere", other.name()),
         }
-        None
     }
 
     /// Dispatches a notice. The router has already handled GOTJOB, GOTACK and DELJOB.

@@ -1,0 +1,240 @@
+//! Encodes the payloads of the entries that have a length. `mod.rs` and `ownership.rs` specify their formats.
+
+use super::super::header::Features;
+use super::super::message::{Message, extensions, frames, short_entries};
+use super::super::ownership::JobReport;
+use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
+use super::encode::{encode_job, put_name, put_number, put_totals};
+use super::ownership::put_report;
+use crate::types::{JobId, JobImage, JobSearch, NodeId, Piece, PolicyRow, QueueFigures, UnixMillis};
+
+/// Appends the payload of a message from the section `long_entries`.
+pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+    let to = Payload { peer, now, out };
+    match message {
+        Message::PolicyDigests { digests } => to.each(digests, |to, digest| to.bytes(&digest.to_le_bytes())),
+        Message::Policies { rows } => to.each(rows, |to, row| to.with(row, put_policy)),
+        Message::Cancelled { jobs }
+        | Message::GotJobs { jobs }
+        | Message::Commit { jobs }
+        | Message::TakeJobs { jobs }
+        | Message::LackJobs { jobs } => to.each(jobs, Payload::id),
+        Message::AskFigures { question, queue, after, count } => {
+            to.numbers(&[*question, *after, u64::from(*count)]).each(queue.as_deref(), Payload::name)
+        }
+        Message::HeldBack { job, pause, totals } => to.id(job).numbers(&[pause.0]).with(*totals, put_totals),
+        Message::Figures { question, whole, queues } => {
+            to.numbers(&[*question]).flag(*whole).each(queues, Payload::statistics)
+        }
+        Message::Match { queue, word } => to.with(*word, |word, out| encode_match(queue, word, out)),
+        Message::Trace { job, left, extras } => to.id(job).numbers(&[left.0]).name(extras.bytes()),
+        Message::AskEnd { job } => to.id(job),
+        Message::AskKey { key, question, job, adds } => {
+            to.bytes(&key.0).numbers(&[*question]).id(job).flag(*adds)
+        }
+        Message::KeyIs { key, question, answer, job } => to
+            .bytes(&key.0)
+            .numbers(&[*question])
+            .with(*answer, put_key_answer)
+            .each(job.as_deref(), Payload::job),
+        Message::ReplJobs { first, others } => to
+            .job(first)
+            .each(others, |to, job| to.id(&job.id).bytes(&job.ctime.0.to_le_bytes()).name(job.body.bytes())),
+        Message::AskKept { question, queue, from, to: until, count, filter } => {
+            to.numbers(&[*question, from.0, until.0, u64::from(*count)]).name(queue).name(filter)
+        }
+        Message::Kept { question, whole, jobs } => {
+            to.numbers(&[*question]).flag(*whole).each(jobs, |to, (id, kept)| to.id(id).name(kept))
+        }
+        Message::AskNames { prefix } => to.name(prefix),
+        Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
+        Message::Group(word) => to.with(&**word, put_group_message),
+        Message::NeedMatches { queue, filter } => to.name(queue).name(filter),
+        Message::State { jobs } => to.each(jobs, Payload::report),
+        Message::Bids { bids } => {
+            to.each(bids, |to, bid| to.word(bid.number).flag(bid.is_for_command).report(&bid.report))
+        }
+        Message::Consent { bids } => to.each(bids, |to, (job, number)| to.id(job).word(*number)),
+        Message::Stored { ends } | Message::Settled { ends } => to.word(ends.first).word(ends.len),
+        Message::Stopping => to,
+        Message::AskPiece { question, cursor, search } => {
+            to.numbers(&[*question, *cursor]).each(search.as_deref(), Payload::search)
+        }
+        Message::Piece { question, piece } => to.numbers(&[*question]).page(piece),
+        Message::Order { number, ends, search } => to.numbers(&[*number]).flag(*ends).search(search),
+        Message::OrderDone { number, jobs } => to.numbers(&[*number, *jobs]),
+        frames::any!() | short_entries::any!() | extensions::any!() => {
+            unreachable!("{} has no length", message.name())
+        }
+    };
+}
+
+/// Appends the fields of one payload. Each method appends a field, and returns the writer.
+struct Payload<'o> {
+    peer: Features,
+    now: UnixMillis,
+    out: &'o mut Vec<u8>,
+}
+
+impl Payload<'_> {
+    fn with<T>(self, value: T, put: impl FnOnce(T, &mut Vec<u8>)) -> Self {
+        put(value, self.out);
+        self
+    }
+
+    /// Appends the items of a list without their number, or an optional field.
+    fn each<T>(self, items: impl IntoIterator<Item = T>, put: impl FnMut(Self, T) -> Self) -> Self {
+        items.into_iter().fold(self, put)
+    }
+
+    fn bytes(self, bytes: &[u8]) -> Self {
+        self.out.extend_from_slice(bytes);
+        self
+    }
+
+    fn flag(self, flag: bool) -> Self {
+        self.bytes(&[u8::from(flag)])
+    }
+
+    /// Appends four bytes.
+    fn word(self, word: u32) -> Self {
+        self.bytes(&word.to_le_bytes())
+    }
+
+    fn numbers(self, numbers: &[u64]) -> Self {
+        self.each(numbers, |to, number| to.with(*number, put_number))
+    }
+
+    fn name(self, name: &[u8]) -> Self {
+        self.with(name, put_name)
+    }
+
+    fn id(self, job: &JobId) -> Self {
+        self.bytes(job.bytes())
+    }
+
+    fn job(self, job: &JobImage<'_>) -> Self {
+        encode_job(job, self.peer, self.now, self.out);
+        self
+    }
+
+    fn report(self, report: &JobReport) -> Self {
+        put_report(report, self.now, self.out);
+        self
+    }
+
+    /// Appends the statistics of a queue: its name, the number of values, and the values.
+    fn statistics(self, queue: &QueueFigures) -> Self {
+        self.name(&queue.name).numbers(&[QueueFigures::NUMBERS as u64]).numbers(&queue.numbers())
+    }
+
+    fn search(self, search: &JobSearch<'_>) -> Self {
+        self.with(search, put_search)
+    }
+
+    fn page(self, page: &Piece<'_>) -> Self {
+        self.numbers(&[page.next, page.matches, page.queues.len() as u64])
+            .each(&page.queues, Payload::statistics)
+            .numbers(&[page.jobs.len() as u64])
+            .each(&page.jobs, |to, found| to.numbers(&[found.at.0, found.size]).job(&found.job))
+    }
+}
+
+/// Appends the criteria of a job search. The flags are packed into one byte, the first in the lowest bit.
+fn put_search(search: &JobSearch<'_>, out: &mut Vec<u8>) {
+    let flags = [
+        search.queue.is_some(),
+        search.latest_first,
+        search.after.is_some(),
+        search.before.is_some(),
+        search.dead,
+    ];
+    out.push(search.states);
+    out.push(flags.iter().enumerate().map(|(bit, flag)| u8::from(*flag) << bit).sum());
+    put_number(u64::from(search.most), out);
+    put_name(&search.text, out);
+    search.queue.iter().for_each(|queue| put_name(queue, out));
+    for (time, job) in search.after.iter().chain(&search.before) {
+        put_number(*time, out);
+        out.extend_from_slice(job.bytes());
+    }
+}
+
+/// Appends one field of a queue's policy. It must have a stamp (the time and node of its last change): a row
+/// without one is local to this node, and is never sent.
+fn put_policy(row: &PolicyRow, out: &mut Vec<u8>) {
+    let (stamp, value) = (row.stamp.expect("what holds on one node only is told to nobody"), &row.value);
+    out.extend_from_slice(&stamp.clock.0.to_le_bytes());
+    out.extend_from_slice(stamp.node.bytes());
+    out.push(u8::from(value.is_some()));
+    put_name(&row.queue, out);
+    put_name(&row.field, out);
+    put_name(value.as_deref().unwrap_or_default(), out);
+}
+
+/// Appends the payload of MATCH, a message to or from a queue's coordinator. All subtypes have the same
+/// leading fields, which are zero where they are unused.
+fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
+    const NO_NODE: NodeId = NodeId::from_bytes([0; 20]);
+    let (number, jobs, flag, node) = match word {
+        Matching::Seek { jobs, in_all } => (0, jobs, in_all, NO_NODE),
+        Matching::Withdraw { jobs } => (1, jobs, false, NO_NODE),
+        Matching::Offer { jobs } => (2, jobs, false, NO_NODE),
+        Matching::Poll => (3, 0, false, NO_NODE),
+        Matching::InUse => (9, 0, false, NO_NODE),
+        Matching::Call { node, jobs, is_poll } => (4, jobs, is_poll, node),
+        Matching::Missing { node, jobs, is_poll } => (5, jobs, is_poll, node),
+        Matching::Nothing => (6, 0, false, NO_NODE),
+        Matching::AskPermits { wanted, .. } => (7, wanted, false, NO_NODE),
+        Matching::Permits { .. } => (8, 0, false, NO_NODE),
+    };
+    out.extend_from_slice(&[number, u8::from(flag)]);
+    put_number(u64::from(jobs), out);
+    put_name(queue, out);
+    out.extend_from_slice(node.bytes());
+    match word {
+        Matching::AskPermits { round, received, used, .. } => {
+            [round, received, u64::from(used)].into_iter().for_each(|number| put_number(number, out));
+        }
+        Matching::Permits { round, total } => {
+            [round, total].into_iter().for_each(|number| put_number(number, out));
+        }
+        _ => {}
+    }
+}
+
+/// Appends the payload of GROUP: a subtype byte, then its fields.
+fn put_group_message(word: &GroupWord, out: &mut Vec<u8>) {
+    let mut begin = |word: u8, numbers: &[u64]| {
+        out.push(word);
+        numbers.iter().for_each(|number| put_number(*number, out));
+    };
+    match word {
+        GroupWord::AskClock { question } => begin(0, &[*question]),
+        GroupWord::Clock { question, clock } => begin(1, &[*question, *clock]),
+        GroupWord::AskTurn(Motion { queue, group, job, place, token, in_flight, remember }) => {
+            begin(2, &[*token, *place, u64::from(*in_flight), remember.0]);
+            out.extend_from_slice(job.bytes());
+            [queue, group].into_iter().for_each(|name| put_name(name, out));
+        }
+        GroupWord::Turn(Ballot { token, clock, verdict, ahead }) => {
+            begin(3, &[*token, *clock]);
+            out.push(*verdict as u8);
+            ahead.iter().for_each(|job| out.extend_from_slice(job.bytes()));
+        }
+        GroupWord::AskAgain { token } => begin(4, &[*token]),
+    }
+}
+
+fn put_key_answer(answer: KeyAnswer, out: &mut Vec<u8>) {
+    let (word, job) = match answer {
+        KeyAnswer::Free => (0, None),
+        KeyAnswer::Used => (1, None),
+        KeyAnswer::Wait => (2, None),
+        KeyAnswer::Known(job, KeyStage::Waits) => (3, Some(job)),
+        KeyAnswer::Known(job, KeyStage::Working) => (4, Some(job)),
+        KeyAnswer::Known(job, KeyStage::Over) => (5, Some(job)),
+    };
+    out.push(word);
+    job.iter().for_each(|job| out.extend_from_slice(job.bytes()));
+}
