@@ -1,8 +1,7 @@
 //! Extras: the optional fields of a job or of its outcome, encoded as a tag-length-value list.
 //!
 //! The bus, the AOF and the engine pass the list on unchanged, including tags that this version does not
-//! know, so a job from a newer node keeps its extras on an older one. [`ROWS`] describes the tags that SHOW
-//! reports.
+//! know, so a job from a newer node keeps its extras on an older one. `extras/table.rs` declares the tags.
 //!
 //! The layout of an entry, with little-endian integers:
 //!
@@ -16,10 +15,14 @@
 //! failed for good. A job that is added to a topic fans out into one job per bound queue. A prepared job is
 //! not delivered until its producer commits it.
 
+mod table;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
 use super::JobId;
+pub use table::*;
+use table::{InDerivedJob, in_derived_job};
 
 /// Identifies a kind of extra. A number is never reused for another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,225 +69,16 @@ pub enum Audience {
     Observers,
 }
 
-/// The extras that replies show. A new row needs no change to the bus, the AOF, SHOW or GETJOB … WITHATTRS.
-pub const ROWS: &[ExtraRow] = &[
-    ExtraRow {
-        tag: ATTRIBUTES,
-        name: "attributes",
-        kind: ExtraKind::Pairs,
-        max_len: MAX_ATTRIBUTE_BYTES + 4 * MAX_ATTRIBUTES,
-        audience: Audience::Workers,
-    },
-    ExtraRow {
-        tag: LAST_ERROR,
-        name: "last-error",
-        kind: ExtraKind::Text,
-        max_len: MAX_ERROR_BYTES,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: DEAD_LETTER,
-        name: "dead-letter",
-        kind: ExtraKind::Pairs,
-        max_len: MAX_DEAD_FROM_BYTES + 200,
-        audience: Audience::Observers,
-    },
-    ExtraRow { tag: KEEP, name: "keep", kind: ExtraKind::Span, max_len: 8, audience: Audience::Observers },
-    ExtraRow { tag: ENDED, name: "ended", kind: ExtraKind::Text, max_len: 32, audience: Audience::Observers },
-    ExtraRow {
-        tag: ENDED_AT,
-        name: "ended-at",
-        kind: ExtraKind::Instant,
-        max_len: 8,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: RESULT,
-        name: "result",
-        kind: ExtraKind::Text,
-        max_len: MAX_RESULT,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: KEY,
-        name: "key",
-        kind: ExtraKind::Marked,
-        max_len: KEY_MARK_LEN + MAX_KEY,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: WINDOW,
-        name: "window",
-        kind: ExtraKind::Span,
-        max_len: 8,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: PRIORITY,
-        name: "priority",
-        kind: ExtraKind::Integer,
-        max_len: 8,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: GROUP,
-        name: "group",
-        kind: ExtraKind::Text,
-        max_len: MAX_GROUP,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: TARGETS,
-        name: "targets",
-        kind: ExtraKind::Pairs,
-        max_len: MAX_TARGETS,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: PREPARED,
-        name: "prepared",
-        kind: ExtraKind::Span,
-        max_len: 8,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: MAX_DELIVERIES,
-        name: "max-deliveries",
-        kind: ExtraKind::Integer,
-        max_len: 8,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: BACKOFF,
-        name: "backoff",
-        kind: ExtraKind::Text,
-        max_len: 64,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: PROGRESS,
-        name: "progress",
-        kind: ExtraKind::Text,
-        max_len: MAX_PROGRESS,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: RESULT_DROPPED,
-        name: "result-dropped",
-        kind: ExtraKind::Text,
-        max_len: 32,
-        audience: Audience::Observers,
-    },
-    ExtraRow {
-        tag: BARRIER,
-        name: "barrier",
-        kind: ExtraKind::Integer,
-        max_len: 8,
-        audience: Audience::Observers,
-    },
-];
-
-/// The job's priority. Jobs with higher numbers are delivered first.
-pub const PRIORITY: Tag = Tag(23);
-/// How long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
-pub(crate) const REPEATABLE: Tag = Tag(40);
-/// Only in messages: the sender's ownership record of a replica.
-pub(crate) const OWNERSHIP: Tag = Tag(41);
-/// Only in messages: a [`BodyReference`] that replaces the body.
-pub(crate) const BODY_OF: Tag = Tag(45);
-/// Only in an owner's report: a checksum of the queue's name, for a job whose ID does not determine its
-/// queue.
-pub(crate) const QUEUE_CHECKSUM: Tag = Tag(44);
-/// The name of the job's group.
-pub const GROUP: Tag = Tag(24);
 /// The maximum length of a group name, in bytes.
 pub const MAX_GROUP: usize = 1024;
-/// The job waits until all earlier jobs of its group have ended. The value is 1, in eight bytes.
-pub(crate) const BARRIER: Tag = Tag(57);
-/// The job's sequence number in its group, in eight bytes. The lowest is delivered first. Not shown by SHOW.
-pub const PLACE: Tag = Tag(25);
-/// The fencing token of a grouped job's last delivery, in eight bytes. Not shown by SHOW.
-pub const TOKEN: Tag = Tag(26);
-/// The attributes that the producer set, as name-value pairs.
-pub const ATTRIBUTES: Tag = Tag(1);
-/// How long the job's outcome is retained after the job has ended.
-pub const KEEP: Tag = Tag(4);
-/// In an outcome (the record that remains of an ended job): why the job ended.
-pub const ENDED: Tag = Tag(5);
-/// In an outcome: when the job ended.
-pub const ENDED_AT: Tag = Tag(6);
-/// In an outcome: the result that the worker reported.
-pub const RESULT: Tag = Tag(7);
-/// The job's deduplication key: its [`KeyMark`](super::KeyMark), followed by the key itself.
-pub const KEY: Tag = Tag(8);
-/// How long the key stays reserved. In a job this counts from the creation, and in an outcome from the end.
-pub const WINDOW: Tag = Tag(9);
-/// In a job that was added to a topic: the queues that each get a job, with their retry times.
-pub const TARGETS: Tag = Tag(20);
 /// The maximum length of the value of [`TARGETS`], in bytes.
 pub const MAX_TARGETS: usize = 1024 * 1024;
-/// In a prepared job that is not committed yet: the time until its transaction status check.
-pub const PREPARED: Tag = Tag(21);
-/// In an outcome: the retained job, if its queue retains bodies. Not shown by SHOW.
-pub const KEPT: Tag = Tag(22);
-/// In an outcome: the job's queue, which determines who may read the outcome.
-pub const ENDED_IN: Tag = Tag(60);
-/// In an outcome: the limit that prevented the result from being stored.
-pub(crate) const RESULT_DROPPED: Tag = Tag(61);
-/// How many leases of the job have expired, in eight bytes. SHOW omits this tag and those up to `REPLACES`.
-pub(crate) const TIMEOUTS: Tag = Tag(30);
-/// The attempts that overflowed the job's two 16-bit counters.
-pub(crate) const MORE_ATTEMPTS: Tag = Tag(46);
-/// How many deliveries ended with `NACK … NOCOUNT`, in eight bytes.
-pub(crate) const POSTPONED: Tag = Tag(48);
-/// The producer's original DELAY, in a prepared job and in a replica that was sent with a shorter remaining
-/// delay.
-pub(crate) const ORIGINAL_DELAY: Tag = Tag(31);
-/// In a dead letter: the original job's own RETRY, which a redrive restores.
-pub(crate) const ORIGINAL_RETRY: Tag = Tag(32);
-/// In a dead letter: the original job's TTL, if that was longer than its queue's.
-pub(crate) const ORIGINAL_TTL: Tag = Tag(42);
-/// In a dead letter: the original job had [`NO_FAN_OUT`].
-pub(crate) const HAD_NO_FAN_OUT: Tag = Tag(43);
-/// In a dead letter that was moved to a queue other than its original one, and is live there: the original
-/// queue.
-pub(crate) const ORIGINAL_QUEUE: Tag = Tag(33);
-/// In a job that was added to a topic: the bound queues that have their own `ttl`, with that TTL.
-pub(crate) const TARGET_TTLS: Tag = Tag(34);
-/// The job was put into a topic on purpose, and does not fan out.
-pub(crate) const NO_FAN_OUT: Tag = Tag(35);
-/// The value of [`NO_FAN_OUT`] in a dead letter that waits for capacity to fan out.
+/// The value of `NO_FAN_OUT` in a dead letter that waits for capacity to fan out.
 pub(crate) const FAN_OUT_DEFERRED: &[u8] = b"for now";
-/// In a job of a batch that is replicated separately: the first job's ID, and the number of jobs in four
-/// bytes.
-pub(crate) const BATCH_PART: Tag = Tag(50);
-/// The job was prepared, and is committed.
-pub(crate) const COMMITTED: Tag = Tag(36);
-/// In a prepared job with REPLACE: the ID of the job that its commit cancels.
-pub(crate) const REPLACES: Tag = Tag(37);
-/// The job's own `max-deliveries`, eight bytes.
-pub(crate) const MAX_DELIVERIES: Tag = Tag(38);
-/// The job's own `backoff`, in the format of QCONF GET.
-pub(crate) const BACKOFF: Tag = Tag(39);
-/// The progress that the worker last reported for the current attempt.
-pub(crate) const PROGRESS: Tag = Tag(55);
 /// The maximum length of a progress report, in bytes.
 pub(crate) const MAX_PROGRESS: usize = 1024;
-/// How often the job was delivered, in eight bytes. Recorded from the first failure under a delivery limit.
-pub(crate) const DELIVERIES: Tag = Tag(47);
-/// The job's first and latest failures, as `attempts.rs` encodes them. SHOW has them only on request.
-#[cfg(feature = "server")]
-pub(crate) const HISTORY: Tag = Tag(58);
-/// In a job that waits for disk space to be dead-lettered: the reason for dead-lettering it, in one byte.
-pub(crate) const DEAD_LETTER_PENDING: Tag = Tag(59);
 /// The maximum length of the queue name in an outcome, in bytes.
 pub const MAX_ENDED_IN: usize = 4096;
-/// In an outcome: the time of a purge that does not remove it, in eight bytes. Not shown by SHOW.
-#[cfg(feature = "server")]
-pub(crate) const SURVIVES_PURGE: Tag = Tag(65);
-/// In an AOF record or an outcome: the segment, offset and length of the spilled body, four bytes each, and
-/// the segment's key. Never sent to other nodes.
-pub(crate) const SPILLED: Tag = Tag(70);
 /// The maximum length of a deduplication key, in bytes.
 pub const MAX_KEY: usize = 1024;
 /// The length of the hash that precedes the key in [`KEY`].
@@ -296,13 +90,9 @@ pub const MAX_ATTRIBUTES: usize = 16;
 /// The maximum total length of a job's attribute names and values, in bytes.
 pub const MAX_ATTRIBUTE_BYTES: usize = 4096;
 
-/// The reason that a worker gave in the last NACK.
-pub const LAST_ERROR: Tag = Tag(2);
 /// The maximum length of [`LAST_ERROR`], in bytes. Longer reasons are truncated.
 pub const MAX_ERROR_BYTES: usize = 4096;
 
-/// The dead-letter metadata, as the pairs `from`, `reason`, `deliveries` and `added`.
-pub const DEAD_LETTER: Tag = Tag(3);
 /// The maximum name length of a queue whose jobs can be dead-lettered, in bytes.
 pub const MAX_DEAD_FROM_BYTES: usize = 32 * 1024;
 
@@ -419,32 +209,7 @@ impl<'a> Extras<'a> {
     /// Copies the extras for a job that is derived from this one. Omits those that apply only to the
     /// original, such as its key, its counters and its fan-out or transaction state.
     pub fn for_another_job(&self) -> Extras<'static> {
-        let mut list = self.to_static();
-        for tag in [
-            KEY,
-            WINDOW,
-            TARGETS,
-            PREPARED,
-            TOKEN,
-            TIMEOUTS,
-            MORE_ATTEMPTS,
-            POSTPONED,
-            DELIVERIES,
-            ORIGINAL_DELAY,
-            TARGET_TTLS,
-            NO_FAN_OUT,
-            DEAD_LETTER_PENDING,
-            COMMITTED,
-            REPLACES,
-            REPEATABLE,
-            PROGRESS,
-            BATCH_PART,
-        ] {
-            if list.get(tag).is_some() {
-                list.remove(tag);
-            }
-        }
-        list
+        Extras::collect(self.entries().filter(|(tag, _)| in_derived_job(*tag) == InDerivedJob::Inherited))
     }
 
     /// Sets the value of a tag, replacing any previous value.
