@@ -63,3 +63,23 @@ impl OwnedAdd {
         });
     }
 }
+
+/// The job that ACKJOB … THEN adds.
+#[derive(Debug)]
+pub(crate) struct OwnedThen {
+    queue: Box<[u8]>,
+    /// The job, with an empty queue name.
+    pub(crate) job: AddJob<'static>,
+    unique: Unique,
+}
+
+impl OwnedThen {
+    pub(crate) fn new(AddUnique { job, unique }: AddUnique<'_>) -> OwnedThen {
+        OwnedThen { queue: job.queue.into(), job: job.without_queue(), unique }
+    }
+
+    /// Calls `run` with the original request.
+    pub(crate) fn run(self, run: impl FnOnce(AddUnique<'_>)) {
+        run(AddUnique { job: AddJob { queue: &self.queue, ..self.job }, unique: self.unique });
+    }
+}

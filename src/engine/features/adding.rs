@@ -49,10 +49,11 @@ impl FeatureSet {
         local: &mut Local,
         replicator: &mut Replicator,
         searches: &mut Searches,
-        settled: (OnceAdded, Result<JobId, Refusal>),
+        origin: OnceAdded,
+        result: Result<JobId, Refusal>,
         out: &mut Effects,
     ) {
-        match settled {
+        match (origin, result) {
             (OnceAdded::Replayed { task }, result) => {
                 self.replays.job_was_replayed(local, replicator, searches, task, result, out)
             }
@@ -76,11 +77,7 @@ impl FeatureSet {
         out: &mut Effects,
     ) {
         for (client, request) in self.forwards.take_verified() {
-            request.run(|request| {
-                if let AddRequest::Unique(job) = request {
-                    searches.add_unique(local, replicator, client, job, out);
-                }
-            });
+            request.run(|job| searches.add_unique(local, replicator, client, job, out));
         }
     }
 }

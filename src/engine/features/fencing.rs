@@ -14,7 +14,7 @@ use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};
 use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::engine::admission::owned::OwnedAdd;
+use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::resolve::UNVERIFIED_TOKEN;
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
 use crate::engine::api::request::{Attempt, Failure};
@@ -63,7 +63,7 @@ pub(crate) struct Forwards {
     /// The pending requests. Each holds its worker's command until a holder has answered.
     rounds: Gather<Option<ForwardedCommand>>,
     /// THEN requests that are ready to continue in this step.
-    verified: Vec<(Option<ClientId>, OwnedAdd)>,
+    verified: Vec<(Option<ClientId>, OwnedThen)>,
 }
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ struct ForwardedCommand {
     id: JobId,
     command: WorkerCommand,
     /// The job that the worker adds with THEN.
-    then: Option<Box<OwnedAdd>>,
+    then: Option<Box<OwnedThen>>,
     /// A node that holds the job without owning it.
     holder: Option<NodeIndex>,
     /// Whether some node has not answered. That node may own the job, or have run the command.
@@ -84,7 +84,7 @@ impl ForwardedCommand {
         caller: Caller,
         id: JobId,
         command: WorkerCommand,
-        then: Option<Box<OwnedAdd>>,
+        then: Option<Box<OwnedThen>>,
     ) -> ForwardedCommand {
         ForwardedCommand { caller, id, command, then, holder: None, was_silent: false }
     }
@@ -146,13 +146,13 @@ impl Forwards {
                 Caller::Client(client),
                 id,
                 command,
-                Some(Box::new(OwnedAdd::unique(request))),
+                Some(Box::new(OwnedThen::new(request))),
             );
             self.forward(cx.local, worker, peers(cx.local), cx.out);
         } else if cx.has_job(&id) {
             return Some(request);
         } else {
-            commands.block(cx, id, client, Act::Then(Box::new(OwnedAdd::unique(request))));
+            commands.block(cx, id, client, Act::Then(Box::new(OwnedThen::new(request))));
         }
         None
     }
@@ -179,7 +179,7 @@ impl Forwards {
     }
 
     /// Takes the THEN requests that may continue, each with its client if that is still connected.
-    pub(super) fn take_verified(&mut self) -> Vec<(Option<ClientId>, OwnedAdd)> {
+    pub(super) fn take_verified(&mut self) -> Vec<(Option<ClientId>, OwnedThen)> {
         std::mem::take(&mut self.verified)
     }
 
@@ -236,9 +236,9 @@ impl Forwards {
             (Some(mut then), reply) => {
                 // A request that keeps its token succeeds only as the repetition of one that has succeeded.
                 if reply.is_some() {
-                    then.job_mut().extras.remove(TOKEN);
+                    then.job.extras.remove(TOKEN);
                 } else if worker.was_silent && local.store.jobs.find(&worker.id).is_none() {
-                    then.job_mut().extras.set(TOKEN, &UNVERIFIED_TOKEN.to_le_bytes());
+                    then.job.extras.set(TOKEN, &UNVERIFIED_TOKEN.to_le_bytes());
                 }
                 self.verified.push((local.rt.blocked.remove(client).map(|_| client), *then));
             }

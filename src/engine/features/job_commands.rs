@@ -11,10 +11,9 @@ use std::collections::BTreeMap;
 
 use super::fencing::{self, WorkerCommand};
 use super::{FeatureSet, commits, replacing, retry, worker};
-use crate::engine::admission::owned::OwnedAdd;
+use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::request::fenced::FencedAct;
-use crate::engine::api::request::nested::AddRequest;
 use crate::engine::api::request::{Attempt, Failure, WorkerRequest};
 use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
@@ -31,7 +30,7 @@ pub(super) enum Act {
     Commit,
     Worker(WorkerCommand),
     /// ACKJOB … TOKEN … THEN.
-    Then(Box<OwnedAdd>),
+    Then(Box<OwnedThen>),
 }
 
 /// The recipient of a command's result.
@@ -202,11 +201,7 @@ impl JobCommands {
             Act::Worker(command) => Some(command.run(cx, id)),
             Act::Then(request) => {
                 let client = client.filter(|client| cx.local.rt.blocked.remove(*client).is_some());
-                request.run(|request| {
-                    if let AddRequest::Unique(job) = request {
-                        cx.searches.add_unique(cx.local, cx.replicator, client, job, cx.out);
-                    }
-                });
+                request.run(|job| cx.searches.add_unique(cx.local, cx.replicator, client, job, cx.out));
                 None
             }
         };

@@ -122,7 +122,7 @@ impl Engine {
                 searches.on_replication_timeout(local, replicator, key, job, out)
             }
             Event::UniqueJobSettled { origin, result } => {
-                features.unique_job_settled(local, replicator, searches, (origin, result), out)
+                features.unique_job_settled(local, replicator, searches, origin, result, out)
             }
             Event::Offered(queue) => delivery.match_supply_and_demand(local, queue, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),

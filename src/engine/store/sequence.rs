@@ -2,7 +2,7 @@
 //!
 //! The jobs of a group are delivered in the order of their sequence numbers, which they carry in the extra (optional
 //! field) `PLACE`. A group's last delivery is stored in the table of *outcomes*, the expiring records of ended jobs,
-//! under the ID from `group_record_id`.
+//! under a [`GroupRecordId`].
 
 use std::collections::BTreeSet;
 
@@ -44,8 +44,8 @@ impl JobTable {
 
 impl Outcomes {
     /// Reads a group's last delivery from its record. All fields are zero if there is none.
-    pub(crate) fn last_turn(&self, outcome: &JobId) -> LastTurn {
-        self.get(outcome).map_or(LastTurn::default(), |outcome| {
+    pub(crate) fn last_turn(&self, group: GroupRecordId) -> LastTurn {
+        self.get(&group.0).map_or(LastTurn::default(), |outcome| {
             let number = |tag| outcome.extras.number(tag).unwrap_or(0);
             LastTurn { sequence_number: number(PLACE), token: number(TOKEN), until: outcome.until }
         })
@@ -105,7 +105,17 @@ pub(crate) struct LastTurn {
     pub(crate) until: UnixMillis,
 }
 
-/// Returns the ID under which a group's state is stored as an outcome. No job with a key uses this number.
-pub(crate) fn group_record_id(queue: &[u8], group: &[u8]) -> JobId {
-    JobId::with_key(queue, group, u64::MAX, true)
+/// The key under which a group's state is stored among the outcomes. It has the form of a job ID, but names no job.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupRecordId(JobId);
+
+impl GroupRecordId {
+    pub(crate) fn new(queue: &[u8], group: &[u8]) -> GroupRecordId {
+        // No job with a key uses the number `u64::MAX`.
+        GroupRecordId(JobId::with_key(queue, group, u64::MAX, true))
+    }
+
+    pub(crate) fn outcome_id(self) -> JobId {
+        self.0
+    }
 }

@@ -122,9 +122,18 @@ pub(crate) struct Tenants {
     /// What each job's tenants were charged for its record. The same amount is refunded, even if the job's extras have
     /// changed.
     charges: SlotMap<u32>,
-    /// Jobs whose queue ID is below this need no tenant accounting: all queues if there is no tenant, and none
-    /// otherwise. Callers must check whether a job has a queue anyway, so one comparison answers both questions.
-    unwatched_below: u32,
+    unwatched: Unwatched,
+}
+
+/// The queues that need no tenant accounting, as the first ID that is not among them. Callers must check whether a job
+/// has a queue anyway, so one comparison answers both questions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+enum Unwatched {
+    /// There are tenants.
+    None = 0,
+    /// There is no tenant.
+    All = QueueId::NONE.0,
 }
 
 impl Default for Tenants {
@@ -133,7 +142,7 @@ impl Default for Tenants {
             by_name: BTreeMap::new(),
             uncounted: BTreeSet::new(),
             charges: SlotMap::default(),
-            unwatched_below: QueueId::NONE.0,
+            unwatched: Unwatched::All,
         }
     }
 }
@@ -142,13 +151,13 @@ impl Tenants {
     /// Whether `queue` is a real queue that certainly belongs to no tenant.
     #[inline]
     pub(super) fn ignore(&self, queue: QueueId) -> bool {
-        queue.0 < self.unwatched_below
+        queue.0 < self.unwatched as u32
     }
 
     /// Whether there is any tenant.
     #[inline]
     pub(crate) fn exist(&self) -> bool {
-        self.unwatched_below == 0
+        self.unwatched == Unwatched::None
     }
 
     pub(super) fn are_counting(&self) -> bool {
@@ -389,7 +398,7 @@ impl Store {
                 tenants.charges = SlotMap::default();
             }
         }
-        tenants.unwatched_below = if tenants.by_name.is_empty() { QueueId::NONE.0 } else { 0 };
+        tenants.unwatched = if tenants.by_name.is_empty() { Unwatched::All } else { Unwatched::None };
         self.continue_tenant_scan();
     }
 

@@ -18,6 +18,32 @@ const MAX_MARGIN: u64 = 64 << 20;
 /// The maximum size of the ballast: space that is preallocated in case another program fills the disk.
 const MAX_BALLAST: u64 = 4 << 20;
 
+/// A fraction of a size, given by its divisor.
+#[derive(Clone, Copy)]
+struct Share(u64);
+
+impl Share {
+    const fn of(self, bytes: u64) -> u64 {
+        bytes / self.0
+    }
+}
+
+/// Of the base: the allowance for errors in its estimated size.
+const ESTIMATE_ERROR: Share = Share(8);
+/// Of the base: the space for successors, such as dead letters, which must be created for another job to end.
+const SUCCESSORS: Share = Share(2);
+/// Of the base: the dead records that justify a rewrite at `Tight`, so that it writes at most twice what it frees.
+const DEAD_WHEN_TIGHT: Share = Share(2);
+/// Of the base and of the margin: the dead records that justify a rewrite at `Low`. Both are less than their parts in
+/// the log's allowance, so the rewrite begins before that is used up.
+const DEAD_WHEN_LOW: (Share, Share) = (Share(16), Share(4));
+/// Of the margin: what workers may use. The rest stays for what is logged between two measurements.
+const FOR_WORKERS: Share = Share(2);
+/// Of the margin: the extra space that it takes to leave `Low`, so that the level does not flap.
+const HYSTERESIS: Share = Share(4);
+/// Of the space above the reserve: what may be logged unmeasured. Each logged byte can add more than one to the reserve.
+const UNMEASURED: Share = Share(8);
+
 /// How much of the disk is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Level {
@@ -52,9 +78,9 @@ impl Usage {
         self.margin().min(MAX_BALLAST)
     }
 
-    /// Returns the part of the reserve that the log may use. The eighth of the base covers errors in its estimate.
+    /// Returns the part of the reserve that the log may use.
     fn log_allowance(&self) -> u64 {
-        self.jobs.to_drain.saturating_add(self.jobs.base / 8 + self.margin())
+        self.jobs.to_drain.saturating_add(ESTIMATE_ERROR.of(self.jobs.base) + self.margin())
     }
 
     /// Returns how much must be free for new jobs to be accepted.
@@ -66,18 +92,17 @@ impl Usage {
     /// Returns what workers may log apart from the ends of jobs. It leaves space for those ends, for a base, and for
     /// half of the margin.
     pub(super) fn budget(&self, level: Level) -> DiskBudget {
-        let needed = self.log_allowance().saturating_add(self.jobs.base) - self.margin() / 2;
+        let needed = self.log_allowance().saturating_add(self.jobs.base) - FOR_WORKERS.of(self.margin());
         DiskBudget {
             is_low: level == Level::Low,
             left: self.disk.free.saturating_sub(needed),
-            // Successors, such as dead letters, are jobs that must be created for another job to end.
-            for_successors: self.jobs.base / 2,
+            for_successors: SUCCESSORS.of(self.jobs.base),
         }
     }
 
-    /// Classifies the free space. Leaving `Low` takes some extra space, so that the level does not flap.
+    /// Classifies the free space.
     pub(super) fn level(&self, before: Level) -> Level {
-        let hysteresis = if before == Level::Low { self.margin() / 4 } else { 0 };
+        let hysteresis = if before == Level::Low { HYSTERESIS.of(self.margin()) } else { 0 };
         match self.disk.free {
             free if free < self.reserve().saturating_add(hysteresis) => Level::Low,
             free if free < self.reserve().saturating_mul(2) => Level::Tight,
@@ -85,14 +110,13 @@ impl Usage {
         }
     }
 
-    /// Whether a rewrite frees enough to be worth its writes. At `Low`, this becomes true before the log has used up
-    /// its allowance.
+    /// Whether a rewrite frees enough to be worth its writes.
     pub(super) fn is_rewrite_useful(&self, level: Level) -> bool {
         let dead = self.files.saturating_sub(self.jobs.base);
         match level {
             Level::Ample => false,
-            Level::Tight => dead >= self.log_allowance().max(self.jobs.base / 2),
-            Level::Low => dead >= self.jobs.base / 16 + self.margin() / 4,
+            Level::Tight => dead >= self.log_allowance().max(DEAD_WHEN_TIGHT.of(self.jobs.base)),
+            Level::Low => dead >= DEAD_WHEN_LOW.0.of(self.jobs.base) + DEAD_WHEN_LOW.1.of(self.margin()),
         }
     }
 
@@ -106,9 +130,9 @@ impl Usage {
         self.disk.free.saturating_sub(self.jobs.base + self.margin()) / 2
     }
 
-    /// How much may be logged before the next measurement. Each logged byte can add more than one to the reserve.
+    /// How much may be logged before the next measurement.
     pub(super) fn unmeasured_bytes(&self) -> u64 {
-        (self.disk.free.saturating_sub(self.reserve()) / 8).max(self.margin() / 8)
+        UNMEASURED.of(self.disk.free.saturating_sub(self.reserve()).max(self.margin()))
     }
 }
 

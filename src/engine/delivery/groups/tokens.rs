@@ -7,7 +7,7 @@
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::sequence::group_record_id;
+use crate::engine::store::sequence::GroupRecordId;
 use crate::types::attempts::{self, FailureCause};
 use crate::types::extras::{GROUP, HISTORY, PLACE, TOKEN};
 use crate::types::ownership::Stage;
@@ -47,7 +47,7 @@ pub(super) fn last_token_of(store: &Store, index: JobIndex) -> u64 {
     let has_group_record = policy.group_order == GroupOrder::Strict && policy.group_in_flight == 1;
     let Some(group) = extras.get(GROUP).filter(|_| has_group_record) else { return job_token };
     // The token in the job does not survive a restart, but the one in the group's record (`voter.rs`) does.
-    let last = store.outcomes.last_turn(&group_record_id(store.queues.name(job.queue), group));
+    let last = store.outcomes.last_turn(GroupRecordId::new(store.queues.name(job.queue), group));
     // The record's token counts only if the record is about this job. `PLACE` is the job's sequence number.
     if extras.number(PLACE) == Some(last.sequence_number) { job_token.max(last.token) } else { job_token }
 }

@@ -23,7 +23,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job_table::groups::{GroupId, Member};
 use crate::engine::store::queue::groups::Stage;
-use crate::engine::store::sequence::{LastTurn, group_record_id};
+use crate::engine::store::sequence::{GroupRecordId, LastTurn};
 use crate::types::extras::{PLACE, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -161,7 +161,7 @@ fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, line
     if let Some(queue) = store.queues.queue(position.group.queue)
         && let Some(head) = line.head(queue, position.group)
         && head.member >= position
-        && matches!(head.stage, Stage::Asked(_) | Stage::Granted(..))
+        && matches!(head.stage, Stage::Asked(_) | Stage::Granted { .. })
         && (store.jobs[head.member.job].id != motion.job
             || last_token_of(store, head.member.job) < motion.token)
     {
@@ -208,8 +208,8 @@ pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
 fn try_to_agree(store: &mut Store, motion: &Motion) -> Verdict {
     let index = store.jobs.find(&motion.job);
     // Only the motions of a strict queue ask to be remembered.
-    let record_id = (motion.remember > Millis(0)).then(|| group_record_id(&motion.queue, &motion.group));
-    let last = record_id.map_or(LastTurn::default(), |id| store.outcomes.last_turn(&id));
+    let record_id = (motion.remember > Millis(0)).then(|| GroupRecordId::new(&motion.queue, &motion.group));
+    let last = record_id.map_or(LastTurn::default(), |id| store.outcomes.last_turn(id));
     let job_token = index.and_then(|index| store.jobs.extras_at(index).number(TOKEN));
     let agreed =
         Agreed { token: last.token.max(job_token.unwrap_or(0)), sequence_number: last.sequence_number };
@@ -222,7 +222,7 @@ fn try_to_agree(store: &mut Store, motion: &Motion) -> Verdict {
     if let Some(index) = index {
         store.jobs.set_extra(index, TOKEN, &motion.token.to_le_bytes());
     }
-    if let Some(id) = record_id {
+    if let Some(id) = record_id.map(GroupRecordId::outcome_id) {
         let mut extras = Extras::NONE;
         extras.set(PLACE, &last.sequence_number.max(motion.place).to_le_bytes());
         extras.set(TOKEN, &motion.token.to_le_bytes());

@@ -102,7 +102,7 @@ impl Delivery {
         if !candidate.needs_vote(|| !local.nodes.is_alone() || voter::is_overtaken_here(&local.store, index))
         {
             local.store.jobs.set_extra(index, TOKEN, &token.to_le_bytes());
-            return set_stage(&mut local.store, index, Stage::Granted(token, UnixMillis::NEVER));
+            return set_stage(&mut local.store, index, Stage::Granted { token, until: UnixMillis::NEVER });
         }
         let motion = Motion {
             queue: local.store.queues.name(job.queue).into(),
@@ -212,9 +212,11 @@ impl Delivery {
             has_long_retention: vote.attempt.has_long_retention,
         };
         match rules::decide(tally) {
-            Decision::Grant => set_stage(&mut local.store, job, Stage::Granted(token, UnixMillis::NEVER)),
+            Decision::Grant => {
+                set_stage(&mut local.store, job, Stage::Granted { token, until: UnixMillis::NEVER })
+            }
             Decision::GrantUntilExpiry => {
-                set_stage(&mut local.store, job, Stage::Granted(token, expires_at));
+                set_stage(&mut local.store, job, Stage::Granted { token, until: expires_at });
                 self.keep_vote(local, token, vote, expires_at);
             }
             Decision::Refuse => {
@@ -234,7 +236,7 @@ impl Delivery {
             let Some((vote, head)) = self.take_vote(&mut local.store, token) else { continue };
             match head.stage {
                 Stage::Asked(_) => self.try_to_conclude(local, token, vote, head, out),
-                Stage::Granted(..) if vote.attempt.renewals < MAX_RENEWALS => {
+                Stage::Granted { .. } if vote.attempt.renewals < MAX_RENEWALS => {
                     let attempt = new_attempt(local, vote.attempt.renewals + 1);
                     self.begin_vote(local, head.member.job, attempt, out);
                 }
@@ -255,7 +257,9 @@ impl Delivery {
         let vote = self.grouping.votes.remove(token)?;
         let head = as_head(store, store.jobs.find(&vote.job)?)?;
         let is_current = match head.stage {
-            Stage::Asked(current) | Stage::Refused(current) | Stage::Granted(current, _) => current == token,
+            Stage::Asked(current) | Stage::Refused(current) | Stage::Granted { token: current, .. } => {
+                current == token
+            }
             Stage::Behind | Stage::Ready => false,
         };
         is_current.then_some((vote, head))
@@ -308,7 +312,7 @@ pub(super) fn set_stage(store: &mut Store, job: JobIndex, stage: Stage) {
     debug_assert_ne!(stage, Stage::Behind, "only the queue decides that local jobs come first");
     let head = as_head(store, job).expect("callers have found the job as a head");
     let queue_id = head.member.group.queue;
-    if let Stage::Granted(..) = stage {
+    if let Stage::Granted { .. } = stage {
         store.jobs.groups_mut().begin(head.member);
     }
     store.queues.open(queue_id, store.now).set_stage(head, stage, &store.jobs);

@@ -35,8 +35,8 @@ pub(crate) enum Stage {
     Asked(u64),
     /// Unfinished jobs on other nodes come first.
     Refused(u64),
-    /// The vote has succeeded. The next worker gets the job if it asks before this time.
-    Granted(u64, UnixMillis),
+    /// The vote has succeeded. The next worker gets the job with this token if it asks before `until`.
+    Granted { token: u64, until: UnixMillis },
 }
 
 /// The first waiting job of a group.
@@ -108,7 +108,7 @@ impl Stages {
             Stage::Behind | Stage::Refused(_) => {}
             Stage::Ready => _ = self.ready.insert((head.turn, head.member.job)),
             Stage::Asked(_) => self.asked += 1,
-            Stage::Granted(_, until) => _ = self.granted.insert((head.turn, head.member.job), until),
+            Stage::Granted { until, .. } => _ = self.granted.insert((head.turn, head.member.job), until),
         }
     }
 
@@ -118,7 +118,7 @@ impl Stages {
             Stage::Behind | Stage::Refused(_) => {}
             Stage::Ready => _ = self.ready.remove(&(head.turn, head.member.job)),
             Stage::Asked(_) => self.asked -= 1,
-            Stage::Granted(..) => _ = self.granted.remove(&(head.turn, head.member.job)),
+            Stage::Granted { .. } => _ = self.granted.remove(&(head.turn, head.member.job)),
         }
     }
 

@@ -11,8 +11,8 @@ use super::owner::{Owner, body_of_job, body_of_outcome};
 use crate::aof::{BodySource, NewSegment, segment_key};
 use crate::engine::api::spill::SpillLimits;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::Store;
-use crate::types::{Ctime, JobId, SpilledBody};
+use crate::engine::store::{Job, Store};
+use crate::types::{Ctime, JobId, SpilledBody, UnixMillis};
 
 /// The maximum number of bodies in a segment, which bounds the time to build one.
 const MAX_BODIES: u64 = 8192;
@@ -72,13 +72,32 @@ fn is_resident(source: BodySource<'_>, limits: &SpillLimits) -> bool {
 
 /// Identifies a body that several owners share: its address in memory, or its location on disk. No behaviour depends on
 /// the value of an address.
-type Identity = Result<usize, SpilledBody>;
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Identity {
+    InMemory { address: usize },
+    OnDisk(SpilledBody),
+}
+
+/// The position of a body in a segment. Workers take the jobs of a queue by age, and so read a segment sequentially.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ReadOrder {
+    Job { queue: u32, created: Ctime },
+    Outcome { until: UnixMillis },
+}
+
+impl ReadOrder {
+    fn of(job: &Job) -> ReadOrder {
+        ReadOrder::Job { queue: job.queue.0, created: job.ctime }
+    }
+}
 
 fn identity(source: BodySource<'_>) -> Option<Identity> {
     match source {
         BodySource::Bytes(_) => None,
-        BodySource::Shared(bytes) => Some(Ok(std::sync::Arc::as_ptr(bytes).addr())),
-        BodySource::Spilled(at) => Some(Err(at)),
+        BodySource::Shared(bytes) => {
+            Some(Identity::InMemory { address: std::sync::Arc::as_ptr(bytes).addr() })
+        }
+        BodySource::Spilled(at) => Some(Identity::OnDisk(at)),
     }
 }
 
@@ -100,8 +119,8 @@ pub(super) struct Collector {
     /// The segments to compact. If empty, the search looks for bodies in memory.
     sparse: BTreeSet<u32>,
     stage: Stage,
-    /// The owners found, with queue and creation time as the sort key, so that workers read a segment sequentially.
-    found: Vec<((u32, Ctime), Owner)>,
+    /// The owners found, with their sort keys.
+    found: Vec<(ReadOrder, Owner)>,
     weight: u64,
     /// The found bodies of derived jobs. Other jobs may share them, and a body's memory is freed only when all its
     /// owners have spilled. A derived job is one that the server has made from another, for example by a topic's
@@ -144,7 +163,7 @@ impl Collector {
     fn offer(
         &mut self,
         owner: Owner,
-        order: (u32, Ctime),
+        order: ReadOrder,
         source: Option<BodySource<'_>>,
         search: &mut Search<'_>,
     ) -> bool {
@@ -186,7 +205,7 @@ impl Collector {
             let is_found =
                 body_of_job(job).and_then(identity).is_some_and(|body| self.shared.contains(&body));
             if is_found && search.taken.insert(Owner::Job(slot)) {
-                self.found.push(((job.queue.0, job.ctime), Owner::Job(slot)));
+                self.found.push((ReadOrder::of(job), Owner::Job(slot)));
             }
             true
         });
@@ -211,8 +230,7 @@ impl Collector {
             let mut has_space = true;
             cursor =
                 jobs.scan(cursor, (RANGE_SLOTS - cursor % RANGE_SLOTS) as usize, |JobIndex(slot), job| {
-                    has_space =
-                        self.offer(Owner::Job(slot), (job.queue.0, job.ctime), body_of_job(job), search);
+                    has_space = self.offer(Owner::Job(slot), ReadOrder::of(job), body_of_job(job), search);
                     has_space
                 });
             // The scan has reached the end of the table.
@@ -232,8 +250,7 @@ impl Collector {
             if (seen >= BATCH_OUTCOMES || !has_space) && place > from {
                 return Stage::AllOutcomes(place);
             }
-            // In place of a queue ID, `u32::MAX` sorts outcomes after all jobs.
-            let order = (u32::MAX, Ctime::at(outcome.until));
+            let order = ReadOrder::Outcome { until: outcome.until };
             has_space = self.offer(Owner::Outcome(id), order, body_of_outcome(&outcome.extras), search);
         }
         Stage::Idle
@@ -243,7 +260,7 @@ impl Collector {
         for _ in 0..BATCH_OUTCOMES {
             let Some(id) = ids.pop() else { return Stage::Idle };
             let Some(outcome) = search.store.outcomes.get(&id) else { continue };
-            let order = (u32::MAX, Ctime::at(outcome.until));
+            let order = ReadOrder::Outcome { until: outcome.until };
             if !self.offer(Owner::Outcome(id), order, body_of_outcome(&outcome.extras), search) {
                 break;
             }
