@@ -43,7 +43,6 @@ impl Version {
         self.term.cmp(&other.term).then(owners).then(self.step.cmp(&other.step))
     }
 
-    /// Whether a node that adopts this record must bid before it owns the job. It may have consented to a bid in `own_term`.
     /// Whether the job is contested at node `me` after it adopts this record, so that it must bid before it
     /// owns the job.
     ///

@@ -38,7 +38,6 @@ impl Owners {
         self.current.contains_key(node)
     }
 
-    /// Whether the process owns its ID, or owned it earlier and is entitled to get it back.
     /// Whether the process owns its ID, or owned it earlier and is entitled to get it back. Only a unique
     /// sender can have that right: one with an instance ID, which tells it from other processes at its
     /// address.

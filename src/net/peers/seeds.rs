@@ -15,7 +15,6 @@ use crate::types::{Millis, UnixMillis};
 /// The initial and the maximum delay between lookups while this node is searching for other nodes.
 const FIRST_DELAY: Millis = Millis(1_000);
 const MAX_DELAY: Millis = Millis(30_000);
-/// How often to check whether nodes are missing.
 /// How often a node that misses no members checks whether it has to search again.
 const JOINED_DELAY: Millis = Millis(5_000);
 /// The maximum number of addresses used per host name.

@@ -61,7 +61,6 @@ impl Server {
         }
     }
 
-    /// Runs the requests in `buffer` one after the other.
     /// Runs the requests in `buffer` one after the other. The result says up to where the buffer was
     /// consumed.
     fn run_requests(

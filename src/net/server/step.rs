@@ -238,7 +238,6 @@ impl Server {
         self.flush_dirty();
     }
 
-    /// Reports written segments to the engine, and lets it build new ones.
     /// Reports written segments to the engine, and lets it build new ones. A `result` of `None` tells the
     /// engine that the segment cannot be used.
     pub(super) fn write_segments(&mut self) {

@@ -33,7 +33,6 @@ impl Hold {
     /// Nothing to wait for.
     pub const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
 
-    /// What waits for this change to the node table.
     /// Returns the hold that waits for this change to the node table.
     pub(super) fn of_table(change: u64) -> Hold {
         Hold { table: change, ..Hold::NONE }

@@ -52,7 +52,6 @@ pub(super) struct Update {
 pub(super) enum Replacement {
     /// The lines about nodes.
     Nodes(String),
-    /// Everything but the last `kept` bytes.
     /// The whole table. Only the last `kept` bytes of the file remain, which are changes that `rows` may
     /// lack.
     Table { nodes: String, rows: String, kept: u64 },

@@ -59,7 +59,6 @@ pub(super) struct NodesSaver {
     /// Why the file could not be written, and when that is tried again.
     failure: Option<(String, UnixMillis)>,
     watchdog: Watchdog,
-    /// The value of `Stored::replacements` when the rows were last written.
     /// The value of `Stored::replacements` when the rows were last written. The engine advances that counter
     /// when the rows must be rewritten in full.
     replacements: u64,

@@ -31,7 +31,6 @@ impl State {
     }
 }
 
-/// Logs where the server can be reached, and tells the service manager that it is ready.
 /// Logs where the server can be reached, and tells the service manager that it is ready. `has_open_user` says
 /// that the default user has no password of its own.
 pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {

@@ -19,7 +19,6 @@ pub(super) const SUPPORTED_KEYS: &str = "use ECDSA P-256 or P-384, Ed25519, or R
 
 /// The chain of `tls-cert-file`.
 pub(super) struct Chain {
-    /// The node's certificate and its issuer. Those above may be expired cross-signatures that clients skip.
     /// The node's certificate and its issuer. Later certificates of the chain are ignored: they may be
     /// expired cross-signatures that clients skip.
     certificates: Vec<CertificateInner<Raw>>,

@@ -171,7 +171,6 @@ impl Storage {
         self.aof.file.as_ref()?.submit_by
     }
 
-    /// Whether output with this hold may be sent.
     /// Whether output with this hold may be sent. A change to the node table is settled once it is saved, or
     /// once the failure to save it has been reported.
     pub(in crate::net) fn allows(&self, hold: Hold) -> bool {

@@ -37,7 +37,6 @@ pub(crate) struct Load {
     names: Names,
     /// Whether the first slice has run, which reports the existing segments to the engine.
     has_begun: bool,
-    /// Whether an emptied segment has lost bodies of jobs that may not have ended.
     /// Whether a segment was found empty without the marker that says that its jobs had ended.
     has_lost_bodies: bool,
     /// Declared before `lock`, so that it is dropped first.

@@ -75,10 +75,8 @@ pub(in crate::net) struct OpenFile {
     policy: SyncPolicy,
     /// The last position that was passed to the writer thread.
     submitted: Seq,
-    /// When the later records must be passed to it.
     /// When the records after `submitted` must be passed to the writer thread.
     submit_by: Option<UnixMillis>,
-    /// The position up to which a sync is needed, whatever the policy.
     /// The position up to which a sync is needed, whatever the policy. 0 if none is.
     sync_wanted: Seq,
     /// The position up to which a sync was requested so that segments can be deleted.

@@ -24,7 +24,6 @@ impl Aof {
 }
 
 impl OpenFile {
-    /// Whether the files will release every reference that the engine has released. If not, the next base will.
     /// Whether a segment that the engine no longer uses is also unused according to the AOF's records, so
     /// that it can be deleted. If not, that holds again after the next rewrite.
     pub(in crate::net::storage) fn has_all_releases(&self) -> bool {
