@@ -1,6 +1,6 @@
 //! Formats the lines of CLIENT LIST, and parses and applies the filters of CLIENT KILL.
 //!
-//! RC1 is Disque 1.0-rc1, the original server, whose replies clients may still expect.
+//! Clients may still expect RC1's replies.
 
 use std::fmt;
 use std::io::Write;

@@ -1,5 +1,4 @@
-//! Reads and writes the append-only file of Disque 1.0-rc1 (RC1), which consists of LOADJOB and DELJOB
-//! commands in the client protocol.
+//! Reads and writes the append-only file of RC1, which consists of LOADJOB and DELJOB commands in the client protocol.
 //!
 //! The format has no checksums, and a job body may contain bytes that look like a record. The reader
 //! therefore never resumes after malformed bytes. If anything that looks like a record follows them, the file

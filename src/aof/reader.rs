@@ -8,8 +8,8 @@
 //! the file system, or a stale block. Damage in the middle of a file therefore loses only the damaged
 //! records. The exception is a group that was never synced, which is dropped entirely (`group.rs`).
 //!
-//! A file of Disque 1.0-rc1 (RC1) is recognised by its first byte. It has no checksums, and bodies may
-//! contain anything, so nothing after a malformed record can be trusted (`rc1.rs`).
+//! A file of RC1 is recognised by its first byte. It has no checksums, and bodies may contain anything, so nothing
+//! after a malformed record can be trusted (`rc1.rs`).
 
 use std::fmt;
 use std::io;

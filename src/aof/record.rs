@@ -7,9 +7,8 @@
 //! Except for `Forgotten` and `Flushed`, records describe a state instead of a change. Replaying part of the
 //! history on top of a later state therefore ends in that later state. The rewrite relies on this.
 //!
-//! A job's *holders* are the nodes that may have a replica of it. Its *extras* are its optional, tagged
-//! fields. A *retained* job has ended, but is kept with its body. A *spilled* body is on disk instead of in
-//! memory. A *base* is the snapshot that a rewrite produces.
+//! A job's *extras* are its optional, tagged fields. A *retained* job has ended, but is kept with its body. A *spilled*
+//! body is on disk instead of in memory. A *base* is the snapshot that a rewrite produces.
 //!
 //! `Job`, kind 1:
 //!

@@ -1,7 +1,7 @@
 //! Decodes a bus frame into its header and messages. The input is untrusted: any bytes yield messages or an
 //! error, never a panic.
 //!
-//! This file decodes the single-message frames of Disque 1.0-rc1 (RC1), and passes batch frames to `batch/`.
+//! This file decodes the single-message frames of RC1, and passes batch frames to `batch/`.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Encodes each message as a frame of its own, exactly as a Disque 1.0-rc1 (RC1) node would, and avoids
-//! values that RC1 mishandles. `batch/` has the compact encoding for newer peers.
+//! Encodes each message as a frame of its own, exactly as an RC1 node would, and avoids values that RC1 mishandles.
+//! `batch/` has the compact encoding for newer peers.
 //!
 //! This format loses some information: fractions of seconds are rounded up, durations that would overflow in
 //! RC1 are clamped, and the totals of QUEUED and the digest of SETACK are omitted.

@@ -1,7 +1,6 @@
 //! The errors in frames that a peer sends on the cluster bus, and which of them close the link.
 //!
-//! RC1 is Disque 1.0-rc1, the original server. A *batch* is a frame with several messages, and *extras* are a
-//! job's optional fields.
+//! A *batch* is a frame with several messages, and *extras* are a job's optional fields.
 
 use std::fmt;
 

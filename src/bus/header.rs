@@ -1,5 +1,5 @@
-//! The header of a bus frame, and the feature bits with which a node announces what it supports beyond the
-//! protocol of Disque 1.0-rc1 (RC1).
+//! The header of a bus frame, and the feature bits with which a node announces what it supports beyond the protocol of
+//! RC1.
 //!
 //! The header is the first 144 bytes of every frame. Integers are big-endian.
 //!

@@ -3,8 +3,7 @@
 //! `message/table.rs` declares [`Message`] itself. The engine decides what a message means for a job or for
 //! membership.
 //!
-//! A job's *holders* are the nodes that store a replica of it. An engine *step* is the handling of one input,
-//! such as a command or a message. RC1 is Disque 1.0-rc1, this server's predecessor.
+//! An engine *step* is the handling of one input, such as a command or a message.
 
 mod bodies;
 mod generate;

@@ -1,8 +1,7 @@
 //! The node table as text: the file `nodes.conf` and the reply of CLUSTER NODES.
 //!
-//! Each node has one line: ID, address, flags, time of the unanswered ping, time of the last pong and link
-//! state. Data for which Disque 1.0-rc1 (RC1) has no field goes into lines of the form `vars NAME VALUE`,
-//! which RC1 skips:
+//! Each node has one line: ID, address, flags, time of the unanswered ping, time of the last pong and link state. Data
+//! for which RC1 has no field goes into lines of the form `vars NAME VALUE`, which RC1 skips:
 //!
 //! | name        | value                  | meaning                                                    |
 //! |-------------|------------------------|------------------------------------------------------------|

@@ -1,5 +1,5 @@
-//! Unit tests of individual rules of the bus codec. The integration tests check recorded frames, and the
-//! properties that hold for all messages. RC1 is Disque 1.0-rc1.
+//! Unit tests of individual rules of the bus codec. The integration tests check recorded frames, and the properties
+//! that hold for all messages.
 //!
 //! The tests patch frames at fixed offsets. `header.rs` has those of the header (0 to 143). In a notice, the
 //! job ID is followed by one number, at offset 184. A gossip entry has 104 bytes, with the address at 48 and

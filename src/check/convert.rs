@@ -1,5 +1,5 @@
-//! The conversions of `disque-check-aof`: to and from the format of Disque 1.0-rc1 (RC1), and from files with
-//! segments to files without (`--inline`).
+//! The conversions of `disque-check-aof`: to and from the format of RC1, and from files with segments to files without
+//! (`--inline`).
 //!
 //! The output has the jobs that a restart would load. The input is read twice: first for the final state of
 //! each job, then for the jobs themselves. Memory use is therefore a few hundred bytes per job, whatever the

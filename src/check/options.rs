@@ -1,5 +1,5 @@
-//! Parses the command line of `disque-check-aof`. The usage `[--fix] <file>` and its error messages match the
-//! program of Disque 1.0-rc1 (RC1).
+//! Parses the command line of `disque-check-aof`. The usage `[--fix] <file>` and its error messages match the program
+//! of RC1.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -1,5 +1,5 @@
-//! Verifies and repairs an append-only file of Disque 1.0-rc1 (RC1) as RC1's own `disque-check-aof` does: it
-//! checks only that the file consists of RESP arrays of bulk strings.
+//! Verifies and repairs an append-only file of RC1 as RC1's own `disque-check-aof` does: it checks only that the file
+//! consists of RESP arrays of bulk strings.
 //!
 //! If that framing is valid, the contents of the records are checked too, which RC1 leaves to the server.
 

@@ -1,4 +1,4 @@
-//! CONFIG GET and CONFIG SET. RC1 is Disque 1.0-rc1, whose behaviour they keep.
+//! CONFIG GET and CONFIG SET. They keep RC1's behaviour.
 
 use super::error::SetError;
 use super::{Change, Configuration, Setting};

@@ -1,7 +1,7 @@
 //! The types of parameters that are more than a number: addresses, paths, passwords, choices.
 //!
-//! Each implements `Value`: `parse` reads the words after the parameter's name, `show` formats the value for
-//! CONFIG GET, and `write` formats it for a file, or returns `None` to omit the line. RC1 is Disque 1.0-rc1.
+//! Each implements `Value`: `parse` reads the words after the parameter's name, `show` formats the value for CONFIG
+//! GET, and `write` formats it for a file, or returns `None` to omit the line.
 
 use std::ffi::OsString;
 use std::fmt;

@@ -15,8 +15,8 @@
 //!   reservation of [`FIRST_RESERVATION`] bytes;
 //! * spans lie inside the buffer, before `at`.
 //!
-//! The two bytes after a payload, and the byte after the CR of a length line, are not checked. Disque 1.0-rc1
-//! (RC1) skips them too, and some client may rely on that.
+//! The two bytes after a payload, and the byte after the CR of a length line, are not checked. RC1 skips them too, and
+//! some client may rely on that.
 
 use std::fmt;
 

@@ -1,6 +1,4 @@
 //! Parses durations in commands and settings: `90`, `250ms`, `1.5s`, `5min`, `1h30m`.
-//!
-//! RC1 is Disque 1.0-rc1, the original server, with which this one stays compatible.
 
 use super::{DurationError, Millis};
 

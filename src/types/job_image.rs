@@ -1,6 +1,6 @@
 //! The serialized form of a job, used between nodes (REPLJOB, YOURJOBS) and in the AOF (LOADJOB).
 //!
-//! Both use the layout of Disque 1.0-rc1 (RC1), with little-endian integers and no padding:
+//! Both use the layout of RC1, with little-endian integers and no padding:
 //!
 //! | offset  | size | field                                                        |
 //! |---------|------|--------------------------------------------------------------|

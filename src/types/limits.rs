@@ -1,6 +1,4 @@
 //! Limits and defaults that several modules need. A constant with a single user is defined next to that user.
-//!
-//! RC1 is Disque 1.0-rc1, the original server, with which this one stays compatible.
 
 use super::Millis;
 

@@ -1,6 +1,4 @@
 //! Points in time and durations, as distinct types so that the compiler catches a mix-up. Also parses dates.
-//!
-//! RC1 is Disque 1.0 RC1, the original server, with which this one is compatible.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};

@@ -4,11 +4,9 @@
 //! number in the protocol, the features that a peer needs to receive it, and what must be stored before it is sent. A
 //! field named `question` is a request ID.
 //!
-//! Terms: RC1 is Disque 1.0-rc1, the predecessor. A job's *holders* store its replicas, and one of them, the
-//! *owner*, queues and delivers it. Another holder *bids* to become the owner. *Extras* are the optional
-//! fields of a job. An *outcome*, or completion record, says how a job ended. A queue's *coordinator* is the
-//! node that matches its jobs with workers on other nodes, and grants *permits* to deliver them if the queue
-//! has a limit.
+//! A holder *bids* to become the owner. *Extras* are the optional fields of a job. An *outcome*, or completion record,
+//! says how a job ended. A queue's *coordinator* is the node that matches its jobs with workers on other nodes, and
+//! grants *permits* to deliver them if the queue has a limit.
 
 use std::borrow::Cow;
 

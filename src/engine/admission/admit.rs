@@ -1,8 +1,8 @@
 //! `admit` decides whether a job may be created, and with which TTL, retry time and replication (its
 //! *terms*). Nothing else makes a [`Draft`], the description from which a job is then created.
 //!
-//! Each term comes from the job's options, else from its queue's policy, else from the defaults. The checks
-//! run in the documented order of Disque 1.0-rc1 (RC1).
+//! Each term comes from the job's options, else from its queue's policy, else from the defaults. The checks run in the
+//! documented order of RC1.
 //!
 //! * A *derived* job, such as a dead letter or a moved job, is made from another job, its *source*. It has at
 //!   least the replicas of its source, and the same delivery guarantee.

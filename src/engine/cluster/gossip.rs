@@ -1,9 +1,9 @@
 //! Sends and handles the heartbeats PING, PONG and MEET, which carry the sender's state and gossip about other
 //! nodes. See docs/internals/protocol/bus.md.
 //!
-//! A non-member only gets a PONG, and only its MEET starts a handshake. Gossip is accepted only from members, so
-//! that a stray PING from another cluster does not merge the two. A deliberate MEET does merge them, as in Disque
-//! 1.0-rc1 (RC1). Gossip in a frame that carries this node's own ID is ignored, whoever sent it.
+//! A non-member only gets a PONG, and only its MEET starts a handshake. Gossip is accepted only from members, so that a
+//! stray PING from another cluster does not merge the two. A deliberate MEET does merge them, as in RC1. Gossip in a
+//! frame that carries this node's own ID is ignored, whoever sent it.
 //!
 //! Two members are connected by two *links*, one opened by each. A node sends its pings on its own link (`Via::Own`),
 //! and gets the PONGs there. The other node's pings arrive on the peer's link (`Via::Peer`).

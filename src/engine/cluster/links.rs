@@ -1,8 +1,8 @@
 //! Manages the outgoing links: one to each member whose address is known, and one for each handshake. See "Links"
 //! in docs/internals/protocol/bus.md.
 //!
-//! A broken link is reopened after 100 ms, as in Disque 1.0-rc1 (RC1). Repeated failures back off exponentially,
-//! until a heartbeat from the node arrives.
+//! A broken link is reopened after 100 ms, as in RC1. Repeated failures back off exponentially, until a heartbeat from
+//! the node arrives.
 //!
 //! RC1 sends MEET once, so a lost MEET leaves a membership that only one side knows of. Here MEET is repeated, in
 //! place of PING, until the new member sends a heartbeat on a link of its own. That proves that it has this node in

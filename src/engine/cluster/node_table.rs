@@ -1,14 +1,14 @@
 //! The node table: the members, and the non-members and forgotten nodes that jobs still name as holders.
 //!
-//! A node's row number ([`NodeIndex`]) is its bit in the node sets that jobs store, so a row belongs to one node ID
-//! for as long as any job may refer to it. This file only stores the table. The logic that changes it is in
-//! `gossip.rs`, `failure.rs`, `links.rs` and `commands.rs`. "RC1" means Disque 1.0-rc1.
+//! A node's row number ([`NodeIndex`]) is its bit in the node sets that jobs store, so a row belongs to one node ID for
+//! as long as any job may refer to it. This file only stores the table. The logic that changes it is in `gossip.rs`,
+//! `failure.rs`, `links.rs` and `commands.rs`.
 //!
 //! Invariants: row 0 is this node; a node ID has at most one row; the cached sets agree with the rows; a link is
 //! owned by one row or one handshake.
 //!
-//! A *holder* is a node with a replica of a job. In the *ownership protocol*, which RC1 and versions before 0.4 lack,
-//! one holder at a time is the job's owner and alone queues it.
+//! In the *ownership protocol*, which RC1 and versions before 0.4 lack, one holder at a time is the job's owner and
+//! alone queues it.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,8 +1,8 @@
 //! Asks the members whether the non-members that jobs name as holders have been forgotten, which may have happened
 //! before this node joined.
 //!
-//! A *holder* is a node with a replica of a job. An ended job is kept until all its holders have confirmed the end, so
-//! a holder that was removed with CLUSTER FORGET must be removed from the jobs here too.
+//! An ended job is kept until all its holders have confirmed the end, so a holder that was removed with CLUSTER FORGET
+//! must be removed from the jobs here too.
 
 use super::Cluster;
 use crate::bus::internal::Message;

@@ -1,8 +1,7 @@
 //! Tracks whether each member's process is answering, silent or gone. The holders of a member's jobs use this to
 //! decide when to take them over.
 //!
-//! A *holder* is a node with a replica of a job, and a *lease* is the time for which a worker has a job to itself. A
-//! node that shuts down gracefully sends STOPPING.
+//! A *lease* is the time for which a worker has a job to itself. A node that shuts down gracefully sends STOPPING.
 
 use super::links::Owner;
 use super::{Cluster, StepContext};

@@ -4,8 +4,8 @@
 //! The node sends each peer two *probes*. The first checks that the peer accepts it as a member, and is answered at
 //! once. The last is answered only after the peer has sent all the job ends and policies that the node has missed.
 //!
-//! A job *end* is the message that a job was acknowledged, cancelled or otherwise finished. A *holder* is a node with
-//! a replica, and must confirm each end.
+//! A job *end* is the message that a job was acknowledged, cancelled or otherwise finished. Each holder must confirm
+//! each end.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;

@@ -1,9 +1,9 @@
 //! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a deduplication key first claims the key in the
 //! whole cluster.
 //!
-//! A *prepared* job is stored, but not delivered until it is committed (`prepared.rs`). Of a job's *holders*, the
-//! nodes with a replica, only the *owner* may queue it; another holder first *acquires* it. A *status check* is a job
-//! that asks the application whether to commit.
+//! A *prepared* job is stored, but not delivered until it is committed (`prepared.rs`). Of a job's holders, only the
+//! *owner* may queue it; another holder first *acquires* it. A *status check* is a job that asks the application
+//! whether to commit.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::prepared;

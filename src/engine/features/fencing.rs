@@ -5,10 +5,9 @@
 //! acquire the job and run the command. For THEN, the owner only verifies the token, and the client's node runs the
 //! command.
 //!
-//! A *token* is a number that grows with each delivery of a job. The *holders* of a job are the nodes with a replica.
-//! One of them is the *owner*, and another *acquires* the job to become that. THEN adds a job while it acknowledges
-//! another. Forwarded commands and their results are encoded as `Extras`, a list of tagged fields. A *legacy* node is
-//! too old to know owners.
+//! A *token* is a number that grows with each delivery of a job. One holder is the *owner*, and another *acquires* the
+//! job to become that. THEN adds a job while it acknowledges another. Forwarded commands and their results are encoded
+//! as `Extras`, a list of tagged fields. A *legacy* node is too old to know owners.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};

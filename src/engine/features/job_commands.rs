@@ -3,9 +3,8 @@
 //! A holder that is not the owner first acquires the job, which takes a round trip, and then runs the command. A node
 //! without a replica forwards the command (`commits.rs`, `fencing.rs`).
 //!
-//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue and deliver it. A command
-//! that waits here is *parked* until `job_acquired` runs it. `Phase::is_parked` means something else: that a job waits
-//! for its commit or its fan-out, and so cannot be with a worker.
+//! A command that waits here is *parked* until `job_acquired` runs it. `Phase::is_parked` means something else: that a
+//! job waits for its commit or its fan-out, and so cannot be with a worker.
 
 use std::collections::BTreeMap;
 

@@ -7,8 +7,8 @@
 //! A batch that fails is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or
 //! repair it drops all of it. A holder that has begun, or that misses the withdrawal, delivers all of it.
 //!
-//! A *holder* is a node with a replica. An *image* is a job in its wire form, and *extras* are its optional fields. A
-//! *tombstone* would keep a removed job from being stored again.
+//! An *image* is a job in its wire form, and *extras* are its optional fields. A *tombstone* would keep a removed job
+//! from being stored again.
 
 use std::collections::{BTreeMap, VecDeque};
 

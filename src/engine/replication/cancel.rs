@@ -4,8 +4,7 @@
 //! reaches every node as a queue policy, so each holder removes its own replica. Workers learn of both from the reply
 //! to WORKING.
 //!
-//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue it. A *topic job* is
-//! never delivered: it *fans out* into one job for each queue that is bound to its topic.
+//! A *topic job* is never delivered: it *fans out* into one job for each queue that is bound to its topic.
 
 use super::Replicator;
 use super::ends::collect;

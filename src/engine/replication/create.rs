@@ -2,8 +2,8 @@
 //!
 //! A job that must wait for other nodes continues in `replica_wait.rs`.
 //!
-//! A *draft* is a new job that has passed all checks but is not stored yet. Of a job's *holders*, the nodes with a
-//! replica, one is its *owner* and may queue it. A holder *bids* to become the owner.
+//! A *draft* is a new job that has passed all checks but is not stored yet. Of a job's holders, one is its *owner* and
+//! may queue it. A holder *bids* to become the owner.
 
 use super::images::ownership_of;
 use super::pending::{ReplicaWait, Requester};

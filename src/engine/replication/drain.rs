@@ -5,14 +5,14 @@
 //! record. A leased job stays until its lease ends, so that the worker can renew and acknowledge it. Its replicas are
 //! made meanwhile, in case this node is stopped earlier.
 //!
-//! A holder that runs Disque 1.0-rc1 (RC1) is not notified that this node's replica is gone, and never replaces it. So
-//! a job with such a holder also stays until it ends, unless the other nodes have all requested replicas.
+//! A holder that runs RC1 is not notified that this node's replica is gone, and never replaces it. So a job with such a
+//! holder also stays until it ends, unless the other nodes have all requested replicas.
 //!
 //! The drain scans the job table repeatedly, and limits the number of jobs that await confirmation. A job that no node
 //! has taken is tried again in the next scan. `drain/rules.rs` decides what happens to each job.
 //!
-//! A job's *holders* are the nodes with a replica, and its *owner* is the one that may queue it. Each change of owner
-//! starts a new *term*. An *outcome* is the record that stays after a job has ended; outcomes are handed over too.
+//! Each change of owner starts a new *term*. An *outcome* is the record that stays after a job has ended; outcomes are
+//! handed over too.
 
 mod rules;
 

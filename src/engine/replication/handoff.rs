@@ -1,10 +1,9 @@
 //! The hand-off protocol: replaces a *source* job by a *successor*, which is its dead letter or the same job in another
 //! queue.
 //!
-//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. *END* is the
-//! message that tells a holder that a job has ended; it is repeated until the holder confirms it. A holder that loses
-//! contact with the owner *bids* for the job, and *takes it over* unless another holder objects. A *legacy* node runs
-//! a version before 0.4, and a *tombstone* briefly remembers a job whose record was removed.
+//! *END* is the message that tells a holder that a job has ended; it is repeated until the holder confirms it. A holder
+//! that loses contact with the owner *bids* for the job, and *takes it over* unless another holder objects. A *legacy*
+//! node runs a version before 0.4, and a *tombstone* briefly remembers a job whose record was removed.
 //!
 //! The owner creates the successor and ends the source in one step. The successor is an ordinary job from the start: it
 //! is logged, deliverable and repaired. One rule protects the replicas:

@@ -5,8 +5,7 @@
 //! - A *report* is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
 //!   image may.
 //!
-//! *Extras* are a job's optional fields, and its *holders* are the nodes that may have a replica. A *legacy*
-//! node runs a version before 0.4, which knows no owners.
+//! *Extras* are a job's optional fields. A *legacy* node runs a version before 0.4, which knows no owners.
 
 use crate::bus::internal::JobReport;
 use crate::engine::api::effect::{Image, ImageFields};

@@ -1,7 +1,7 @@
 //! Chooses the nodes that store the replicas of a job.
 //!
-//! A *holder* is a node that is given a replica. `replica_sender.rs` starts from `candidates`, narrows them
-//! with `prefer_healthy`, and then calls one of the `choose` functions.
+//! `replica_sender.rs` starts from `candidates`, narrows them with `prefer_healthy`, and then calls one of the `choose`
+//! functions.
 
 use rand::Rng as _;
 

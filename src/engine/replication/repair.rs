@@ -4,9 +4,8 @@
 //! A job stays scheduled only while some node could take a replica. When a node returns or fails, `resync.rs` checks
 //! all jobs again.
 //!
-//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it.
-//! Only confirmed replicas on *trusted* nodes count, which are those neither suspected nor failed. The
-//! *transfer window* limits the bytes of the replicas in transit.
+//! Only confirmed replicas on *trusted* nodes count, which are those neither suspected nor failed. The *transfer
+//! window* limits the bytes of the replicas in transit.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

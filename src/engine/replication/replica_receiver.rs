@@ -3,9 +3,8 @@
 //! A replica arrives as an *image* of the job. The image may carry a *report* with the job's ownership record
 //! (`images.rs`). Without one, the job is new and its sender owns it.
 //!
-//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it. A
-//! *current* node speaks the ownership protocol, and a *legacy* node does not. `repl_job` is the entry point
-//! for replicas, and `import` for jobs that move to this node's queue.
+//! A *current* node speaks the ownership protocol, and a *legacy* node does not. `repl_job` is the entry point for
+//! replicas, and `import` for jobs that move to this node's queue.
 
 use super::ends::collect;
 use super::images::report_of;

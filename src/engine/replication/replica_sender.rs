@@ -4,7 +4,6 @@
 //! sent the job again. `placement.rs` chooses the new holders, and `replica_receiver.rs` is the other side.
 //!
 //! An *image* is the job as a message carries it, and a *report* in it says who owns the job (`images.rs`).
-//! RC1 is Disque 1.0-rc1.
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};

@@ -3,8 +3,8 @@
 //! The fault may be temporary, and the other holders may have it too. So the replica stays unchanged until a body has
 //! arrived. A request that is lost or cannot be answered is repeated when a later read fails.
 //!
-//! A *holder* is a node that may have a replica. The router calls `request_body` when a read fails. A holder
-//! answers in `body_requested` with a replica, whose body `take_requested_body` stores.
+//! The router calls `request_body` when a read fails. A holder answers in `body_requested` with a replica, whose body
+//! `take_requested_body` stores.
 
 use std::collections::BTreeMap;
 

@@ -2,9 +2,8 @@
 //!
 //! The router delivers them in order before the step writes its log records. Plain ADDJOB, GETJOB and ACKJOB emit none.
 //!
-//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it. A
-//! *prepared* job waits for its producer's commit. A job in a topic *fans out* into one job for each queue
-//! that has a *binding* to the topic. An *outcome* records how a job ended.
+//! A *prepared* job waits for its producer's commit. A job in a topic *fans out* into one job for each queue that has a
+//! *binding* to the topic. An *outcome* records how a job ended.
 
 use super::handles::QueueId;
 use crate::bus::Counts;

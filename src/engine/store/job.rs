@@ -4,8 +4,7 @@
 //! `timer_wheel` (which owns `links` and `awake_at`), and ordered by `queue` (which owns `ticket`). The accessors for
 //! packed fields are in `job_fields.rs`.
 //!
-//! A job's holders are the nodes that may have a replica, and its owner is the holder that may deliver it. RC1 is
-//! Disque 1.0 RC1, with which this server is compatible.
+//! A job's holders are the nodes that may have a replica, and its owner is the holder that may deliver it.
 //!
 //! A *profile* holds the fields that similar jobs share (`profile.rs`). A *legacy* node runs a version before
 //! 0.4, and a *term* is the period of one owner.

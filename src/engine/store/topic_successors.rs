@@ -5,9 +5,9 @@
 //! successor's ID is computed from the source's ID, and a bound job's ID from the successor's ID and the queue's
 //! name.
 //!
-//! A *holder*, a node with a replica of the source, keeps the source until it has the bound jobs. This node must
-//! therefore be able to send them after the successor is gone, and only this table maps the source to them. An entry
-//! lasts as long as the source's record.
+//! A holder of the source keeps the source until it has the bound jobs. This node must therefore be able to send them
+//! after the successor is gone, and only this table maps the source to them. An entry lasts as long as the source's
+//! record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Checks the state of jobs after AOF records are restored, and the snapshot records that `Engine::walk`
 //! produces.
 //!
-//! A job's *holders* are the nodes that may have a replica of it. A `Standing` record updates the due time, counters
-//! and flags of an earlier job. RC1 is Disque 1.0 RC1, whose files have no due times (`DUE_UNKNOWN`).
+//! A `Standing` record updates the due time, counters and flags of an earlier job. RC1's files have no due times
+//! (`DUE_UNKNOWN`).
 
 use std::borrow::Cow;
 use std::num::NonZeroU16;

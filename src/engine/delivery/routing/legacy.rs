@@ -1,5 +1,5 @@
-//! Routes jobs to and from *legacy* nodes: Disque 1.0-rc1 (RC1) and version 0.1.0, which know no coordinators
-//! (`matching.rs`). `replication/legacy` is the other part of the adapter for older nodes.
+//! Routes jobs to and from *legacy* nodes: RC1 and version 0.1.0, which know no coordinators (`matching.rs`).
+//! `replication/legacy` is the other part of the adapter for older nodes.
 //!
 //! Legacy nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
 //! rarely, and asks the *providers*, which have recently sent jobs, often. A node of version 0.1.0 whose request found

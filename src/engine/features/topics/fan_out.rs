@@ -12,8 +12,7 @@
 //! A node that was partitioned or alone may accept a job before it knows of a binding. When it learns of the binding,
 //! it hands each such job off to a successor in the same queue, which then fans out.
 //!
-//! A job's *holders* are the nodes with a replica, and its *owner* is the one that runs its timer. The parent lists
-//! its bound queues in the *extra* (optional field) `TARGETS`. A *spilled* body is on disk.
+//! The parent lists its bound queues in the *extra* (optional field) `TARGETS`. A *spilled* body is on disk.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

@@ -4,9 +4,9 @@
 //! A placeholder is the record of an end for a job that this node knows only by its ID. It asks all members, until a
 //! holder answers or none has the job.
 //!
-//! A job's *holders* are the nodes with a replica. To *collect* an ended job is to gather their confirmations and then
-//! remove it. A *tombstone* then keeps a late replica from reviving it. A *legacy* node does not speak the *ownership
-//! protocol*, and has its own messages for ends.
+//! To *collect* an ended job is to gather their confirmations and then remove it. A *tombstone* then keeps a late
+//! replica from reviving it. A *legacy* node does not speak the *ownership protocol*, and has its own messages for
+//! ends.
 
 use rand::Rng as _;
 

@@ -5,9 +5,9 @@
 //! range. An end that is irregular, or whose confirmation is late, is left out of the ranges, and `collect.rs` handles
 //! it singly.
 //!
-//! END tells a job's other *holders*, the nodes with a replica, that the job has ended. The sender runs
-//! `broadcast_end`, and later `stored_message`. The receiver runs `note_stored`, and later `settled_message`. A job
-//! has the flag `NUMBERED` while a range may confirm its end.
+//! END tells a job's other holders that the job has ended. The sender runs `broadcast_end`, and later `stored_message`.
+//! The receiver runs `note_stored`, and later `settled_message`. A job has the flag `NUMBERED` while a range may
+//! confirm its end.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,8 +2,7 @@
 //!
 //! A placeholder is the record of an end for a job that this node knows only by its ID.
 //!
-//! A job's *holders* are the nodes with a replica. Each confirms an END with GOTACK, and the node that *collects*
-//! these confirmations removes the job when it has all.
+//! Each holder confirms an END with GOTACK, and the node that *collects* these confirmations removes the job when it has all.
 
 use crate::engine::store::Phase;
 use crate::types::EndReason;

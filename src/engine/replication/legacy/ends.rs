@@ -2,8 +2,8 @@
 //!
 //! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
 //!
-//! A job's *holders* are the nodes that may have a replica. An *extended* node supports some extension to
-//! RC1. A job in a topic ends as `Distributed` when it *fans out* into one job for each bound queue.
+//! An *extended* node supports some extension to RC1. A job in a topic ends as `Distributed` when it *fans out* into
+//! one job for each bound queue.
 
 use super::super::Replicator;
 use super::super::ends::receive::{self, Applied};

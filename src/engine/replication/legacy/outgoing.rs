@@ -1,7 +1,6 @@
-//! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is Disque
-//! 1.0-rc1, the oldest of them.
+//! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is the oldest of
+//! them.
 //!
-//! A job's *holders* are the nodes that may have a replica, and its *owner* is the holder that delivers it.
 //! The *stage* says what the job waits for at its owner. An *extended* node supports some extension to RC1.
 
 use super::super::images::{Report, image_of};

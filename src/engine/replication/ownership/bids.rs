@@ -5,9 +5,8 @@
 //! each command runs at the owner. `takeover.rs` decides when to bid without a command, and `resume.rs` how the winner
 //! continues the job.
 //!
-//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. Each
-//! new owner begins a *term*. A bid carries the bidder's *report*: what it knows of the owner and the job's
-//! state. A *legacy* node runs a version before 0.4, and a *current* node a later one.
+//! Each new owner begins a *term*. A bid carries the bidder's *report*: what it knows of the owner and the job's state.
+//! A *legacy* node runs a version before 0.4, and a *current* node a later one.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -4,8 +4,7 @@
 //! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its
 //! own.
 //!
-//! A job's *holders* have its replicas, and its *owner* is the holder that delivers it. A holder *bids* in
-//! order to become the owner.
+//! A holder *bids* in order to become the owner.
 
 use super::super::Replicator;
 use crate::engine::local::Local;

@@ -9,8 +9,7 @@
 //! The holders of a job are ranked by a hash. Only the one of the top rank bids at once, which divides the jobs among
 //! them.
 //!
-//! A *holder* is a node that may have a replica, and the *owner* is the holder that delivers the job. A *bid*
-//! asks the other holders for the ownership (`bids.rs`). Other files call `watch` when a replica changes, and
+//! A *bid* asks the other holders for the ownership (`bids.rs`). Other files call `watch` when a replica changes, and
 //! background work calls `continue_takeovers`.
 
 use std::cmp::Reverse;

@@ -1,9 +1,8 @@
 //! Creates job records: new jobs from a [`Draft`], replicas from a [`JobImage`], and placeholders for the
 //! acknowledgements of unknown jobs.
 //!
-//! An *image* is a job as a message carries it, and *extras* are a job's optional fields. A job's *holders*
-//! are the nodes that may have a replica. A *derived* job, such as a dead letter, gets its ID from another
-//! job.
+//! An *image* is a job as a message carries it, and *extras* are a job's optional fields. A *derived* job, such as a
+//! dead letter, gets its ID from another job.
 
 use rand::Rng as _;
 
