@@ -356,7 +356,7 @@ impl Engine {
                 return features.pages.find_queues(local, client, ids, out);
             }
             QueueRequest::Order { order, search, restriction } => {
-                let call = BulkCall { client: Some(client), order, search: *search };
+                let call = BulkCall { client: Some(client), order, search };
                 let user = restriction.map(|restriction| restriction.user);
                 return features.bulk.begin_bulk(local, replicator, call, user, out);
             }

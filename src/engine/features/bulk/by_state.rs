@@ -192,7 +192,7 @@ impl BulkOperations {
         let message =
             Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
         local.nodes.send_all(asked, &message, out);
-        self.bulk_message(local, replicator, NodeIndex::MYSELF, number, order, search, out);
+        self.bulk_message(local, replicator, NodeIndex::MYSELF, number, order, *search, out);
     }
 
     /// Starts an operation that was queued behind another operation of the same user.

@@ -22,12 +22,13 @@ pub(super) type UserName = Box<[u8]>;
 pub(crate) struct BulkCall {
     pub(crate) client: Option<ClientId>,
     pub(crate) order: Order,
-    pub(crate) search: Search,
+    pub(crate) search: Box<Search>,
 }
 
 impl BulkCall {
     fn bytes(&self) -> usize {
         size_of::<Waiting>()
+            + size_of::<Search>()
             + self.search.queue.as_deref().map_or(0, <[u8]>::len)
             + self.search.criteria.len()
     }

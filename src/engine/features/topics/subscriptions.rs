@@ -162,7 +162,7 @@ impl Subscriptions {
         if !name.ends_with(b"*") {
             qconf::qconf(local, QConf::Del { queue: name, fields: Vec::new() }, out);
         }
-        let search = Search { queue: Some(name.to_vec()), ..Search::default() };
+        let search = Box::new(Search { queue: Some(name.to_vec()), ..Search::default() });
         bulk.begin_bulk(local, replicator, BulkCall { client: None, order: Order::End, search }, None, out);
     }
 }
