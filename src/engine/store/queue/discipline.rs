@@ -64,7 +64,7 @@ impl Lane {
             return;
         }
         let (_, Reverse(priority)) = self.rank;
-        let rank = rules.rank(priority, &jobs[self.first(rules, jobs).expect("no lane is empty")]);
+        let rank = rules.rank(priority, jobs, self.first(rules, jobs).expect("no lane is empty"));
         if rank != self.rank {
             ranks.remove(&self.rank);
             ranks.insert(rank);
@@ -371,7 +371,7 @@ impl Discipline {
 
     fn push_to_lane(&mut self, jobs: &mut JobTable, job: JobIndex) {
         let priority = priority_of(jobs, job);
-        let rank = self.rules.rank(priority, &jobs[job]);
+        let rank = self.rules.rank(priority, jobs, job);
         let lane = self.lanes.entry(priority).or_insert_with(|| {
             self.ranks.insert(rank);
             Box::new(Lane { lanes: Lanes::default(), rank })
@@ -463,7 +463,7 @@ impl Discipline {
             let ((_, Reverse(priority)), mut lane) = begun.pop_first()?;
             let job = lane.next();
             if let Some(next) = lane.peek() {
-                begun.insert(self.rules.rank(priority, &jobs[*next]), lane);
+                begun.insert(self.rules.rank(priority, jobs, *next), lane);
             }
             job
         })
@@ -483,13 +483,13 @@ impl Discipline {
         for (priority, lane) in &self.lanes {
             let mut lane = lane.iter(back, jobs);
             let last = *lane.peek().expect("no lane is empty");
-            begun.insert(self.rules.rank(*priority, &jobs[last]), lane);
+            begun.insert(self.rules.rank(*priority, jobs, last), lane);
         }
         iter::from_fn(move || {
             let ((_, Reverse(priority)), mut lane) = begun.pop_last()?;
             let job = lane.next();
             if let Some(next) = lane.peek() {
-                begun.insert(self.rules.rank(priority, &jobs[*next]), lane);
+                begun.insert(self.rules.rank(priority, jobs, *next), lane);
             }
             job
         })
@@ -518,7 +518,7 @@ impl Discipline {
         self.ranks.clear();
         for (priority, lane) in &mut self.lanes {
             let first = lane.first(self.rules, jobs).expect("no lane is empty");
-            lane.rank = self.rules.rank(*priority, &jobs[first]);
+            lane.rank = self.rules.rank(*priority, jobs, first);
             self.ranks.insert(lane.rank);
         }
     }
@@ -539,7 +539,7 @@ impl Discipline {
             lane.lanes.audit(jobs)?;
             len += lane.lanes.len();
             let first = lane.first(self.rules, jobs).ok_or(format!("no job has the priority {priority}"))?;
-            let rank = self.rules.rank(*priority, &jobs[first]);
+            let rank = self.rules.rank(*priority, jobs, first);
             if rank != lane.rank || !self.ranks.contains(&rank) {
                 return Err(format!("priority {priority} has the rank {:?}, not {rank:?}", lane.rank));
             }

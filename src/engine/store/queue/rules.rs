@@ -10,7 +10,6 @@ use super::limiter::Limits;
 use crate::engine::api::policy::values::{GroupOrder, QueueOrder};
 use crate::engine::api::{PauseState, Policy};
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;
 use crate::types::Millis;
 use crate::types::extras::PRIORITY;
@@ -65,12 +64,12 @@ impl Rules {
     /// Returns the sort key of a job that is next in its group, or among the ungrouped jobs. `ticket` is the group's
     /// position in the fair round-robin.
     pub(super) fn turn(self, jobs: &JobTable, job: JobIndex, ticket: u64) -> Turn {
-        let (priority, job) = (priority_of(jobs, job), &jobs[job]);
+        let (priority, created) = (priority_of(jobs, job), jobs[job].ctime.0);
         match self.order {
             _ if self.is_fair => ((0, Reverse(priority)), ticket),
-            QueueOrder::Fifo => (self.rank(priority, job), job.ctime.0),
+            QueueOrder::Fifo => (self.rank(priority, jobs, job), created),
             // Inverting the bits makes the newest job sort first.
-            QueueOrder::Lifo => (self.rank(priority, job), !job.ctime.0),
+            QueueOrder::Lifo => (self.rank(priority, jobs, job), !created),
         }
     }
 
@@ -79,11 +78,11 @@ impl Rules {
     }
 
     /// The rank of a job's lane while the job is its first one. A job does not age during its delay.
-    pub(super) fn rank(self, priority: i64, job: &Job) -> Rank {
+    pub(super) fn rank(self, priority: i64, jobs: &JobTable, job: JobIndex) -> Rank {
         let by_age = match self {
             // Raising a job's priority as it waits is equivalent to treating a job of higher priority as older.
             Rules { aging: Millis(aging @ 1..), order: QueueOrder::Fifo, .. } => {
-                (job.ctime.millis() + job.delay().millis()).0 as i64 - priority * aging as i64
+                (jobs[job].ctime.millis() + jobs.first_delay(job)).0 as i64 - priority * aging as i64
             }
             _ => 0,
         };
