@@ -91,6 +91,7 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         QueueRequest::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         QueueRequest::Pause { queue, .. }
         | QueueRequest::PauseFor { queue, .. }
+        | QueueRequest::ReleaseKeys { queue }
         | QueueRequest::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
         QueueRequest::QConf(request) => needs_of_qconf(request, see),
         QueueRequest::Move { from, what, .. } => {

@@ -54,7 +54,7 @@ pub(super) const SECTIONS: [Section; 11] = [
         name: "memory",
         when: "",
         fields: &[
-            ("used_memory", "bytes that `maxmemory` limits: the sum of `mem_jobs` to `mem_bus`"),
+            ("used_memory", "bytes that `maxmemory` limits: the sum of `mem_jobs` to `mem_fragmentation`"),
             ("used_memory_human", "the same, with a unit"),
             ("used_memory_rss", "resident set size"),
             ("used_memory_peak", "peak of `used_memory`"),
@@ -76,6 +76,10 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("mem_policies", "policies, bindings and schedules"),
             ("mem_blocked_clients", "state of blocked clients"),
             ("mem_bus", "bus buffers"),
+            (
+                "mem_fragmentation",
+                "resident memory that no job can use, [beyond what is tolerated](../operations/sizing.md#memory)",
+            ),
             ("evicted_results", "results evicted to make room for jobs"),
             ("evicted_outcomes", "whole outcomes evicted to make room for jobs"),
             ("shortened_errors", "jobs whose error text or history was shortened to make room for jobs"),
@@ -96,7 +100,10 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("jobs_ended_cancelled", "jobs ended by `CANCEL`"),
             ("jobs_ended_purged", "jobs ended by `QPURGE`, counted on one holder"),
             ("jobs_ended_moved", "jobs replaced by `MOVE`"),
-            ("jobs_ended_evicted", "delivered at-most-once jobs evicted under memory pressure"),
+            (
+                "jobs_ended_evicted",
+                "delivered at-most-once jobs, and results of Celery and Django, that were evicted",
+            ),
             ("jobs_ended_dead", "dead-lettered jobs"),
             ("jobs_ended_dropped", "jobs dropped from a full queue"),
             ("jobs_ended_distributed", "jobs fanned out from a topic"),

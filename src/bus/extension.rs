@@ -82,6 +82,10 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::PollMany { ref queue, jobs } => (NO_JOB, with(jobs.into(), ENDED_IN, queue)),
         Message::AskRepaired => (NO_JOB, plain(0)),
         Message::Repaired { reached } => (NO_JOB, plain(reached.into())),
+        Message::AskPurged { ref digests } | Message::Purged { ref digests } => (
+            NO_JOB,
+            with(0, DIGEST, &digests.iter().flat_map(|digest| digest.to_le_bytes()).collect::<Vec<_>>()),
+        ),
         frames::any!() | short_entries::any!() | long_entries::any!() => return None,
     })
 }
@@ -103,6 +107,8 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let (kind, number, extras) = split(row)?;
     let span = Millis(number.min(MAX_SPAN_MS));
     let node = || Some(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?));
+    let digests =
+        || Some(extras.get(DIGEST)?.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect());
     Some(match u16::from(kind) {
         extensions::FAILURES => Message::Failures { job, extras },
         extensions::LEASE => Message::Lease { job, left: span },
@@ -157,6 +163,8 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         }
         extensions::ASKREPAIRED => Message::AskRepaired,
         extensions::REPAIRED => Message::Repaired { reached: number.try_into().ok()? },
+        extensions::ASKPURGED => Message::AskPurged { digests: digests()? },
+        extensions::PURGED => Message::Purged { digests: digests()? },
         _ => return None,
     })
 }
@@ -181,6 +189,8 @@ mod tests {
             Message::Release { job, delay: Millis(7) },
             Message::Released { job },
             Message::AskRepaired,
+            Message::AskPurged { digests: vec![1, u64::MAX] },
+            Message::Purged { digests: Vec::new() },
             Message::Repaired { reached: 2 },
             Message::Shipped { queue: b"q".into(), is_partial: true },
             Message::OrderIncomplete { request: 7, cause: 2 },

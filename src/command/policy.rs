@@ -34,7 +34,14 @@ pub(super) const QPURGE: CommandSpec = CommandSpec {
     group: Group::Queues,
     summary: "Deletes all current jobs of a queue on all nodes.",
     complexity: "O(N) in the queue's length",
-    args: &[ArgDoc::required("queue", ArgType::Text, "a queue, or a prefix followed by *")],
+    args: &[
+        ArgDoc::required("queue", ArgType::Text, "a queue, or a prefix followed by *"),
+        ArgDoc {
+            token: Some("KEYS"),
+            ..ArgDoc::required("keys", ArgType::Flag, "delete no job, and release the keys of finished jobs")
+                .optional()
+        },
+    ],
     options: &[WHERE],
     runs: Runs::InEngine(parse_qpurge),
     ..CommandSpec::BASE
@@ -76,6 +83,9 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
 fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let filter = match args.len() {
         2 => None,
+        3 if args.at(2).eq_ignore_ascii_case(b"KEYS") => {
+            return Ok(Request::Queue(QueueRequest::ReleaseKeys { queue: args.into_arg(1) }));
+        }
         4 if args.at(2).eq_ignore_ascii_case(b"WHERE") => Some(Box::new(arguments::filter(args.at(3))?)),
         _ => return Err(CommandError::Syntax),
     };

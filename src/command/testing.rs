@@ -174,7 +174,9 @@ fn show(request: &Request<'_>) -> String {
             format!("{request:?}")
         }
         Request::Query(request @ Query::Show { .. }) => format!("{request:?}"),
-        Request::Queue(request @ QueueRequest::QPurge { .. }) => format!("{request:?}"),
+        Request::Queue(request @ (QueueRequest::QPurge { .. } | QueueRequest::ReleaseKeys { .. })) => {
+            format!("{request:?}")
+        }
         Request::Hello | Request::Cluster(_) | Request::FlushAll => {
             format!("{request:?}")
         }

@@ -183,9 +183,9 @@ parameters! {
         /// Connection buffers are extra, so use two thirds of the memory available to the process.
         MaxMemory = "maxmemory", maxmemory: ByteSize = ByteSize(1 << 30), AtRunTime;
 
-        /// What to do above 95% of maxmemory: acks or noeviction.
-        /// With acks, the node evicts acknowledged jobs and delivered RETRY 0 jobs. This loses no pending job, but
-        /// can cause a redelivery. From 70% on, or 85% on a single node, it also evicts the oldest results.
+        /// What to do when memory runs short: acks or noeviction.
+        /// With acks, the node evicts the oldest results and delivered RETRY 0 jobs from 70% of maxmemory on, or 85%
+        /// on a single node. Above 95% it evicts acknowledged jobs, which can cause a redelivery but loses no job.
         /// With noeviction, commands that need memory fail.
         MaxMemoryPolicy = "maxmemory-policy", maxmemory_policy: EvictionPolicy =
             EvictionPolicy::Acks, AtRunTime;

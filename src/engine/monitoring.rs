@@ -52,6 +52,11 @@ impl Monitoring<'_> {
         self.0.store.jobs.are_mostly_dead_letters()
     }
 
+    /// Whether the keys of finished jobs take more than half of the memory in use.
+    pub(crate) fn holds_mostly_keys(self) -> bool {
+        self.0.store.outcomes.reserving_bytes() as u64 > self.0.store.used_memory() / 2
+    }
+
     /// Returns the histograms of how long a queue's jobs have waited and run, if any job was timed.
     pub(crate) fn job_durations(self, queue: &[u8]) -> Option<JobDurations> {
         Some(self.0.store.queues.find_queue(queue)?.1.timing()?.durations)

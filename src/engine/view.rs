@@ -282,13 +282,8 @@ impl PolicyView<'_> {
         // A request that stores nothing in the policy map always passes.
         qconf::stored_by(self.0, request).is_none_or(|stored| {
             let (local, policies) = (self.0, &self.0.store.queues.policies);
-            let fits = |tenant: &[u8]| {
-                local
-                    .store
-                    .tenants
-                    .check(&local.store.queues, tenant, Purpose::Settings, stored.cost())
-                    .is_ok()
-            };
+            let fits =
+                |tenant: &[u8]| local.store.check_tenant(tenant, Purpose::Settings, stored.cost()).is_ok();
             policies.has_share_for(stored.bytes, is_own)
                 && policies.policy_of(stored.name).tenants.iter().all(|name| fits(name))
         })
@@ -298,9 +293,7 @@ impl PolicyView<'_> {
     /// without a filter replaces the stored filters, and needs no capacity.
     fn has_capacity_for_purge(&self, queue: &[u8], filter: &Filter) -> bool {
         let cost = Cost::settings(PolicyMap::heap_bytes_for(queue.len() + filter.text().len()));
-        let fits = |tenant: &[u8]| {
-            self.0.store.tenants.check(&self.0.store.queues, tenant, Purpose::Note, cost).is_ok()
-        };
+        let fits = |tenant: &[u8]| self.0.store.check_tenant(tenant, Purpose::Note, cost).is_ok();
         self.0.store.queues.policies.policy_of(queue).tenants.iter().all(|name| fits(name))
     }
 

@@ -11,6 +11,8 @@
 
 use std::time::{Duration, Instant};
 
+pub(super) use system::trim_heap;
+
 /// How much must become free before it is returned. That takes about 0.7 ms when jobs leave in order.
 const TRIM_THRESHOLD: u64 = 16 << 20;
 /// Jobs that leave in random order fragment the heap. If a trim takes longer than this, the next one waits until few
@@ -136,7 +138,7 @@ mod system {
 
     const MADV_DONTNEED: c_int = 4;
 
-    pub(super) fn trim_heap() {
+    pub(in crate::net) fn trim_heap() {
         malloc_trim(0);
     }
 
@@ -159,7 +161,7 @@ mod system {
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 mod system {
-    pub(super) fn trim_heap() {}
+    pub(in crate::net) fn trim_heap() {}
 
     pub(super) fn release_pages_of(_block: &mut Vec<u8>) {}
 }

@@ -8,6 +8,7 @@ mod allocator;
 mod config_file;
 mod connections;
 mod durable;
+mod fragmentation;
 mod http;
 mod log_limit;
 mod peers;

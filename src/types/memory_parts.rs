@@ -22,6 +22,8 @@ pub(crate) struct MemoryParts {
     pub(crate) blocked_clients: u64,
     /// The buffers of the links between nodes.
     pub(crate) bus: u64,
+    /// Resident memory that no job can use, beyond what is tolerated.
+    pub(crate) fragmentation: u64,
     /// This and the next two fields count what was evicted or shortened since startup to free memory for
     /// jobs. They are not part of the sum.
     pub(crate) evicted_results: u64,
@@ -36,7 +38,7 @@ impl MemoryParts {
     }
 
     /// Each part with its name in INFO and in the metrics.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 11] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 12] {
         [
             ("jobs", self.jobs),
             ("job_options", self.job_options),
@@ -49,6 +51,7 @@ impl MemoryParts {
             ("policies", self.policies),
             ("blocked_clients", self.blocked_clients),
             ("bus", self.bus),
+            ("fragmentation", self.fragmentation),
         ]
     }
 }

@@ -29,6 +29,7 @@ mod invalid_messages;
 mod joining;
 mod keys;
 mod leaving;
+mod leftovers;
 mod limits;
 mod load;
 mod matching;

@@ -118,7 +118,7 @@ fn the_default_text_has_every_field_in_its_place() {
         "used_memory_peak:2097152", "used_memory_peak_human:2.00M", "mem_fragmentation_ratio:2.00",
         "mem_allocator:libc", "mem_clients_normal:77", "maxmemory:1073741824", "maxmemory_human:1.00G", "maxmemory_policy:acks",
         "mem_jobs:0", "mem_job_options:0", "mem_reserved:0", "mem_outcomes:0", "mem_results:5", "mem_retained:0", "mem_tombstones:0",
-        "mem_queues:0", "mem_policies:0", "mem_blocked_clients:0", "mem_bus:0", "evicted_results:0",
+        "mem_queues:0", "mem_policies:0", "mem_blocked_clients:0", "mem_bus:0", "mem_fragmentation:0", "evicted_results:0",
         "evicted_outcomes:0", "shortened_errors:0", "",
         "# Jobs", "registered_jobs:10", "jobs_unmatched:2", "",
         "# Queues", "registered_queues:3", "",

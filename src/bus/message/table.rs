@@ -526,6 +526,16 @@ messages! {
         /// How many other nodes answer the sender.
         reached: u32,
     } = REPAIRED(52), EXTENSIONS, Immediate;
+    /// Asks for PURGED.
+    AskPurged {
+        /// The digests of purges that the sender has applied.
+        digests: Vec<u64>,
+    } = ASKPURGED(53), EXTENSIONS, Immediate;
+    /// Answers ASKPURGED.
+    Purged {
+        /// Those of the purges that the sender has applied too.
+        digests: Vec<u64>,
+    } = PURGED(54), EXTENSIONS, Immediate;
 }
 
 impl Notice {

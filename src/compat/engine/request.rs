@@ -192,7 +192,10 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
             CoreRequest::Cluster(value) => Request::Cluster(value),
             CoreRequest::FlushAll => Request::FlushAll,
             CoreRequest::Queue(
-                QueueRequest::PauseFor { .. } | QueueRequest::AskPages(_) | QueueRequest::FindQueues(_),
+                QueueRequest::PauseFor { .. }
+                | QueueRequest::ReleaseKeys { .. }
+                | QueueRequest::AskPages(_)
+                | QueueRequest::FindQueues(_),
             ) => {
                 return None;
             }

@@ -14,7 +14,7 @@
 use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::derived::predecessor_of;
+use crate::engine::store::derived::is_key_promised;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::engine::store::memory::reservations::{fan_out_bytes, growth_at_end, inherited_bytes};
@@ -75,8 +75,7 @@ fn freed_by_end(store: &Store, index: JobIndex) -> usize {
     // Eviction may just have removed the job, if it is delivered at most once.
     let Some(job) = store.jobs.get(index) else { return 0 };
     let extras = store.jobs.extras_at(index);
-    // A window does not count if its key is the one that THEN makes from the ID of the predecessor.
-    let keeps_key = extras.get(WINDOW).is_some() && predecessor_of(extras).is_none();
+    let keeps_key = extras.get(WINDOW).is_some() && is_key_promised(store.queues.name(job.queue), extras);
     if keeps_key || store.queues.policy(job.queue).keep_body {
         return 0;
     }
@@ -146,7 +145,7 @@ pub(super) fn check_tenants_for_records(
                 true => Cost::records(jobs * fan_out),
                 false => Cost { queues: queue.queues, ..Cost::records(jobs * (record + fan_out)) },
             };
-            store.tenants.check(&store.queues, tenant, purpose, cost)
+            store.check_tenant(tenant, purpose, cost)
         })
     })
 }

@@ -162,6 +162,8 @@ pub enum Control {
     Settings(EngineSettings),
     /// The links between nodes hold this many bytes, mostly of jobs; they count against `maxmemory`.
     ShellMemory(u64),
+    /// This many bytes of the heap are lost to fragmentation, and count against `maxmemory`.
+    Fragmentation(u64),
     /// The resolved addresses of `cluster-seeds`, with client ports. This node meets those that are not in
     /// its cluster. The list replaces the previous one, and CLUSTER RESET clears it.
     Seeds(Vec<SocketAddr>),

@@ -27,6 +27,12 @@ impl FeatureSet {
                 self.resumption.scan_for_suspended_jobs(&mut local.store);
             }
             Lifecycle::Restored => {
+                if local.store.queues.policies.purges().len() > 0 {
+                    // Loading has applied the purges. The pass only finds the topic jobs that still need them.
+                    local.store.queues.policies.take_earliest_new_purge();
+                    self.purges.request_pass(&mut local.store);
+                    self.retirement.purges_were_stored(&mut local.store);
+                }
                 self.schedules.load_schedules(&mut local.store);
                 self.subscriptions.subscriptions_have_changed(&mut local.store);
                 self.missed_bindings.look_for_missed_bindings(&mut local.store);
@@ -54,6 +60,23 @@ impl FeatureSet {
         }
     }
 
+    /// Applies a purge of the queues that match `name`, from this or another node.
+    pub(crate) fn queues_were_purged(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        name: &[u8],
+        out: &mut Effects,
+    ) {
+        self.purges.queues_were_purged(local, replicator, name, out);
+        self.retirement.purges_were_stored(&mut local.store);
+        self.answer_purges(local, out);
+    }
+
+    fn answer_purges(&mut self, local: &mut Local, out: &mut Effects) {
+        self.purges.take_finished().into_iter().for_each(|client| self.retirement.answer(local, client, out));
+    }
+
     /// Returns when any feature next has background work.
     pub(crate) fn next_feature_work(&self, local: &Local) -> Option<UnixMillis> {
         let scans = (self.purges.has_work() || self.resumption.has_work() || self.transfers.has_work())
@@ -62,6 +85,7 @@ impl FeatureSet {
         let adding = [self.moves.next_deadline(), self.replays.next_deadline()];
         let times = [
             scans,
+            self.retirement.next_deadline(),
             adding.into_iter().flatten().min().filter(|_| !local.rt.is_joining),
             self.missed_bindings.next_deadline(),
             self.end_waits.next_deadline(),
@@ -88,6 +112,8 @@ impl FeatureSet {
         out: &mut Effects,
     ) {
         self.purges.continue_purging(local, replicator, out);
+        self.answer_purges(local, out);
+        self.retirement.continue_retiring(local, &mut self.purges, out);
         self.resumption.resume_suspended_jobs(&mut local.store);
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
         self.end_waits.poll_for_due_ends(local, out);

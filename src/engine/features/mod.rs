@@ -29,6 +29,7 @@ use bulk::by_state::BulkOperations;
 use bulk::matches::Shipments;
 use bulk::moving::Moves;
 use bulk::purge::Purges;
+use bulk::purge_retirement::Retirement;
 use fencing::Forwards;
 use history::read::RetainedReads;
 use history::replay::Replays;
@@ -52,6 +53,8 @@ pub(crate) struct FeatureSet {
     /// Bound queues with `idle-delete`.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) purges: Purges,
+    /// The agreement on dropping purges.
+    pub(crate) retirement: Retirement,
     /// QLEN, QSTAT and QSCAN with GLOBAL.
     pub(crate) questions: Questions,
     pub(crate) pages: Pages,

@@ -145,6 +145,7 @@ impl Local {
         self.store.expire_outcomes();
         self.store.continue_purging_outcomes();
         self.store.continue_tenant_scan();
+        self.store.continue_relisting();
         self.policies.end_timed_pauses(&mut self.store);
         self.store.continue_sweep();
         self.store.continue_indexing_deadlines();

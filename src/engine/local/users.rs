@@ -185,7 +185,8 @@ impl Policies {
     ) -> Vec<PolicyRow> {
         // Tombstones of users are kept as long as there is capacity, so that an old ACL file cannot revive
         // them.
-        if self.users.map.has_many_deletions() {
+        const KEPT_DELETED_BYTES: usize = 1 << 20;
+        if self.users.map.has_more_deletions_than(KEPT_DELETED_BYTES) {
             self.users.map.drop_old_deletions(now);
         }
         let stamp = match change.yields {

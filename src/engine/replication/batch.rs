@@ -272,7 +272,7 @@ impl Replicator {
         others: &[Sibling<'_>],
         out: &mut Effects,
     ) {
-        local.store.reclaim_memory(0);
+        local.store.reclaim_memory_and_jobs();
         let name = local.store.queues.find(&first.queue);
         if !replica_receiver::accepts_replicas(local, first, name) {
             replica_receiver::report_refusal(local, sender, first);

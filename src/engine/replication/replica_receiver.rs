@@ -44,7 +44,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         self.take_requested_body(&mut local.store, &image);
-        local.store.reclaim_memory(0);
+        local.store.reclaim_memory_and_jobs();
         let name = local.store.queues.find(&image.queue);
         let is_taken = accepts_replicas(local, &image, name)
             || takes_successor(local, &image, name)

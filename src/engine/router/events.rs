@@ -18,7 +18,7 @@ use crate::engine::replication::send;
 use crate::engine::replication::{Replicator, outcome_transfer, ownership, unreadable};
 use crate::engine::runtime::{Event, Lifecycle, WaitsFor};
 use crate::engine::store::{BodyReads, Phase};
-use crate::types::{JobId, NodeId, NodeIndex, ReadFailure};
+use crate::types::{EndReason, JobId, NodeId, NodeIndex, ReadFailure};
 
 impl Engine {
     /// Does the work that a step has deferred to its end. Most steps defer nothing.
@@ -127,9 +127,10 @@ impl Engine {
             Event::Offered(queue) => delivery.match_supply_and_demand(local, queue, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
             Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
-            Event::Purged(name) => features.purges.queues_were_purged(local, replicator, &name, out),
+            Event::Purged(name) => features.queues_were_purged(local, replicator, &name, out),
             Event::QueuePurged(queue) => features.purges.queue_was_purged(local, replicator, queue, out),
             Event::PurgedJobSkipped(job) => purge::end_skipped(local, replicator, job, out),
+            Event::Evicted(job) => _ = replicator.end_by_id(local, job, EndReason::Evicted, out),
             Event::KeyedJobTakenOver(job) => features.schedules.job_taken_over(local, job, out),
             Event::ScheduleChanged(name) => features.schedules.schedule_changed(&mut local.store, &name),
         }

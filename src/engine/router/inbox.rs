@@ -262,6 +262,10 @@ impl Engine {
             Message::DeletionsStored { until, digest } => {
                 features.deletions.confirmed_by(local, sender, (until, digest), out)
             }
+            Message::AskPurged { digests } => {
+                features.retirement.ask_purged_message(local, &features.purges, (sender, digests), out)
+            }
+            Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
             Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, &queue, out),
             Message::PermitUnused { queue } => {
                 limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)

@@ -78,7 +78,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         | Request::Worker(WorkerRequest::Enqueue { .. })
         | Request::Dequeue { .. }
         | Request::Cancel { .. }
-        | Request::Queue(QueueRequest::QPurge { .. })
+        | Request::Queue(QueueRequest::QPurge { .. } | QueueRequest::ReleaseKeys { .. })
         | Request::Cluster(_)
         | Request::FlushAll => Ok(()),
     }

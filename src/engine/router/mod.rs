@@ -129,9 +129,9 @@ impl Engine {
         if self.local.store.agenda.work_at <= self.local.store.now {
             self.work_in_background(out);
         }
+        self.local.store.reclaim_memory_and_jobs();
         // Settle first, so that a queue that waits to be served is not retired as idle.
         self.settle(out);
-        self.local.store.reclaim_memory(0);
         self.local.store.retire_idle_queues();
         self.local
             .policies
@@ -232,6 +232,7 @@ impl Engine {
                 ownership::announce_stop(&mut self.local, out)
             }
             Input::Control(Control::Stalled(time)) => {
+                self.searches.note_stall(self.local.store.now);
                 self.features.joining.node_stalled(&mut self.local, time)
             }
             Input::Control(Control::FastTakeover(is_fast)) => {
@@ -247,7 +248,8 @@ impl Engine {
                 self.local.rt.settings = settings;
                 self.local.store.relieve_memory();
             }
-            Input::Control(Control::ShellMemory(bytes)) => self.local.store.memory.shell = bytes,
+            Input::Control(Control::ShellMemory(bytes)) => self.local.store.memory.set_bus_bytes(bytes),
+            Input::Control(Control::Fragmentation(bytes)) => self.local.store.memory.set_fragmentation(bytes),
             Input::Control(Control::Persist(persistence)) => {
                 self.local.store.journal.set_persistent(&self.local.store.jobs, persistence)
             }
@@ -362,6 +364,10 @@ impl Engine {
             }
             QueueRequest::Move { from, what, restriction } => {
                 features.moves.move_jobs(local, replicator, from, &what, restriction, out)
+            }
+            QueueRequest::ReleaseKeys { queue } => {
+                let reply = purge::release_keys(local, queue, out);
+                return features.purges.reply_when_purged(local, client, None, reply, out);
             }
             QueueRequest::QPurge { queue, filter } => {
                 let reply = purge::purge(local, queue, filter.as_deref(), out);

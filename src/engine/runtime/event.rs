@@ -74,6 +74,8 @@ pub(crate) enum Event {
     QueuePurged(QueueId),
     /// A purged job was taken out of its queue, and must end.
     PurgedJobSkipped(JobId),
+    /// A replicated job was evicted here, and its other holders must be told.
+    Evicted(JobId),
     /// This node has taken over a job that has a key.
     KeyedJobTakenOver(JobId),
     /// Another node has changed this schedule.

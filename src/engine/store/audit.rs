@@ -15,6 +15,7 @@ impl Store {
     pub(crate) fn audit_store(&self) -> Result<(), String> {
         self.jobs.audit()?;
         self.outcomes.audit()?;
+        self.audit_leftovers()?;
         self.statistics.delayed.audit(&self.jobs)?;
         self.wheel.audit(&self.jobs)?;
         self.memory.segments.audit(self.spilled_bodies())?;

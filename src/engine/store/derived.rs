@@ -1,5 +1,6 @@
 //! Recognizes the queues and jobs that the server derives from others: dead letters, status checks of prepared jobs,
-//! and the successors created by `ACKJOB … THEN`.
+//! and the successors created by `ACKJOB … THEN`. Also recognizes the keys and jobs that our packages add for their
+//! own bookkeeping.
 //!
 //! A job's *extras* are its optional fields. A *status check* is a job that asks a producer whether to commit
 //! a job that it has prepared.
@@ -13,6 +14,8 @@ pub(crate) const DEAD_SUFFIX: &[u8] = b".dead";
 pub(crate) const CHECK_SUFFIX: &[u8] = b".check";
 /// The attribute of a status check that names the prepared job.
 pub(crate) const CHECKED_JOB: &[u8] = b"prepared-job";
+/// How the keys begin that the packages make up.
+pub(crate) const RESEND_KEY_PREFIX: &[u8] = b"disque-resend:";
 
 /// Returns the suffix of `queue` if the server may have derived the name from that of another queue.
 pub(crate) fn derived_suffix(queue: &[u8]) -> Option<&'static [u8]> {
@@ -32,5 +35,35 @@ pub(crate) fn dead_letter_source<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]>
 
 /// Returns the predecessor of a job created by `ACKJOB … THEN`, unless that job was given a key of its own.
 pub(crate) fn predecessor_of(extras: &Extras<'_>) -> Option<JobId> {
-    JobId::parse(extras.get(KEY)?.get(KEY_MARK_LEN..)?.strip_prefix(limits::THEN_KEY_PREFIX.as_bytes())?).ok()
+    JobId::parse(key_of(extras)?.strip_prefix(limits::THEN_KEY_PREFIX.as_bytes())?).ok()
+}
+
+/// Returns the deduplication key as the client wrote it.
+fn key_of<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+    extras.get(KEY)?.get(KEY_MARK_LEN..)
+}
+
+/// Whether the key is a random one that a package has made up, so that it can send ADDJOB again after a lost reply.
+pub(crate) fn is_resend_key(extras: &Extras<'_>) -> bool {
+    key_of(extras).is_some_and(|key| key.starts_with(RESEND_KEY_PREFIX))
+}
+
+/// Whether a job or an outcome in `queue` only stores the result of a Celery or Django task. Celery's queue also has
+/// the state of running chords, under other keys.
+pub(crate) fn is_stored_result(queue: &[u8], extras: &Extras<'_>) -> bool {
+    let is_of_celery = || key_of(extras).is_some_and(|key| key.starts_with(b"celery-task-meta-"));
+    let is_of_django = || key_of(extras).is_some();
+    (queue == b"celery.results" && is_of_celery()) || (queue.ends_with(b"django.results") && is_of_django())
+}
+
+/// Whether a user relies on the window of this key, so that it stays reserved even if memory is short. The other keys
+/// only recognize a repeated command or name a result. Every task leaves one, so they must give way to jobs.
+pub(crate) fn is_key_promised(queue: &[u8], extras: &Extras<'_>) -> bool {
+    // The Django backend of 0.6.0 gives each task a key of JSON that ends with a random text.
+    let names_django_task =
+        |key: &[u8]| key.starts_with(br#"{"task":"#) && key.windows(9).any(|part| part == br#""nonce":""#);
+    !(is_resend_key(extras)
+        || predecessor_of(extras).is_some()
+        || is_stored_result(queue, extras)
+        || key_of(extras).is_some_and(names_django_task))
 }

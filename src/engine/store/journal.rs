@@ -33,6 +33,8 @@ use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, UnixMillis};
 /// Whether records are written, and what the current step has changed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
+    /// The jobs that were not loaded because of a purge, and whose removal is not in the file.
+    pub(super) purged_at_start: std::collections::BTreeSet<JobId>,
     on: bool,
     /// Whether the AOF stays in use, so that clients can be guaranteed that a job is stored in it.
     is_permanent: bool,
@@ -180,6 +182,15 @@ pub enum Walk {
 }
 
 impl Store {
+    /// Logs the removal of the jobs that were not loaded because of a purge, so that they stay gone when it is dropped.
+    pub(crate) fn log_purged_at_start(&mut self) {
+        for id in std::mem::take(&mut self.journal.purged_at_start) {
+            if self.journal.on && self.jobs.find(&id).is_none() {
+                self.journal.log.add(&Record::Forgotten { id }, Hold::Policy);
+            }
+        }
+    }
+
     /// Adds a record for each job that the step has changed.
     #[inline]
     pub(crate) fn write_journal(&mut self, rows: &impl NodeRows, out: &mut Effects) {

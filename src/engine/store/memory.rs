@@ -46,7 +46,7 @@ pub struct MemoryUse {
     pub queues: u64,
     /// Waiting clients.
     pub waiters: u64,
-    /// What the I/O layer reported for the links between nodes.
+    /// What the I/O layer reported for the links between nodes, and as lost to fragmentation.
     pub shell: u64,
 }
 
@@ -73,7 +73,9 @@ pub(crate) struct Memory {
     pub(super) seen_bodies: SeenBodies,
     /// The sum of all reservations of blocked requests.
     waiters: usize,
+    /// What the I/O layer has reported: the buffers of the links, and `fragmentation`.
     pub(crate) shell: u64,
+    fragmentation: u64,
     pub(super) reclaimed: Reclaimed,
     /// The slot at which the scan for evictable jobs continues.
     evict_cursor: usize,
@@ -93,6 +95,15 @@ impl Memory {
     pub(crate) fn set_limit(&mut self, settings: &EngineSettings) {
         self.limit = settings.maxmemory;
         self.evicts = settings.maxmemory_policy != EvictionPolicy::NoEviction;
+    }
+
+    pub(crate) fn set_bus_bytes(&mut self, bytes: u64) {
+        self.shell = bytes.saturating_add(self.fragmentation);
+    }
+
+    pub(crate) fn set_fragmentation(&mut self, bytes: u64) {
+        self.shell = (self.shell - self.fragmentation).saturating_add(bytes);
+        self.fragmentation = bytes;
     }
 
     #[inline]
@@ -175,8 +186,8 @@ impl Store {
     /// Returns the accounted bytes by use.
     #[inline]
     pub(crate) fn memory_use(&self) -> MemoryUse {
-        let jobs =
-            self.job_bytes() + self.jobs.extras_bytes() + self.outcomes.bytes() + self.tombstones.bytes();
+        let ended = self.outcomes.bytes() + self.leftovers.index_bytes() + self.tombstones.bytes();
+        let jobs = self.job_bytes() + self.jobs.extras_bytes() + ended;
         MemoryUse {
             jobs: jobs as u64,
             queues: (self.queues.bytes() + self.queues.policies.heap_bytes()) as u64,
@@ -199,6 +210,7 @@ impl Store {
             self.job_bytes(),
             self.jobs.extras_bytes(),
             self.outcomes.bytes(),
+            self.leftovers.index_bytes(),
             self.tombstones.bytes(),
             queue_bytes,
             self.queues.policies.heap_bytes(),
@@ -214,14 +226,15 @@ impl Store {
             jobs: self.job_bytes() as u64,
             job_options: (self.jobs.extras_bytes() - self.jobs.reserved_bytes()) as u64,
             reserved: self.jobs.reserved_bytes() as u64,
-            outcomes: (self.outcomes.bytes() - results - retained) as u64,
+            outcomes: (self.outcomes.bytes() + self.leftovers.index_bytes() - results - retained) as u64,
             results: results as u64,
             retained: retained as u64,
             tombstones: self.tombstones.bytes() as u64,
             queues: self.queues.bytes() as u64,
             policies: self.queues.policies.heap_bytes() as u64,
             blocked_clients: self.memory.waiters as u64,
-            bus: self.memory.shell,
+            bus: self.memory.shell - self.memory.fragmentation,
+            fragmentation: self.memory.fragmentation,
             evicted_results: self.memory.reclaimed.results,
             evicted_outcomes: self.memory.reclaimed.outcomes,
             shortened_errors: self.memory.reclaimed.errors,
@@ -352,7 +365,7 @@ impl Store {
     pub(crate) fn free_memory(&mut self) -> bool {
         self.tombstones.each(|ids| ids.release_expired(self.now));
         self.spill.for_filters.keep_last_fetch();
-        self.reclaim_memory(0);
+        self.reclaim_memory_and_jobs();
         self.relieve_memory();
         !self.is_short_of_memory()
     }

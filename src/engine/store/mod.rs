@@ -23,6 +23,7 @@ pub(crate) mod job_scan;
 pub(crate) mod job_table;
 pub(crate) mod journal;
 pub(crate) mod key_index;
+mod leftovers;
 pub(crate) mod lifecycle;
 pub(crate) mod membership;
 pub(crate) mod memory;
@@ -54,6 +55,7 @@ use agenda::Agenda;
 use creation_clock::CreationClock;
 use disk::{Disk, DiskBudget};
 use journal::Journal;
+use leftovers::Leftovers;
 use lifecycle::losses::Losses;
 use membership::Membership;
 use memory::Memory;
@@ -101,6 +103,8 @@ pub(crate) struct Store {
     pub(crate) memory: Memory,
     /// The usage of the sets of queues that have quotas.
     pub(crate) tenants: Tenants,
+    /// What remains of finished work, in the order in which it is evicted.
+    leftovers: Leftovers,
     /// The AOF records of the current step.
     pub(crate) journal: Journal,
     pub(crate) disk: Disk,
@@ -144,6 +148,7 @@ impl Store {
             tombstones: Tombstones::new(seed),
             memory: Memory::new(seed, settings),
             tenants: Tenants::default(),
+            leftovers: Leftovers::default(),
             journal: Journal::default(),
             disk: Disk { fails: false, budget: DiskBudget::UNLIMITED },
             spill: Spill::default(),
@@ -156,6 +161,7 @@ impl Store {
     /// Returns when the store next has background work.
     pub(crate) fn next_work(&self) -> Option<UnixMillis> {
         let has_pass = self.tenants.are_counting()
+            || self.leftovers.are_being_relisted()
             || self.outcomes.are_being_purged()
             || self.queues.sweep.is_some()
             || !self.queues.indexing_deadlines.is_empty();

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::Store;
+use super::derived::is_resend_key;
 use super::heap::{block_bytes, tree_bytes, tree_entry_bytes};
 use super::job_table::JobTable;
 use super::key_index::{KeyIndex, mark_of};
@@ -32,6 +33,7 @@ use crate::types::extras::{
     SPILLED, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
+pub(super) use eviction::EvictedFor;
 use expiry::Expiry;
 use rows::Rows;
 
@@ -126,7 +128,7 @@ impl Outcomes {
     }
 
     /// Adds an outcome whose ID has no row yet, and returns when it is due in the expiry index.
-    fn insert(&mut self, id: JobId, outcome: Outcome, now: UnixMillis) -> UnixMillis {
+    fn insert(&mut self, id: JobId, outcome: Outcome, is_of_tenant: bool, now: UnixMillis) -> UnixMillis {
         let before = self.index_bytes();
         if let Some(queue) = outcome.queue() {
             match self.queue_bytes.get_mut(queue) {
@@ -137,7 +139,7 @@ impl Outcomes {
                 }
             }
         }
-        let due = self.expiry.insert(&id, &outcome, now);
+        let due = self.expiry.insert((&id, &outcome), is_of_tenant, now);
         self.keys.insert(&outcome.extras, id);
         self.retained.insert(&outcome.extras, id);
         self.bytes += self.index_bytes() - before;
@@ -303,10 +305,13 @@ impl JobTable {
     /// Copies the job's deduplication key into its outcome if the key stays reserved.
     pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>, now: UnixMillis) {
         let extras = self.extras_at(index);
-        if let (Some(left), Some(key)) = (self.window_left(index, now), extras.get(KEY)) {
+        let Some(key) = extras.get(KEY) else { return };
+        let left = self.window_left(index, now);
+        // Django names its task in the key, and reads it from the outcome if the job ends without a result.
+        if left.is_some() || (is_resend_key(extras) && outcome.get(RESULT).is_none()) {
             outcome.set(KEY, key);
-            outcome.set(WINDOW, &left.0.to_le_bytes());
         }
+        left.into_iter().for_each(|left| outcome.set(WINDOW, &left.0.to_le_bytes()));
     }
 }
 
@@ -390,7 +395,7 @@ impl Store {
     /// Stores an outcome, dropping a result that exceeds a tenant's quota. If the job already has an outcome, only adds
     /// a missing result.
     pub(crate) fn keep_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
-        self.tenants.drop_result_beyond_quota(&self.queues, &mut extras);
+        self.drop_result_beyond_quota(&mut extras);
         self.keep_admitted_outcome(id, until, extras);
     }
 
@@ -460,12 +465,24 @@ impl Store {
             Some(at) => self.memory.segments.retain(at),
             None => self.spill.note_retained_body(id, &outcome.extras),
         }
-        let due = self.outcomes.insert(id, outcome, self.now);
+        self.insert_outcome_row(id, outcome);
+    }
+
+    /// Puts an outcome into the table and on its lists.
+    fn insert_outcome_row(&mut self, id: JobId, outcome: Outcome) {
+        let is_of_tenant = self.list_for_tenants(id, &outcome);
+        let due = self.outcomes.insert(id, outcome, is_of_tenant, self.now);
         self.agenda.work_by(due);
     }
 
-    fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
+    fn remove_outcome_row(&mut self, id: &JobId) -> Option<Outcome> {
         let outcome = self.outcomes.remove(id)?;
+        self.unlist_for_tenants(*id, &outcome);
+        Some(outcome)
+    }
+
+    fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
+        let outcome = self.remove_outcome_row(id)?;
         self.tenants.account_for_outcome(&self.queues.policies, &outcome, Cost::lose);
         SpilledBody::of(&outcome.extras).into_iter().for_each(|at| self.memory.segments.release(at));
         Some(outcome)
@@ -479,9 +496,8 @@ impl Store {
                 return;
             };
             // Only the protection from eviction has ended, so the outcome moves to another list.
-            if let Some(outcome) = self.outcomes.rows.get(&id).filter(|outcome| outcome.until > self.now) {
-                self.outcomes.expiry.remove(&id, outcome);
-                self.outcomes.expiry.insert(&id, outcome, self.now);
+            if self.outcomes.get(&id).is_some_and(|outcome| outcome.until > self.now) {
+                self.relist_outcome(id);
                 continue;
             }
             // Log the removal. Otherwise a clock that is set back could revive the outcome after its segment file is

@@ -70,6 +70,7 @@ impl Restoring {
             }
             Record::Acked(acked) => self.restore_acked(store, rows, &acked),
             Record::Forgotten { id } => {
+                store.journal.purged_at_start.remove(&id);
                 if let Some(index) = store.jobs.find(&id) {
                     self.drop_restored(store, index);
                 }
@@ -99,9 +100,11 @@ impl Restoring {
         }
         let known_queue = store.queues.find(&image.queue);
         // A job that has expired meanwhile is restored too. Its timer then counts and logs it, or dead-letters it.
-        if store.queues.is_image_purged(&image, known_queue)
-            || spilled.is_some_and(|at| store.memory.segments.is_emptied(at))
-        {
+        let is_purged = store.queues.is_image_purged(&image, known_queue);
+        if is_purged {
+            store.journal.purged_at_start.insert(image.id);
+        }
+        if is_purged || spilled.is_some_and(|at| store.memory.segments.is_emptied(at)) {
             spilled.into_iter().for_each(|at| store.memory.segments.skip(at));
             if let Some(index) = store.jobs.find(&image.id) {
                 self.drop_restored(store, index);

@@ -34,7 +34,7 @@ use crate::engine::api::policy::values::Rate;
 use crate::engine::api::{Policy, Refusal};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
-use crate::types::{Extras, JobId, UnixMillis};
+use crate::types::{Extras, JobId, Millis, UnixMillis};
 
 /// The minimum limit on each of a tenant's overheads: its records and queues, its blocked requests, and its settings.
 const MIN_OVERHEAD_LIMIT: u64 = 1 << 20;
@@ -95,6 +95,11 @@ fn cost_of_job(jobs: &JobTable, job: &Job, charge: u32) -> Cost {
     }
 }
 
+/// What a job costs its tenants now.
+pub(super) fn cost_of(jobs: &JobTable, index: JobIndex) -> Cost {
+    cost_of_job(jobs, &jobs[index], charge_for(jobs, index))
+}
+
 #[derive(Debug, Default)]
 struct Tenant {
     /// The quota. Zero means no limit.
@@ -123,6 +128,7 @@ pub(crate) struct Tenants {
     /// changed.
     charges: SlotMap<u32>,
     unwatched: Unwatched,
+    next_warning: UnixMillis,
 }
 
 /// The queues that need no tenant accounting, as the first ID that is not among them. Callers must check whether a job
@@ -143,6 +149,7 @@ impl Default for Tenants {
             uncounted: BTreeSet::new(),
             charges: SlotMap::default(),
             unwatched: Unwatched::All,
+            next_warning: UnixMillis(0),
         }
     }
 }
@@ -196,41 +203,6 @@ impl Tenants {
         all.filter(|(_, max)| *max > 0)
     }
 
-    /// Checks a cost against one tenant's limits, for [`Store::check_capacity`]. A category refuses only requests that add
-    /// to it.
-    pub(crate) fn check(
-        &self,
-        queues: &QueueTable,
-        name: &[u8],
-        purpose: Purpose,
-        more: Cost,
-    ) -> Result<(), Refusal> {
-        let Some(tenant) = self.by_name.get(name) else { return Ok(()) };
-        // A result comes with an acknowledgement and an error text with a NACK, and neither command can be refused.
-        // They may use twice the quota, so that a tenant with a full backlog can finish its jobs.
-        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
-        let exceeds = |used: u64, more: u64, max: u64| max > 0 && used + more > max.saturating_mul(margin);
-        let (used, max) = (tenant.usage, tenant.max);
-        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, max.jobs))
-            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, max.bytes))
-        {
-            return Err(Refusal::TenantFull);
-        }
-        let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
-        let (policies, queue_bytes) = (&queues.policies, queues.ledger.bytes_of(name));
-        // An operator who sets `tenant-max-jobs` expects that many plain jobs to fit.
-        let with_records = limit.saturating_add(max.jobs * RECORD_BYTES as u64);
-        let is_exceeded = (more.records > 0
-            && exceeds(used.records + queue_bytes, more.records + more.queues, with_records))
-            || (more.queues > 0 && exceeds(queue_bytes, more.queues, limit))
-            || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
-            || (more.settings > 0
-                // The size of all policies is an upper bound for the tenant's part.
-                && exceeds(policies.heap_bytes() as u64, more.settings, limit)
-                && exceeds(policies.heap_bytes_of(name) as u64, more.settings, limit));
-        if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
-    }
-
     /// Charges `jobs` new jobs against the rates of the tenants of a queue with this policy.
     #[cold]
     #[inline(never)]
@@ -280,22 +252,6 @@ impl Tenants {
                 change(&mut tenant.usage, cost);
             }
         });
-    }
-
-    /// Removes the result from an outcome if one of its tenants already uses twice its quota.
-    pub(super) fn drop_result_beyond_quota(&self, queues: &QueueTable, outcome: &mut Extras<'static>) {
-        if !self.exist() || outcome.get(RESULT).is_none() {
-            return;
-        }
-        let Some(policy) = outcome.get(ENDED_IN).map(|queue| queues.policies.policy_of(queue)) else {
-            return;
-        };
-        // A result that begins within the margin is stored whole, so that a small quota admits one of any size.
-        let is_full = |name| self.check(queues, name, Purpose::Result, Cost::payload(1)).is_err();
-        if policy.tenants.iter().any(|name| is_full(&**name)) {
-            outcome.remove(RESULT);
-            outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
-        }
     }
 
     /// Applies `change`, which adds or subtracts, to each tenant of an outcome's queue.
@@ -373,9 +329,61 @@ fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Cost {
 }
 
 impl Store {
+    /// Checks a cost against one tenant's limits, for [`Store::check_capacity`]. A category refuses only requests that add
+    /// to it. What can be evicted (`leftovers.rs`) does not count.
+    pub(crate) fn check_tenant(&self, name: &[u8], purpose: Purpose, more: Cost) -> Result<(), Refusal> {
+        let Some(tenant) = self.tenants.by_name.get(name) else { return Ok(()) };
+        // A result comes with an acknowledgement and an error text with a NACK, and neither command can be refused.
+        // They may use twice the quota, so that a tenant with a full backlog can finish its jobs.
+        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
+        let exceeds = |used: u64, more: u64, max: u64| max > 0 && used + more > max.saturating_mul(margin);
+        let (mut used, max) = (tenant.usage, tenant.max);
+        if self.memory.evicts {
+            // Saturates, because the scan of a new tenant may not have counted a job that is listed already.
+            let leftovers = self.leftovers.of_tenant(name);
+            used.jobs = used.jobs.saturating_sub(leftovers.jobs);
+            used.payload = used.payload.saturating_sub(leftovers.payload);
+            used.records = used.records.saturating_sub(leftovers.records);
+        }
+        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, max.jobs))
+            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, max.bytes))
+        {
+            return Err(Refusal::TenantFull);
+        }
+        let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
+        let (policies, queue_bytes) = (&self.queues.policies, self.queues.ledger.bytes_of(name));
+        // An operator who sets `tenant-max-jobs` expects that many plain jobs to fit.
+        let with_records = limit.saturating_add(max.jobs * RECORD_BYTES as u64);
+        let is_exceeded = (more.records > 0
+            && exceeds(used.records + queue_bytes, more.records + more.queues, with_records))
+            || (more.queues > 0 && exceeds(queue_bytes, more.queues, limit))
+            || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
+            || (more.settings > 0
+                // The size of all policies is an upper bound for the tenant's part.
+                && exceeds(policies.heap_bytes() as u64, more.settings, limit)
+                && exceeds(policies.heap_bytes_of(name) as u64, more.settings, limit));
+        if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
+    }
+
+    /// Removes the result from an outcome if one of its tenants already uses twice its quota.
+    pub(super) fn drop_result_beyond_quota(&self, outcome: &mut Extras<'static>) {
+        if !self.tenants.exist() || outcome.get(RESULT).is_none() {
+            return;
+        }
+        let Some(policy) = outcome.get(ENDED_IN).map(|queue| self.queues.policies.policy_of(queue)) else {
+            return;
+        };
+        // A result that begins within the margin is stored whole, so that a small quota admits one of any size.
+        let is_full = |name| self.check_tenant(name, Purpose::Result, Cost::payload(1)).is_err();
+        if policy.tenants.iter().any(|name| is_full(&**name)) {
+            outcome.remove(RESULT);
+            outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
+        }
+    }
+
     /// Creates, updates or removes the tenant `name` after its policy has changed.
     pub(super) fn follow_tenant(&mut self, name: &[u8]) {
-        let tenants = &mut self.tenants;
+        let (tenants, mut allowance) = (&mut self.tenants, None);
         if let Some(policy) = self.queues.policies.tenant(name) {
             let tenant = tenants.by_name.entry(name.into()).or_insert_with(|| Tenant {
                 scan: JobScan::START,
@@ -388,6 +396,7 @@ impl Store {
             tenant.max = Usage { jobs: policy.tenant_max_jobs.into(), bytes: policy.tenant_max_bytes.0 };
             tenant.connections = policy.tenant_max_connections;
             self.queues.ledger.set_limit(name, tenant.overhead_limit());
+            allowance = Some((tenant.overhead_limit(), tenant.usage.payload > 0));
             if self.queues.count_names_of(name) || tenant.scan.is_running() {
                 tenants.uncounted.insert(name.into());
             }
@@ -399,6 +408,10 @@ impl Store {
             }
         }
         tenants.unwatched = if tenants.by_name.is_empty() { Unwatched::All } else { Unwatched::None };
+        match allowance {
+            Some((bytes, has_outcomes)) => self.set_allowance(name, bytes, has_outcomes),
+            None => self.remove_allowance(name),
+        }
         self.continue_tenant_scan();
     }
 
@@ -450,9 +463,21 @@ impl Store {
         let attributes = more.jobs.saturating_sub(1) * payload_bytes(extras) as u64;
         let cost = Cost { jobs: more.jobs, payload: more.bytes + attributes, ..Cost::NONE };
         others.try_for_each(|name| {
-            self.tenants.check(&self.queues, name, purpose, cost)?;
+            self.check_tenant(name, purpose, cost)?;
             self.tenants.by_name.get(name).map_or(Ok(()), |tenant| tenant.check_rate(now))
         })
+    }
+
+    /// Warns, at most once a minute, that a tenant is full. Its producers may be the only others to know.
+    #[cold]
+    pub(crate) fn log_tenant_refusal(&mut self, queue: &[u8], why: Refusal) {
+        if why == Refusal::TenantFull && self.tenants.next_warning <= self.now {
+            self.tenants.next_warning = self.now + Millis(60_000);
+            tracing::warn!(
+                queue = %queue.escape_ascii(),
+                "a tenant is full of jobs, retained bodies or reserved keys, so new jobs are refused; add workers or raise its quota"
+            );
+        }
     }
 
     /// Changes the extras of a stored job, and updates the charge to its tenants. Every text from a client must be
@@ -474,7 +499,7 @@ impl Store {
         else {
             return;
         };
-        self.tenants.drop_result_beyond_quota(&self.queues, &mut extras);
+        self.drop_result_beyond_quota(&mut extras);
         self.put_outcome(id, until, extras);
     }
 }

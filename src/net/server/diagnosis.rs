@@ -10,6 +10,10 @@ use crate::command::internal::refusal_text;
 use crate::engine::internal::Refusal;
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
+/// The cause and the remedy if the deduplication keys of finished jobs fill the memory.
+const KEYS_FILL_MEMORY: &str = "Most memory holds the DEDUP keys of finished jobs: release them with QPURGE queue KEYS, \
+                                and use a shorter WINDOW or raise maxmemory";
+
 /// The conditions that one diagnosis has found.
 struct Findings {
     now: UnixMillis,
@@ -37,6 +41,15 @@ pub(super) fn diagnose(
         node.diagnose_cluster(&mut findings);
     }
     findings.list
+}
+
+/// Returns the text of a refusal with its cause, if the keys of finished jobs have filled this node.
+#[cold]
+pub(super) fn refusal_for_keys(engine: &Engine, refusal: Refusal) -> Option<String> {
+    let is_for_memory =
+        matches!(refusal, Refusal::OutOfMemory | Refusal::NotEnoughNodes | Refusal::NotReplicated);
+    (is_for_memory && engine.memory_level() > MemoryLevel::Normal && engine.monitoring().holds_mostly_keys())
+        .then(|| format!("{}. {KEYS_FILL_MEMORY}", String::from_utf8_lossy(&refusal_text(refusal))))
 }
 
 /// Returns the `NOREPL` timeout error with an explanation, if some peers are too full to accept replicas.
@@ -70,6 +83,8 @@ impl Node<'_> {
         let (part, bytes) = self.engine.monitoring().memory_parts().largest();
         let (limit, bytes) = (size_text(self.config.maxmemory.0), size_text(bytes));
         let remedy = match part {
+            "outcomes" if self.engine.monitoring().holds_mostly_keys() => KEYS_FILL_MEMORY,
+            "fragmentation" => "Restart the node, or raise maxmemory with CONFIG SET",
             "outcomes" | "results" | "retained" => {
                 "Raise maxmemory with CONFIG SET, or keep results, finished jobs and keys for less time"
             }

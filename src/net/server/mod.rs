@@ -28,6 +28,7 @@ use mio::Events;
 use super::allocator::MemoryTrimmer;
 use super::config_file::ConfigFile;
 use super::connections::{Action, Connections, client_budget};
+use super::fragmentation::Fragmentation;
 use super::http::Mailbox;
 use super::peers::{LinkContext, Peers};
 use super::reactor::tokens::{self, Source};
@@ -58,6 +59,7 @@ pub(in crate::net) struct Server {
     telemetry: Telemetry,
     http: Option<Mailbox>,
     trimmer: MemoryTrimmer,
+    fragmentation: Fragmentation,
 }
 
 /// Why the event loop had to stop.
@@ -125,6 +127,7 @@ impl Server {
             telemetry,
             http,
             trimmer,
+            fragmentation: Fragmentation::new(),
         })
     }
 
@@ -348,6 +351,9 @@ impl Server {
             self.connections.count_all_held();
             // The buffers of the links count against `maxmemory`.
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
+            let accounted = self.engine.memory_use().total() + self.connections.held();
+            let wasted = self.fragmentation.measure(accounted, self.config.maxmemory.0);
+            self.step(Input::Control(Control::Fragmentation(wasted)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());

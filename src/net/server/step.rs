@@ -115,6 +115,11 @@ impl Server {
                 Effect::Reply { client, reply: Reply::FoundQueues(found) } => {
                     security.queues_found(*client, found)
                 }
+                Effect::Reply { client, reply: Reply::Refused(refusal) }
+                    if let Some(text) = super::diagnosis::refusal_for_keys(engine, *refusal) =>
+                {
+                    connections.reply_failure(*client, text.as_bytes(), cause);
+                }
                 Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) } => {
                     let text = storage.out_of_memory_text(engine, config);
                     connections.reply_failure(*client, text.as_bytes(), cause);

@@ -11,6 +11,8 @@ from resp import Word
 from .frame import Run, ScenarioError, scenario, wait_until
 
 MAX_RESIDENT_SHARE = 1.3
+#: The container limit that the manual advises.
+CONTAINER_SHARE = 1.5
 LIMIT_KB = 10_000
 BINDINGS = 100
 
@@ -123,3 +125,18 @@ def table_growth(run: Run) -> None:
         ids = run.client.pipeline(("ADDJOB", "q", "x", 0, *options, "GROUP", n, "DEDUP", n) for n in range(run.n))
     with run.measure(run.n, "acknowledge"):
         run.client.pipeline((("ACKJOB", job) for job in ids), depth=100)
+
+
+@scenario(n=10 * LIMIT_KB)
+def changing_sizes(run: Run) -> None:
+    """The node is filled with jobs of 1, 20 and 300 KB in turn. A tenth of each stays delayed, and the rest is drained."""
+    limit = run.n * 1000
+    run.client.call("CONFIG", "SET", "maxmemory", limit)
+    with run.measure(run.n) as sample:
+        for size in (1000, 20_000, 300_000):
+            jobs = (("ADDJOB", "q", f"{n:0{size}}", 0, *(("DELAY", 9999) if n % 10 == 0 else ())) for n in itertools.count())
+            _send_until_full(run, jobs, depth=10)
+            while taken := run.client.call("GETJOB", "NOHANG", "COUNT", 100, "FROM", "q"):
+                run.client.call("ACKJOB", *(job[1] for job in taken))
+    share = (sample.peak_rss - run.empty_rss) / limit
+    run.expect(share <= CONTAINER_SHARE, f"RSS is {share:.2f} times maxmemory")

@@ -7,6 +7,9 @@
 //! shortly after. However, a node always continues if the other one has already answered that the key is
 //! free.
 //!
+//! The packages give each task a random key, so that they can send ADDJOB again after a lost reply. No other node can
+//! know such a key when it is first sent, so none is asked. The packages mark a repetition with WITHSTATE.
+//!
 //! The job gets a random ID like any other, so the end of an earlier job with the same key cannot be mistaken
 //! for its end. Only a job from THEN or REPLAY has an ID that is derived from its cause, so that it is added
 //! once.
@@ -39,10 +42,11 @@ use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, replica_wait};
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{JobIndex, Lifecycle, WaitsFor};
+use crate::engine::store::derived::RESEND_KEY_PREFIX;
 use crate::engine::store::{Phase, Reservation, Store, successor_of};
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
 use crate::types::ownership::Stage;
-use crate::types::{Derivation, JobId, KeyMark, NodeSet, UnixMillis, limits};
+use crate::types::{Derivation, JobId, KeyMark, Millis, NodeSet, UnixMillis, limits};
 use resolve::{answer_key, check_predecessor};
 
 /// The operation that a request wants to perform on a key.
@@ -97,6 +101,11 @@ impl AddRequest {
             _ => [&self.unique.key, &self.predecessor()?.text()[..]].concat(),
         };
         Some(JobId::with_key(queue, &cause, 0, !admit::is_at_most_once_in(local, queue, &self.job)))
+    }
+
+    /// Whether a package sends this request for the first time, with a key that it has made up.
+    fn has_new_key(&self) -> bool {
+        self.unique.key.starts_with(RESEND_KEY_PREFIX) && !self.unique.with_state && !self.unique.replace
     }
 
     fn is_prepared(&self) -> bool {
@@ -185,6 +194,8 @@ pub(crate) struct Searches {
     /// The keys whose searches `start_ready_searches` will start.
     ready: Vec<KeyMark>,
     last_request_id: u64,
+    /// Until this time, even a new key is searched for.
+    searches_all_until: UnixMillis,
 
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
@@ -216,6 +227,13 @@ impl Searches {
         if !at.is_never() {
             self.deadlines.insert((at, key));
         }
+    }
+
+    /// Searches for every key for a while. A client that has waited in vain may have sent its job to another node, and
+    /// its first request is read only now.
+    pub(crate) fn note_stall(&mut self, now: UnixMillis) {
+        const UNREAD_REQUESTS_TIME: Millis = Millis(10_000);
+        self.searches_all_until = now + UNREAD_REQUESTS_TIME;
     }
 
     /// Forgets all searches.
@@ -446,6 +464,9 @@ impl Searches {
             KeyOperation::Commit { .. } | KeyOperation::Show | KeyOperation::Cancel => None,
         };
         let is_used = derived_id.is_some_and(|id| is_id_used(&local.store, &id));
+        let is_new = matches!(&waiter.operation, KeyOperation::Add(addition) if addition.has_new_key())
+            && derived_id.is_none()
+            && self.searches_all_until <= local.store.now;
         self.last_request_id += 1;
         let question = self.last_request_id;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
@@ -457,6 +478,7 @@ impl Searches {
             // The job has existed before. `key_is_free` replies with its ID, and adds nothing.
             _ if is_used => self.key_is_free(local, replicator, key, out),
             Some(known) => self.key_is_known(local, replicator, key, known, None, out),
+            None if is_new => self.key_is_free(local, replicator, key, out),
             None => self.ask_next_nodes(local, replicator, key, out),
         }
     }

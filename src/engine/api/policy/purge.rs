@@ -23,6 +23,10 @@ pub(crate) const PURGED_WHERE: &[u8] = b"purged-until where ";
 /// delete jobs that it spared. Nodes before 0.2.0 skip this field.
 pub(crate) const PURGED_WHERE_TEXT: &[u8] = b"purged-until where-text ";
 
+/// The policy field of QPURGE … KEYS: the keys of the jobs that ended up to its time are released. Releases before 0.7.0
+/// skip this field.
+pub(crate) const KEYS_RELEASED: &[u8] = b"purged-until keys";
+
 /// Whether a field holds the time of a purge, with a filter or without.
 pub(crate) fn is_purge_field(field: &[u8]) -> bool {
     field.starts_with(PolicyField::PurgedUntil.name().as_bytes())
@@ -64,14 +68,28 @@ impl Policy {
     /// Whether any purge covers a job with this creation time. `passes` applies a filter to the job.
     #[inline]
     pub(crate) fn has_purged(&self, created: Ctime, passes: impl Fn(&Filter) -> bool) -> bool {
+        self.has_purged_since(UnixMillis(0), created, passes)
+    }
+
+    /// Like [`Policy::has_purged`], but skips the filtered purges whose time is before `earliest`.
+    #[inline]
+    pub(crate) fn has_purged_since(
+        &self,
+        earliest: UnixMillis,
+        created: Ctime,
+        passes: impl Fn(&Filter) -> bool,
+    ) -> bool {
         // Only purges after the job's creation apply, so no filter runs for a new job.
-        let mut later = self.purges.iter().rev().take_while(|purge| was_purged(created, purge.until));
+        let applies = |purge: &&Purge| was_purged(created, purge.until) && purge.until >= earliest;
+        let mut later = self.purges.iter().rev().take_while(applies);
         was_purged(created, self.purged_until) || later.any(|purge| passes(&purge.filter))
     }
 
-    /// Whether the other policy has the same purges.
+    /// Whether this policy has all purges of the other.
     pub(crate) fn has_purges_of(&self, other: &Policy) -> bool {
-        self.purged_until == other.purged_until && self.purges == other.purges
+        // Both lists are sorted alike, so one pass finds all.
+        let mut own = self.purges.iter();
+        self.purged_until >= other.purged_until && other.purges.iter().all(|purge| own.any(|it| it == purge))
     }
 
     /// The time of the last purge; 0 if there was none.

@@ -71,6 +71,11 @@ pub enum QueueRequest<'a> {
     },
     /// QCONF: reads or changes queue policies.
     QConf(QConf<'a>),
+    /// QPURGE … KEYS: ends the windows of the keys of a queue's finished jobs, on all nodes.
+    ReleaseKeys {
+        /// The queue's name, or a prefix followed by `*`.
+        queue: &'a [u8],
+    },
     /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
     QPurge {
         /// The queue's name, or a prefix followed by `*`.

@@ -4,4 +4,5 @@ pub(crate) mod by_state;
 pub(crate) mod matches;
 pub(crate) mod moving;
 pub(crate) mod purge;
+pub(crate) mod purge_retirement;
 pub(crate) mod turns;

@@ -10,19 +10,21 @@
 //!
 //! For a client's QPURGE, the router calls `purge` and then `reply_when_purged`. Storing the policy emits an event,
 //! which calls `queues_were_purged` in the same step of the engine. A purge that arrives from another node causes only
-//! that event. Background work then calls `continue_purging`.
+//! that event. Background work then calls `continue_purging`. `purge_retirement.rs` sends the reply, and drops the
+//! purge when all nodes have applied it.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
+use crate::engine::api::policy::purge::{KEYS_RELEASED, PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
 use crate::engine::api::{ClientId, Effects, Hold, PolicyField, Reply};
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::{JobIndex, QueueId, WaitsFor};
 use crate::engine::store::{JobScan, Queue, Store};
-use crate::types::{Filter, JobId};
+use crate::types::extras::{Pairs, TARGETS};
+use crate::types::{Filter, JobId, UnixMillis};
 
 /// How many jobs one step ends at most, and how many queues it releases.
 const MOST_AT_ONCE: usize = 1024;
@@ -46,11 +48,35 @@ pub(crate) struct Purges {
     filter: Option<Box<Filter>>,
     /// How many queued jobs have been looked at since the last round of background work or QPURGE.
     examined: usize,
+    /// The earliest time of the purges that the running pass applies. Earlier passes have applied the others.
+    earliest: Option<UnixMillis>,
+    /// The clients whose QPURGE is done, but not answered yet.
+    finished: Vec<ClientId>,
+    /// For each queue, when the oldest topic job that will fan out into it was created, as the last pass has found.
+    oldest_topic_jobs: OldestTopicJobs,
+    /// The same, for the running pass.
+    found_topic_jobs: OldestTopicJobs,
 }
+
+type OldestTopicJobs = BTreeMap<Box<[u8]>, UnixMillis>;
 
 impl Purges {
     pub(crate) fn has_work(&self) -> bool {
         self.scan.is_running() || self.needed > self.begun || !self.queues.is_empty()
+    }
+
+    /// Has a pass run that begins after now. A running pass may already have visited the jobs that matter.
+    pub(crate) fn request_pass(&mut self, store: &mut Store) {
+        self.needed = self.begun + 1;
+        store.agenda.work_by(store.now);
+    }
+
+    pub(crate) fn take_finished(&mut self) -> Vec<ClientId> {
+        std::mem::take(&mut self.finished)
+    }
+
+    pub(super) fn oldest_topic_jobs(&self) -> &OldestTopicJobs {
+        &self.oldest_topic_jobs
     }
 
     /// Takes the result of `purge`. Sends a refusal now. For OK, blocks the client and remembers it, so that it is answered
@@ -78,9 +104,7 @@ impl Purges {
         name: &[u8],
         out: &mut Effects,
     ) {
-        // A running pass may already have visited some of the purged jobs, so a new one is needed.
-        self.needed = self.begun + 1;
-        local.store.agenda.work_by(local.store.now);
+        self.request_pass(&mut local.store);
         local.store.purge_outcomes(name);
         // If many queues match, the policy sweep reports each of them later, to `queue_was_purged`.
         let mut has_backlog = local.store.queues.needs_sweep(name);
@@ -90,7 +114,7 @@ impl Purges {
         self.filter = None;
         match self.requester.take() {
             Some(client) if has_backlog => self.clients.push_back((self.needed, client)),
-            Some(client) => local.rt.blocked.answer(client, Reply::Ok, out),
+            Some(client) => self.finished.push(client),
             None => {}
         }
     }
@@ -163,6 +187,7 @@ impl Purges {
         self.examined = 0;
         if !self.scan.is_running() && self.needed > self.begun {
             (self.scan, self.begun) = (JobScan::START, self.needed);
+            self.earliest = local.store.queues.policies.take_earliest_new_purge();
         }
         if self.scan.is_running() {
             for index in self.next_purged(&mut local.store) {
@@ -173,6 +198,9 @@ impl Purges {
                     local.store.signal(job.queue);
                 }
                 replicator.end_purged(local, index, out);
+            }
+            if !self.scan.is_running() {
+                self.oldest_topic_jobs = std::mem::take(&mut self.found_topic_jobs);
             }
         }
         let last_finished = self.begun - u64::from(self.scan.is_running());
@@ -187,7 +215,14 @@ impl Purges {
                 filters.set(filters.get() + 1);
                 filter.admits(store.jobs.extras(job))
             };
-            found.extend(store.queues.is_purged_by(job, passes).then_some(index));
+            let is_purged =
+                self.earliest.is_some_and(|earliest| store.queues.is_purged_by(job, earliest, passes));
+            found.extend(is_purged.then_some(index));
+            if let Some(targets) = store.jobs.extras(job).get(TARGETS) {
+                // The topic job itself may outlast its purge for a moment, so its own queue is listed too.
+                let queues = Pairs::new(targets).map(|(queue, _)| queue).chain(store.queues.name_of(job));
+                queues.for_each(|queue| note_oldest(&mut self.found_topic_jobs, queue, job.ctime.millis()));
+            }
             found.len() < MOST_AT_ONCE && filters.get() < FILTERS_AT_ONCE
         });
         found
@@ -209,8 +244,15 @@ impl Purges {
             // Policies are stored in `nodes.conf`. Marking its node table as changed forces a save.
             local.nodes.mark_unsaved();
             local.save_changed_nodes(out);
-            local.rt.blocked.answer(client, Reply::Ok, out);
+            self.finished.push(client);
         }
+    }
+}
+
+fn note_oldest(oldest: &mut OldestTopicJobs, queue: &[u8], created: UnixMillis) {
+    match oldest.get_mut(queue) {
+        Some(known) => *known = created.min(*known),
+        None => _ = oldest.insert(queue.into(), created),
     }
 }
 
@@ -221,6 +263,15 @@ pub(crate) fn end_skipped(local: &mut Local, replicator: &mut Replicator, id: Jo
     {
         replicator.end_purged(local, index, out);
     }
+}
+
+/// Runs QPURGE … KEYS. Each node releases the keys in its pass over the outcomes.
+pub(crate) fn release_keys(local: &mut Local, queue: &[u8], out: &mut Effects) -> Reply {
+    let until: Box<[u8]> = local.store.now.0.to_string().into_bytes().into();
+    local.store.journal.hold_replies(Hold::Policy);
+    publish::change_policy(local, queue, vec![(KEYS_RELEASED.into(), Some(until))], out);
+    local.save_policies(out);
+    Reply::Ok
 }
 
 /// Runs QPURGE: ends all existing jobs of a queue, or of all queues that match a prefix pattern.

@@ -57,15 +57,19 @@ impl Deletions {
 
     /// Proposes to drop tombstones if there are many, and every member can answer.
     pub(crate) fn collect(&mut self, local: &mut Local, out: &mut Effects) {
-        if !local.store.queues.policies.has_many_deletions() || local.store.now < self.propose_at {
+        let threshold = local.store.tombstone_threshold();
+        if !local.store.queues.policies.has_more_deletions_than(threshold)
+            || local.store.now < self.propose_at
+        {
             return;
         }
         if !can_all_confirm(local) {
             return;
         }
-        let Some(until) = local.store.queues.policies.next_deletions() else { return };
+        let Some(until) = local.store.queues.policies.next_deletions(threshold) else { return };
         if local.nodes.is_alone() {
-            return local.store.queues.policies.drop_deletions(until);
+            local.store.queues.policies.drop_deletions(until);
+            return super::publish::note_deletions(&mut local.store);
         }
         self.propose_at = local.store.now + RETRY_DELAY;
         self.confirm(local, (until, local.store.queues.policies.digest_of_deletions(until)), out);
@@ -113,6 +117,7 @@ impl Deletions {
             if let Some(next) = self.proposals.keys().copied().find(matches) {
                 self.confirm(local, next, out);
             }
+            super::publish::note_deletions(&mut local.store);
         }
     }
 

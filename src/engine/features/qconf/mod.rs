@@ -297,6 +297,9 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
         {
             (*queue, row(queue, filter.as_deref().map_or(0, |filter| filter.text().len())))
         }
+        Request::Queue(QueueRequest::ReleaseKeys { queue }) if !policies.has_capacity_for_purges() => {
+            (*queue, row(queue, 0))
+        }
         Request::Queue(QueueRequest::Topic(TopicRequest::Bind { topic, queue, filter }, binder)) => (
             *topic,
             topics::growth(

@@ -30,6 +30,16 @@ pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldVal
     note_deletions(&mut local.store);
 }
 
+/// Stores rows of queue policies that have their stamps already. They must be sorted by name.
+pub(crate) fn change_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) {
+    for of_name in rows.chunk_by(|one, other| one.queue == other.queue) {
+        of_name.iter().for_each(|row| _ = local.store.queues.policies.insert(row));
+        local.policies.changed(&mut local.store, &of_name[0].queue);
+    }
+    send_rows(local, rows, out);
+    note_deletions(&mut local.store);
+}
+
 /// Sets or deletes fields of a schedule.
 pub(crate) fn change_schedule(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
     let rows = local.policies.set_schedule(&mut local.store, name, values);
@@ -56,7 +66,7 @@ fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSe
 
 /// Triggers the collection of tombstones in this step, if there are many.
 pub(super) fn note_deletions(store: &mut Store) {
-    if store.queues.policies.has_many_deletions() {
+    if store.queues.policies.has_more_deletions_than(store.tombstone_threshold()) {
         store.emit(Event::TooManyTombstones);
     }
 }

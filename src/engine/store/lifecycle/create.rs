@@ -226,6 +226,9 @@ impl Store {
             self.queues.retain(queue);
             self.tenants.gain(&self.jobs, &self.queues, index);
         }
+        if self.jobs[index].has_extras() {
+            self.list_job(index);
+        }
         // A leaving node must pass the job on, which its background work does.
         if self.membership.is_leaving {
             self.agenda.work_by(self.now);

@@ -150,7 +150,9 @@ impl Store {
         self.set_state(index, Phase::Leased);
         let job = self.jobs.job_mut(index);
         job.flags.insert(JobFlags::DELIVERED);
-        if !job.is_at_most_once() {
+        if job.is_at_most_once() {
+            self.list_job(index);
+        } else {
             let is_counted = job.has_extras() && self.count_delivery(index);
             self.set_due(index, Due::Leased(lease));
             if self.jobs[index].is_shared() {
@@ -191,6 +193,7 @@ impl Store {
     fn undo_delivery(&mut self, handed: &HandedJob) -> Option<JobIndex> {
         let index = self.jobs.find_in_flight(handed)?;
         if self.jobs[index].is_at_most_once() {
+            self.unlist_job(index);
             self.jobs.job_mut(index).flags.remove(JobFlags::DELIVERED);
         } else {
             self.uncount_delivery(index);

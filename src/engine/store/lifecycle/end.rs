@@ -144,9 +144,7 @@ impl Store {
 
     /// Removes a job, in any phase, from the job table and from everything that refers to it.
     pub(crate) fn drop_record(&mut self, index: JobIndex) {
-        if self.tenants.exist() {
-            self.tenants.lose(&self.jobs, &self.queues, index);
-        }
+        self.stop_charging(index);
         self.release_parked(index);
         self.journal.log_removal(&self.jobs, index, self.now);
         self.take_out_of_queue(index);
@@ -165,6 +163,15 @@ impl Store {
         }
     }
 
+    /// Takes a job that ends or leaves this node out of the usage of its tenants, and off the lists of leftovers.
+    #[inline(always)]
+    pub(super) fn stop_charging(&mut self, index: JobIndex) {
+        if self.tenants.exist() {
+            self.tenants.lose(&self.jobs, &self.queues, index);
+        }
+        self.unlist_job(index);
+    }
+
     /// Removes all jobs and queues.
     pub(crate) fn flush_jobs(&mut self) {
         self.agenda.ready.clear();
@@ -176,6 +183,7 @@ impl Store {
         self.queues.clear();
         self.memory.forget_jobs();
         self.tenants.forget_jobs();
+        self.leftovers.clear();
         self.statistics.timing.forget_leases();
         self.statistics.delayed = Default::default();
     }

@@ -175,8 +175,8 @@ impl Store {
     /// Changes the phase of a job, and marks the job for the journal.
     #[inline(always)]
     fn set_state(&mut self, index: JobIndex, phase: Phase) {
-        if phase == Phase::Ended && self.tenants.exist() {
-            self.tenants.lose(&self.jobs, &self.queues, index);
+        if phase == Phase::Ended {
+            self.stop_charging(index);
         }
         // A job is not logged while it waits for its replicas, so it now needs its complete record.
         let change =

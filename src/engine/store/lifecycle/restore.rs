@@ -46,6 +46,8 @@ impl Store {
             || !job.flags.contains(JobFlags::ANNOUNCED)
             || job.is_at_most_once() && !job.requeue_at().is_never();
         self.set_phase(index, phase);
+        self.unlist_job(index);
+        self.list_job(index);
         self.jobs.restore_role(rows, index, is_owned, bits & JobFlags::FOLLOWS_IN_FILES != 0);
     }
 

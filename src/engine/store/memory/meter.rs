@@ -178,7 +178,7 @@ impl Store {
         cost: Cost,
     ) -> Result<(), Refusal> {
         self.check_node(purpose, cost)?;
-        policy.tenants.iter().try_for_each(|tenant| self.tenants.check(&self.queues, tenant, purpose, cost))
+        policy.tenants.iter().try_for_each(|tenant| self.check_tenant(tenant, purpose, cost))
     }
 
     /// Checks that `cost` fits the limits of this node, ignoring tenants.
@@ -206,9 +206,7 @@ impl Store {
     pub(crate) fn check_claim(&self, claim: &Claim) -> Result<(), Refusal> {
         self.check_node(Purpose::Wait, claim.total)?;
         let Some(shares) = &claim.shares else { return Ok(()) };
-        shares
-            .iter()
-            .try_for_each(|(tenant, cost)| self.tenants.check(&self.queues, tenant, Purpose::Wait, *cost))
+        shares.iter().try_for_each(|(tenant, cost)| self.check_tenant(tenant, Purpose::Wait, *cost))
     }
 
     /// Grants a claim if it fits. Its queues are counted only when the caller creates them.

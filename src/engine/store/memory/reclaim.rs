@@ -3,9 +3,12 @@
 //! Above a threshold relative to `maxmemory`, a node frees memory in this order, oldest first:
 //!
 //! 1. It shortens error texts to the line that names the exception.
-//! 2. It evicts results and outcomes, unless `maxmemory-policy` is `noeviction`.
+//! 2. It evicts results and the other *leftovers* of finished work (`leftovers.rs`), unless `maxmemory-policy` is
+//!    `noeviction`.
 //!
-//! Error texts and outcomes each keep a small guaranteed share, so that the latest stack traces stay readable and
+//! The leftovers of a tenant are also evicted beyond its allowance, however much memory the node has.
+//!
+//! Error texts and leftovers each keep a small guaranteed share, so that the latest stack traces stay readable and
 //! request-reply keeps working while a backlog drains.
 //!
 //! An *outcome* records how a job ended, and holds its result.
@@ -19,11 +22,11 @@ use crate::types::{Millis, UnixMillis};
 /// without peers refuses jobs at 95%.
 const PERCENT_IN_CLUSTER: u64 = 70;
 const PERCENT_ALONE: u64 = 85;
-/// Long error texts and outcomes may each always take one part in this many of `maxmemory`.
+/// Long error texts and leftovers may each always take one part in this many of `maxmemory`.
 const GUARANTEED_FRACTION: u64 = 32;
-/// The minimum share of outcomes: enough for a few results of the maximum length.
-const GUARANTEED_OUTCOME_BYTES: u64 = 256 << 10;
-/// The maximum number of texts and outcomes that one call frees, so that it does not stall clients.
+/// The minimum share of leftovers: enough for a few results of the maximum length.
+const GUARANTEED_LEFTOVER_BYTES: u64 = 256 << 10;
+/// The maximum number of texts and leftovers that one call frees, so that it does not stall clients.
 const MAX_PER_CALL: usize = 512;
 /// The shortest time between two warnings in the log.
 const WARNING_INTERVAL: Millis = Millis(600_000);
@@ -35,17 +38,43 @@ pub(crate) struct Reclaimed {
     pub(crate) results: u64,
     pub(crate) outcomes: u64,
     next_warning: UnixMillis,
+    next_tenant_warning: UnixMillis,
+}
+
+impl Reclaimed {
+    fn warn_of_shortage(&mut self, now: UnixMillis) {
+        if self.next_warning <= now {
+            self.next_warning = now + WARNING_INTERVAL;
+            tracing::warn!(
+                shortened_errors = self.errors,
+                evicted_results = self.results,
+                evicted_outcomes = self.outcomes,
+                "memory is short, so the oldest stack traces and results make room for jobs; raise maxmemory to keep them"
+            );
+        }
+    }
+
+    pub(in crate::engine::store) fn warn_of_tenant(&mut self, tenant: &[u8], now: UnixMillis) {
+        if self.next_tenant_warning <= now {
+            self.next_tenant_warning = now + WARNING_INTERVAL;
+            tracing::warn!(
+                tenant = %tenant.escape_ascii(),
+                "the results of a tenant exceed its quota, so the oldest are evicted; raise tenant-max-bytes to keep them"
+            );
+        }
+    }
 }
 
 /// The next way to free memory.
 #[derive(Clone, Copy)]
 enum Step {
     ShortenError,
-    EvictOutcome,
+    EvictForTenant,
+    EvictForNode,
 }
 
 impl Store {
-    /// Whether [`Store::reclaim_memory`] has something to do.
+    /// Whether [`Store::reclaim_memory_and_jobs`] has something to do.
     #[inline]
     pub(crate) fn has_memory_to_reclaim(&self) -> bool {
         self.next_reclaim_step(0).is_some()
@@ -56,7 +85,15 @@ impl Store {
     #[inline]
     pub(crate) fn reclaim_memory(&mut self, more: usize) {
         if self.next_reclaim_step(more).is_some() {
-            self.reclaim_some(more);
+            self.reclaim_some(more, false);
+        }
+    }
+
+    /// Like [`Store::reclaim_memory`], but also ends the jobs that are leftovers. The caller must hold no job's index.
+    #[inline]
+    pub(crate) fn reclaim_memory_and_jobs(&mut self) {
+        if self.has_memory_to_reclaim() {
+            self.reclaim_some(0, true);
         }
     }
 
@@ -69,7 +106,7 @@ impl Store {
 
     /// Shortens error texts while memory is low. The AOF stores them in full, so loading must shorten them again.
     pub(in crate::engine::store) fn shorten_restored_errors(&mut self) {
-        while let Some(Step::ShortenError) = self.next_reclaim_step(0) {
+        while self.has_long_errors_to_shorten() && self.is_above_reclaim_threshold(0) {
             self.shorten_oldest_error();
         }
     }
@@ -78,16 +115,22 @@ impl Store {
     #[inline]
     fn next_reclaim_step(&self, more: usize) -> Option<Step> {
         let guaranteed = self.memory.limit / GUARANTEED_FRACTION;
-        let step = if self.jobs.long_errors().text_bytes() as u64 > guaranteed {
+        let leftovers = (self.outcomes.evictable_bytes() as u64).wrapping_add(self.leftovers.job_bytes());
+        let step = if self.leftovers.may_exceed_allowance() && self.memory.evicts {
+            return Some(Step::EvictForTenant);
+        } else if self.has_long_errors_to_shorten() {
             Step::ShortenError
-        } else if self.outcomes.evictable_bytes() as u64 > guaranteed.max(GUARANTEED_OUTCOME_BYTES)
-            && self.memory.evicts
-        {
-            Step::EvictOutcome
+        } else if leftovers > guaranteed.max(GUARANTEED_LEFTOVER_BYTES) && self.memory.evicts {
+            Step::EvictForNode
         } else {
             return None;
         };
         self.is_above_reclaim_threshold(more).then_some(step)
+    }
+
+    #[inline]
+    fn has_long_errors_to_shorten(&self) -> bool {
+        self.jobs.long_errors().text_bytes() as u64 > self.memory.limit / GUARANTEED_FRACTION
     }
 
     fn is_above_reclaim_threshold(&self, more: usize) -> bool {
@@ -96,23 +139,23 @@ impl Store {
     }
 
     #[inline(never)]
-    fn reclaim_some(&mut self, more: usize) {
+    fn reclaim_some(&mut self, more: usize, may_end_jobs: bool) {
         for _ in 0..MAX_PER_CALL {
-            match self.next_reclaim_step(more) {
-                Some(Step::ShortenError) => self.shorten_oldest_error(),
-                Some(Step::EvictOutcome) => self.evict_oldest_outcome(),
-                None => break,
+            let Some(step) = self.next_reclaim_step(more) else { return };
+            let has_advanced = match step {
+                Step::ShortenError => {
+                    self.shorten_oldest_error();
+                    true
+                }
+                Step::EvictForTenant => self.evict_beyond_allowance(may_end_jobs),
+                Step::EvictForNode => self.evict_from_largest(may_end_jobs),
+            };
+            if !has_advanced {
+                return;
             }
-        }
-        let reclaimed = &mut self.memory.reclaimed;
-        if reclaimed.next_warning <= self.now {
-            reclaimed.next_warning = self.now + WARNING_INTERVAL;
-            tracing::warn!(
-                shortened_errors = reclaimed.errors,
-                evicted_results = reclaimed.results,
-                evicted_outcomes = reclaimed.outcomes,
-                "memory is short, so the oldest stack traces and results make room for jobs; raise maxmemory to keep them"
-            );
+            if !matches!(step, Step::EvictForTenant) {
+                self.memory.reclaimed.warn_of_shortage(self.now);
+            }
         }
     }
 

@@ -1,60 +1,114 @@
-//! Evicts results and outcomes, oldest first. `memory/reclaim.rs` decides when.
+//! Evicts results and outcomes, and lists those of tenants as leftovers. `leftovers.rs` decides which go.
 //!
-//! An evicted result leaves a marker in its outcome, so that a client learns why the result is missing. When outcomes
-//! without long results take the larger share of the memory, the oldest of them are evicted entirely.
+//! An evicted result leaves a marker in its outcome, so that a client learns why the result is missing.
 //!
 //! An *outcome* records how a job ended, and holds its result. The *headroom* is what may be used above
 //! `maxmemory`.
 
-use super::expiry::Class;
+use super::expiry::{Class, ExpiryInfo};
 use super::{Outcome, Outcomes};
-use crate::engine::store::Store;
+use crate::engine::store::leftovers::{Age, Kind};
+use crate::engine::store::{Cost, Store};
 use crate::types::extras::{ENDED_AT, RESULT, RESULT_DROPPED};
-use crate::types::{Extras, JobId};
+use crate::types::{Extras, JobId, UnixMillis};
+
+/// Whose limit a result is evicted for.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine::store) enum EvictedFor {
+    Node,
+    Tenant,
+}
+
+fn age_of(id: JobId, outcome: &Outcome) -> Age {
+    (UnixMillis(outcome.extras.number(ENDED_AT).unwrap_or(0)), id)
+}
 
 impl Outcomes {
-    /// The memory that [`Store::evict_oldest_outcome`] can free.
+    /// The memory that eviction can free.
     #[inline]
     pub(in crate::engine::store) fn evictable_bytes(&self) -> usize {
-        self.expiry.bytes_of(Class::LongResult).wrapping_add(self.expiry.bytes_of(Class::Plain))
+        let classes = [Class::LongResult, Class::Plain, Class::OfTenant];
+        classes.into_iter().map(|class| self.expiry.bytes_of(class)).fold(0, usize::wrapping_add)
     }
 
-    fn oldest_of(&self, class: Class) -> Option<JobId> {
-        self.expiry.firsts_of(class).min_by_key(|id| self.get(id).and_then(|it| it.extras.number(ENDED_AT)))
+    /// The memory of the outcomes that cannot be evicted, without the jobs that they retain. Nearly all reserve a key.
+    pub(crate) fn reserving_bytes(&self) -> usize {
+        (self.expiry.bytes_of(Class::Pinned) + self.keys.bytes()).saturating_sub(self.retained_bytes)
+    }
+
+    /// Returns the evictable bytes of the outcomes that belong to no tenant, and which of them goes next.
+    pub(in crate::engine::store) fn next_to_evict(&self) -> Option<(u64, (Kind, Age))> {
+        let [long, plain] = [Class::LongResult, Class::Plain].map(|class| self.expiry.bytes_of(class));
+        let (class, kind) =
+            if long > plain { (Class::LongResult, Kind::LongResult) } else { (Class::Plain, Kind::Outcome) };
+        let oldest = self.expiry.firsts_of(class).filter_map(|id| Some(age_of(id, self.get(&id)?))).min()?;
+        Some(((long + plain) as u64, (kind, oldest)))
     }
 }
 
 impl Store {
-    /// Evicts one result or outcome. There must be evictable bytes.
-    pub(in crate::engine::store) fn evict_oldest_outcome(&mut self) {
-        let bytes_of = |class| self.outcomes.expiry.bytes_of(class);
-        let class = if bytes_of(Class::LongResult) > bytes_of(Class::Plain) {
-            Class::LongResult
-        } else {
-            Class::Plain
+    /// Lists what can be evicted of an outcome for its tenants. Returns whether a tenant has listed it.
+    pub(super) fn list_for_tenants(&mut self, id: JobId, outcome: &Outcome) -> bool {
+        let Some(queue) = outcome.queue().filter(|_| self.tenants.exist()) else { return false };
+        let info = ExpiryInfo::of(outcome);
+        let (kind, bytes) = match (info.long_result_len, info.is_pinned_at(self.now)) {
+            (Some(len), true) => (Kind::LongResult, len),
+            (Some(_), false) => (Kind::LongResult, outcome.bytes()),
+            (None, false) => (Kind::Outcome, outcome.bytes()),
+            (None, true) => return false,
         };
-        let id = self.outcomes.oldest_of(class).expect("a class with bytes has an outcome");
-        let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
-        if class == Class::Plain {
-            return self.finish_eviction(id, &outcome);
+        let policy = self.queues.policies.policy_of(queue);
+        self.leftovers.insert(&policy, kind, age_of(id, outcome), Cost::payload(bytes))
+    }
+
+    /// Undoes [`Store::list_for_tenants`].
+    pub(super) fn unlist_for_tenants(&mut self, id: JobId, outcome: &Outcome) {
+        let Some(queue) = outcome.queue().filter(|_| self.tenants.exist()) else { return };
+        let kind = ExpiryInfo::of(outcome).long_result_len.map_or(Kind::Outcome, |_| Kind::LongResult);
+        self.leftovers.remove(&self.queues.policies.policy_of(queue), kind, age_of(id, outcome));
+    }
+
+    /// Puts an outcome on the lists that apply now, after its protection has ended or the tenants have changed.
+    pub(super) fn relist_outcome(&mut self, id: JobId) {
+        if let Some(outcome) = self.remove_outcome_row(&id) {
+            self.insert_outcome_row(id, outcome);
         }
-        let Outcome { until, mut extras } = outcome;
-        self.mark_evicted(&mut extras);
+    }
+
+    /// Relists `count` outcomes from scan position `place` on. Returns the next position, or `None` at the end.
+    pub(in crate::engine::store) fn relist_outcomes(&mut self, place: u64, count: usize) -> Option<u64> {
+        let mut batch: Vec<_> =
+            self.outcomes.from(place).map(|(place, id, _)| (place, id)).take(count + 1).collect();
+        // Positions are 64 random bits, so a whole batch never shares one.
+        let next = if batch.len() > count { batch.pop() } else { None };
+        batch.into_iter().for_each(|(_, id)| self.relist_outcome(id));
+        next.map(|(next, _)| next.max(place.saturating_add(1)))
+    }
+
+    /// Replaces an outcome's result by the marker.
+    pub(in crate::engine::store) fn evict_result(&mut self, id: JobId, why: EvictedFor) {
+        let Outcome { until, mut extras } = self.remove_outcome(&id).expect("every entry has its outcome");
+        self.mark_evicted(&mut extras, why);
         self.replace_outcome(id, until, extras);
     }
 
-    /// Counts and logs the eviction of an entire outcome.
-    fn finish_eviction(&mut self, id: JobId, outcome: &Outcome) {
+    /// Evicts an entire outcome.
+    pub(in crate::engine::store) fn evict_outcome(&mut self, id: JobId) {
+        let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
         self.memory.reclaimed.outcomes += 1;
         self.memory.reclaimed.results += u64::from(outcome.extras.get(RESULT).is_some());
         self.journal.log_outcome_removal(id);
     }
 
     /// Replaces the result by the marker, and counts the eviction.
-    fn mark_evicted(&mut self, outcome: &mut Extras<'static>) {
+    fn mark_evicted(&mut self, outcome: &mut Extras<'static>, why: EvictedFor) {
         self.memory.reclaimed.results += 1;
         outcome.remove(RESULT);
-        outcome.set(RESULT_DROPPED, b"maxmemory");
+        let limit: &[u8] = match why {
+            EvictedFor::Node => b"maxmemory",
+            EvictedFor::Tenant => b"tenant-max-bytes",
+        };
+        outcome.set(RESULT_DROPPED, limit);
     }
 
     /// Whether a client's results of `bytes` bytes are refused, which happens only under `noeviction`.
@@ -73,7 +127,7 @@ impl Store {
     pub(super) fn reclaim_for_outcome(&mut self, outcome: &mut Extras<'static>) {
         self.reclaim_memory(outcome.bytes().len());
         if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len())) {
-            self.mark_evicted(outcome);
+            self.mark_evicted(outcome, EvictedFor::Node);
         }
     }
 }

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::{Key, Outcome, key_of};
-use crate::engine::store::derived::predecessor_of;
-use crate::types::extras::{ENDED, ENDED_AT, KEPT, RESULT, WINDOW};
+use crate::engine::store::derived::is_key_promised;
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEPT, RESULT, WINDOW};
 use crate::types::{JobId, Millis, UnixMillis};
 
 /// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
@@ -26,6 +26,8 @@ pub(super) enum Class {
     Plain,
     /// The outcome reserves a key, retains a job, or is an internal record. It is never evicted.
     Pinned,
+    /// The outcome or its result may be evicted, and is on the lists of a tenant (`leftovers.rs`).
+    OfTenant,
 }
 
 /// An outcome's due time and key. The due time is the expiry time or, for a pinned outcome, the end of its
@@ -35,20 +37,29 @@ pub(super) type Entry = (UnixMillis, Key);
 /// Identifies a list: the class, and the number of binary digits of the outcomes' lifetime.
 type ListKey = (Class, u32);
 
+/// The one list of [`Class::OfTenant`], which serves only for expiry.
+const OF_TENANT: ListKey = (Class::OfTenant, 0);
+
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     /// There are few lists, so empty ones are not removed.
     lists: Vec<(ListKey, BTreeSet<Entry>)>,
     /// The memory of the outcomes of each class.
-    bytes: [usize; 3],
+    bytes: [usize; 4],
 }
 
 impl Expiry {
-    /// Adds an outcome to its list, and returns its due time.
-    pub(super) fn insert(&mut self, id: &JobId, outcome: &Outcome, now: UnixMillis) -> UnixMillis {
+    /// Adds an outcome to its list, and returns its due time. `is_of_tenant` says whether a tenant has listed it.
+    pub(super) fn insert(
+        &mut self,
+        (id, outcome): (&JobId, &Outcome),
+        is_of_tenant: bool,
+        now: UnixMillis,
+    ) -> UnixMillis {
         let traits = ExpiryInfo::of(outcome);
         let (name, due) =
             traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
+        let name = if is_of_tenant { OF_TENANT } else { name };
         self.bytes[name.0 as usize] += outcome.memory_bytes();
         match self.list_mut(name) {
             Some(list) => _ = list.insert((due, key_of(id))),
@@ -59,9 +70,9 @@ impl Expiry {
 
     pub(super) fn remove(&mut self, id: &JobId, outcome: &Outcome) {
         let traits = ExpiryInfo::of(outcome);
-        // The outcome is in one of two lists, depending on whether it was still protected when it was
-        // inserted.
-        for (name, due) in traits.while_protected().into_iter().chain([traits.unprotected()]) {
+        // The list depends on whether the outcome was still protected when it was inserted, and whether it had a tenant.
+        let places = traits.while_protected().into_iter().chain([traits.unprotected()]);
+        for (name, due) in places.flat_map(|(name, due)| [(name, due), (OF_TENANT, due)]) {
             if self.list_mut(name).is_some_and(|list| list.remove(&(due, key_of(id)))) {
                 self.bytes[name.0 as usize] -= outcome.memory_bytes();
                 return;
@@ -107,46 +118,56 @@ impl Expiry {
 }
 
 /// The properties of an outcome that select its list.
-struct ExpiryInfo {
+pub(super) struct ExpiryInfo {
     until: UnixMillis,
     ended_at: UnixMillis,
-    has_long_result: bool,
+    /// The length of the result, if it is long enough to be evicted separately.
+    pub(super) long_result_len: Option<usize>,
     /// Until when the outcome must not be evicted entirely.
     pinned_until: Option<UnixMillis>,
 }
 
 impl ExpiryInfo {
-    fn of(Outcome { until, extras }: &Outcome) -> ExpiryInfo {
+    pub(super) fn of(Outcome { until, extras }: &Outcome) -> ExpiryInfo {
         let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
-        let (mut ended_at, mut window) = (UnixMillis(0), None);
-        let (mut is_of_job, mut is_retained, mut has_long_result) = (false, false, false);
+        let (mut ended_at, mut window, mut queue) = (UnixMillis(0), None, &b""[..]);
+        let (mut is_of_job, mut is_retained, mut long_result_len) = (false, false, None);
         for (tag, value) in extras.iter() {
             match tag {
                 ENDED => is_of_job = true,
                 ENDED_AT => ended_at += span(value).unwrap_or(Millis(0)),
+                ENDED_IN => queue = value,
                 WINDOW => window = span(value),
                 KEPT => is_retained = true,
-                RESULT => has_long_result = value.len() > MAX_SHORT_RESULT_LEN,
+                RESULT => long_result_len = Some(value.len()).filter(|len| *len > MAX_SHORT_RESULT_LEN),
                 _ => {}
             }
         }
-        // The key of a successor only recognizes a repeated THEN. Each chain leaves one, so they must yield to jobs.
-        let own_window = window.filter(|_| predecessor_of(extras).is_none());
+        let promised = window.filter(|_| is_key_promised(queue, extras));
         let pinned_until =
-            if is_retained || !is_of_job { Some(*until) } else { own_window.map(|span| ended_at + span) };
-        ExpiryInfo { until: *until, ended_at, has_long_result, pinned_until }
+            if is_retained || !is_of_job { Some(*until) } else { promised.map(|span| ended_at + span) };
+        ExpiryInfo { until: *until, ended_at, long_result_len, pinned_until }
+    }
+
+    pub(super) fn is_pinned_at(&self, now: UnixMillis) -> bool {
+        self.while_protected().is_some_and(|(_, end)| end > now)
     }
 
     /// Returns the list and due time that apply while the outcome is pinned. An outcome with a long result is
     /// not listed as pinned, because that result may still be evicted.
     fn while_protected(&self) -> Option<(ListKey, UnixMillis)> {
-        let end = self.pinned_until.filter(|_| !self.has_long_result)?;
-        Some(((Class::Pinned, 0), end.min(self.until)))
+        let end = self.pinned_until?.min(self.until);
+        let list = self.long_result_len.map_or((Class::Pinned, 0), |_| self.list(Class::LongResult, end));
+        Some((list, end))
     }
 
     /// Returns the list and due time that apply when the outcome is not pinned.
     fn unprotected(&self) -> (ListKey, UnixMillis) {
-        let class = if self.has_long_result { Class::LongResult } else { Class::Plain };
-        ((class, u64::BITS - self.until.since(self.ended_at).0.leading_zeros()), self.until)
+        let class = self.long_result_len.map_or(Class::Plain, |_| Class::LongResult);
+        (self.list(class, self.until), self.until)
+    }
+
+    fn list(&self, class: Class, due: UnixMillis) -> ListKey {
+        (class, u64::BITS - due.since(self.ended_at).0.leading_zeros())
     }
 }

@@ -1,8 +1,8 @@
 //! Applies QPURGE to the outcomes of the purged queues, including their results and retained bodies.
 //!
 //! Each node scans its own outcomes when it learns of a purge, and again after a restart. A deduplication key stays
-//! reserved until its window ends, because producers rely on that. Only retained jobs have attributes, so a purge with
-//! a filter leaves other outcomes alone.
+//! reserved until its window ends, because producers rely on that, unless QPURGE … KEYS releases it. Only retained jobs
+//! have attributes, so a purge with a filter leaves other outcomes alone.
 //!
 //! An *outcome* records how a job ended. A *retained* job is one whose outcome also keeps its body and
 //! attributes.
@@ -17,7 +17,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::agenda::Agenda;
 use crate::engine::store::policy::map::QueuePolicy;
-use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
+use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, KEY, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
 use crate::types::{EndReason, Extras, JobId, Millis, RetainedJob, UnixMillis};
 
 /// How many outcomes one batch of the scan visits.
@@ -66,7 +66,7 @@ impl Store {
 
     /// Restarts the scan at startup, because the previous run may have stopped before finishing it.
     pub(crate) fn resume_purging_outcomes(&mut self) {
-        if self.outcomes.len() > 0 && self.queues.policies.last_purge_within(b"") > UnixMillis(0) {
+        if self.outcomes.len() > 0 && self.queues.policies.purges().len() > 0 {
             self.outcomes.purging.begin(&mut self.agenda, self.now);
         }
     }
@@ -74,13 +74,18 @@ impl Store {
     /// Scans the next batch, if a scan is running.
     pub(crate) fn continue_purging_outcomes(&mut self) {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
-        let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
+        let mut policies: BTreeMap<&[u8], (QueuePolicy, UnixMillis)> = BTreeMap::new();
         let count = BATCH_SIZE + self.outcomes.purging.added;
         let ends = self.outcomes.expiry.next_entries(cursor, count);
-        let mut purged = Vec::new();
+        let (mut purged, mut released) = (Vec::new(), Vec::new());
         for (id, outcome) in self.outcomes.get_each(ends.iter().map(|(_, (_, id))| *id)) {
             let Some(queue) = queue_of(&outcome.extras) else { continue };
-            let policy = policies.entry(queue).or_insert_with(|| self.queues.policy_named(queue));
+            let (policy, keys_until) = policies.entry(queue).or_insert_with(|| {
+                (self.queues.policy_named(queue), self.queues.policies.keys_released_until(queue))
+            });
+            if is_key_released(&outcome.extras, *keys_until) {
+                released.push(id);
+            }
             if is_purged(&outcome.extras, policy) {
                 purged.push(id);
             }
@@ -90,6 +95,7 @@ impl Store {
         let purging = &mut self.outcomes.purging;
         purging.cursor =
             next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(Bound::Unbounded));
+        released.into_iter().for_each(|id| self.release_key(id));
         purged.into_iter().for_each(|id| self.purge_outcome(id));
         self.outcomes.purging.added = 0;
     }
@@ -98,10 +104,24 @@ impl Store {
     pub(crate) fn purge_adopted_outcome(&mut self, id: JobId) {
         if let Some(outcome) = self.outcomes.get(&id)
             && let Some(queue) = queue_of(&outcome.extras)
+            && is_key_released(&outcome.extras, self.queues.policies.keys_released_until(queue))
+        {
+            self.release_key(id);
+        }
+        if let Some(outcome) = self.outcomes.get(&id)
+            && let Some(queue) = queue_of(&outcome.extras)
             && is_purged(&outcome.extras, &self.queues.policy_named(queue))
         {
             self.purge_outcome(id);
         }
+    }
+
+    /// Takes the key out of an outcome, which can be evicted from then on.
+    fn release_key(&mut self, id: JobId) {
+        let Some(Outcome { until, mut extras }) = self.outcomes.get(&id).cloned() else { return };
+        extras.remove(KEY);
+        extras.remove(WINDOW);
+        self.replace_outcome(id, until, extras);
     }
 
     /// Removes an outcome. If it still reserves a key, it stays until the window ends, without its result and
@@ -143,6 +163,13 @@ impl Store {
 fn queue_of<'a>(outcome: &'a Extras<'_>) -> Option<&'a [u8]> {
     let retained = || outcome.get(KEPT).and_then(RetainedJob::read).map(|job| job.queue);
     outcome.get(ENDED_IN).or_else(retained)
+}
+
+/// Whether an outcome reserves a key, and its job ended no later than `until`.
+fn is_key_released(outcome: &Extras<'_>, until: UnixMillis) -> bool {
+    until > UnixMillis(0)
+        && outcome.get(WINDOW).is_some()
+        && outcome.number(ENDED_AT).is_some_and(|ended_at| ended_at <= until.0)
 }
 
 /// Whether a purge covers an outcome. A retained job is judged by its creation time, and any other by its

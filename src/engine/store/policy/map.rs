@@ -11,6 +11,7 @@
 
 pub(crate) mod bindings;
 mod entry;
+mod purges;
 mod resolve;
 mod space;
 pub(crate) mod timed_pauses;
@@ -27,6 +28,8 @@ use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 pub(crate) use bindings::Bindings;
 use entry::{Entry, Register};
+use purges::PurgeIndex;
+pub(crate) use purges::StoredPurge;
 pub(crate) use resolve::{QueuePolicy, Source};
 use space::Space;
 pub(crate) use space::VALUE_BYTES;
@@ -64,6 +67,7 @@ pub(crate) struct PolicyMap {
     clock: HybridClock,
     space: Space,
     tombstones: Tombstones,
+    purges: PurgeIndex,
     /// The sum of the row hashes of each partition. It is equal on nodes that have the same rows.
     digests: [u64; PARTS],
     /// The rows that have changed since the map was stored; `None` if all must be stored.
@@ -131,7 +135,12 @@ impl PolicyMap {
             self.space.remove(name, field, &old);
             if old.value.is_none() {
                 self.tombstones.remove(&Tombstone::of(row, old.stamp, old_digest));
+            } else if is_purge_field(field) {
+                self.purges.remove(old_digest);
             }
+        }
+        if is_purge_field(field) {
+            self.purges.insert(row, stamp, new_digest);
         }
         if row.value.is_none() {
             self.tombstones.insert(Tombstone::of(row, stamp, new_digest));
@@ -319,9 +328,9 @@ impl PolicyMap {
         *part = part.wrapping_sub(digest_of(name, field, &register));
     }
 
-    /// The time up to which tombstones should be dropped next.
-    pub(crate) fn next_deletions(&self) -> Option<HybridClock> {
-        self.tombstones.end_of_round(self.space.excess_of(self.tombstones.len()))
+    /// The time up to which tombstones should be dropped next, if they are to stay within `threshold` bytes.
+    pub(crate) fn next_deletions(&self, threshold: usize) -> Option<HybridClock> {
+        self.tombstones.end_of_round(self.space.excess_of(self.tombstones.len(), threshold))
     }
 
     /// Returns a digest of the tombstones up to `until`.
@@ -367,11 +376,13 @@ impl PolicyMap {
         &self.digests
     }
 
-    /// Removes everything, but keeps the clock.
+    /// Removes everything, but keeps the clock and the count of purges.
     pub(crate) fn clear(&mut self) {
         // If any rows are removed, the whole map must be stored again.
         let unsaved = self.unsaved.take().filter(|_| self.is_empty());
+        let last_serial = self.purges.last_serial;
         *self = PolicyMap { clock: self.clock, unsaved, ..PolicyMap::default() };
+        self.purges.last_serial = last_serial;
     }
 
     /// Removes all local pauses.

@@ -17,7 +17,7 @@ use super::queue_table::QueueTable;
 use crate::engine::api::PauseState;
 use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, QueueId};
-use crate::types::{Filter, JobImage, PolicyRow};
+use crate::types::{Filter, JobImage, PolicyRow, UnixMillis};
 use map::{PolicyMap, QueuePolicy};
 
 impl QueueTable {
@@ -26,13 +26,18 @@ impl QueueTable {
         id.map_or_else(|| self.policies.policy_of(name), |id| self.policy(id))
     }
 
-    /// [`Store::is_purged`] for a caller that applies the filters itself.
+    /// [`Store::is_purged`] for a caller that applies the filters itself, and only those from `earliest` on.
     #[inline]
-    pub(crate) fn is_purged_by(&self, job: &Job, passes: impl Fn(&Filter) -> bool) -> bool {
+    pub(crate) fn is_purged_by(
+        &self,
+        job: &Job,
+        earliest: UnixMillis,
+        passes: impl Fn(&Filter) -> bool,
+    ) -> bool {
         if job.queue == QueueId::NONE || job.phase == Phase::Ended {
             return false;
         }
-        self.policy(job.queue).has_purged(job.ctime, passes)
+        self.policy(job.queue).has_purged_since(earliest, job.ctime, passes)
     }
 
     /// Like [`Store::is_purged`], for a job image from another node or from the AOF. `name` is the job's queue, if it
@@ -104,12 +109,37 @@ impl Store {
 
     /// Whether an unfinished job is covered by a purge of its queue.
     pub(crate) fn is_purged(&self, job: &Job) -> bool {
-        self.queues.is_purged_by(job, |filter| filter.admits(self.jobs.extras(job)))
+        self.queues.is_purged_by(job, UnixMillis(0), |filter| filter.admits(self.jobs.extras(job)))
     }
 
     pub(crate) fn clear_policies(&mut self) {
         self.queues.policies.clear();
         (self.tenants, self.queues.ledger) = Default::default();
+        self.remove_allowances();
+    }
+
+    /// Whether a pass over the queues or the outcomes has yet to apply a change of the policies.
+    pub(crate) fn is_applying_policies(&self) -> bool {
+        self.queues.sweep.is_some() || self.outcomes.are_being_purged()
+    }
+
+    /// The memory that purges may take until they are dropped. The tombstones of deleted values may take a quarter of
+    /// it. It is small if there are tenants, because both count against their quotas.
+    fn allowance_for_past_changes(&self) -> usize {
+        let most = if self.tenants.exist() { 512 << 10 } else { 64 << 20 };
+        let limit = if self.memory.limit == 0 { u64::MAX } else { self.memory.limit };
+        (limit / 16).clamp(128 << 10, most) as usize
+    }
+
+    /// With more purges than this, QPURGE waits until some are dropped.
+    pub(crate) fn max_stored_purges(&self) -> usize {
+        self.allowance_for_past_changes() / PolicyMap::heap_bytes_for(map::VALUE_BYTES)
+    }
+
+    /// The size of the tombstones beyond which the nodes agree to drop the older ones. A tombstone that is the last
+    /// row of its name takes about sixteen times its size in memory.
+    pub(crate) fn tombstone_threshold(&self) -> usize {
+        self.allowance_for_past_changes() / 4 / 16
     }
 
     #[inline]

@@ -337,6 +337,11 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::Queue(QueueRequest::QPurge { queue, filter }) => {
             with_text(on_queue("QPURGE", queue), "WHERE", filter.as_deref().map(Filter::text))
         }
+        Request::Queue(QueueRequest::ReleaseKeys { queue }) => {
+            let mut words = on_queue("QPURGE", queue);
+            words.add("KEYS");
+            words
+        }
         Request::Cancel { ids } => on_ids("CANCEL", ids),
         Request::Hello => Words::new("HELLO"),
         Request::Cluster(request) => cluster(request),

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use super::bindings::Bindings;
 use super::entry::Entry;
 use super::{PolicyMap, split};
+use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::{PauseState, Policy, PolicyField};
+use crate::types::value::Value as _;
 use crate::types::{Stamp, UnixMillis};
 
 /// The policy of one queue. The default policy needs no allocation.
@@ -216,6 +218,12 @@ impl PolicyMap {
             from.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, entry)| entry)
         });
         entries.map(of_entry).max().unwrap_or(UnixMillis(0))
+    }
+
+    /// The time up to which QPURGE … KEYS has released the keys of a queue's finished jobs; 0 if it has not.
+    pub(crate) fn keys_released_until(&self, queue: &[u8]) -> UnixMillis {
+        let values = self.matches(queue, false).filter_map(|found| found.entry.value(KEYS_RELEASED));
+        values.filter_map(|value| UnixMillis::parse(&[value]).ok()).max().unwrap_or_default()
     }
 
     /// Whether a field is set for this queue, by its name or by a pattern.

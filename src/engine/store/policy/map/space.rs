@@ -16,8 +16,8 @@ const MAX_BYTES: usize = 4 << 20;
 const RESERVED_BYTES: usize = MAX_BYTES / 4;
 /// The higher limit for pauses and for replacements of existing values, which are accepted even in a full map.
 const MAX_BYTES_IF_URGENT: usize = MAX_BYTES + RESERVED_BYTES;
-/// When tombstones exceed this size, the nodes agree to drop the older ones.
-const TOMBSTONE_GC_THRESHOLD: usize = 1 << 20;
+/// When tombstones exceed this size, their collection is blocked, and they count against the users' shares.
+const BLOCKED_DELETED_BYTES: usize = 2 << 20;
 /// When tombstones exceed this size, no value is added. It means that an unreachable node is blocking their collection.
 const MAX_DELETED_BYTES: usize = 4 << 20;
 /// The overhead that is counted for each row, in addition to its text.
@@ -77,9 +77,9 @@ impl Space {
     }
 
     /// Estimates how many of the `tombstones` are in excess of the collection threshold.
-    pub(super) fn excess_of(&self, tombstones: usize) -> usize {
+    pub(super) fn excess_of(&self, tombstones: usize, threshold: usize) -> usize {
         let average_size = (self.deletions / tombstones.max(1)).max(1);
-        self.deletions.saturating_sub(TOMBSTONE_GC_THRESHOLD) / average_size
+        self.deletions.saturating_sub(threshold) / average_size
     }
 
     /// Whether the map is so far over its limit that values from other nodes are ignored. Nodes that add values
@@ -104,20 +104,19 @@ impl PolicyMap {
         names * NAME_BYTES + ROW_FACTOR * self.space.live() + 2 * self.space.deletions
     }
 
-    /// What the names of `tenant` count against its quota. Tombstones are excluded, because its users cannot remove
-    /// them.
+    /// What the names of `tenant` count against its quota, including their tombstones until those are dropped.
     pub(crate) fn heap_bytes_of(&self, tenant: &[u8]) -> usize {
         let ((text, is_prefix), mut space, mut names) = (split(tenant), Space::default(), 0);
         for (entries, _) in self.tables() {
             let from = entries.range::<[u8], _>((Bound::Included(text), Bound::Unbounded));
             let own = from
                 .take_while(|(name, _)| if is_prefix { name.starts_with(text) } else { name[..] == *text });
-            for (name, entry) in own.filter(|(_, entry)| entry.has_effect()) {
+            for (name, entry) in own {
                 space.add_entry(name, entry);
                 names += 1;
             }
         }
-        names * NAME_BYTES + ROW_FACTOR * space.live()
+        names * NAME_BYTES + ROW_FACTOR * space.live() + 2 * space.deletions
     }
 
     /// What `row_bytes` of rows under one new name would count against `maxmemory`.
@@ -153,8 +152,8 @@ impl PolicyMap {
         self.space.values <= MAX_BYTES - RESERVED_BYTES / 2 && self.space.deletions <= MAX_DELETED_BYTES
     }
 
-    pub(crate) fn has_many_deletions(&self) -> bool {
-        self.space.deletions > TOMBSTONE_GC_THRESHOLD
+    pub(crate) fn has_more_deletions_than(&self, bytes: usize) -> bool {
+        self.space.deletions > bytes
     }
 
     /// Whether a user who is restricted to some queues may store `more` bytes. `is_own` selects the names that the user
@@ -167,7 +166,7 @@ impl PolicyMap {
             return false;
         };
         // Tombstones count only while they cannot be dropped.
-        let counts_deletions = self.space.deletions > 2 * TOMBSTONE_GC_THRESHOLD;
+        let counts_deletions = self.space.deletions > BLOCKED_DELETED_BYTES;
         let fits =
             |used: Space| used.live() + if counts_deletions { used.deletions } else { 0 } + more <= free;
         if fits(self.space) {

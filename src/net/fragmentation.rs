@@ -1,0 +1,70 @@
+//! Keeps resident memory near `maxmemory` when the heap is fragmented.
+//!
+//! A few long-lived jobs can pin the pages between them, and larger jobs cannot use those gaps. The process then holds
+//! more memory than the engine accounts for. If that *waste* grows large, the free pages are returned to the system.
+//! What remains beyond an allowance counts against `maxmemory`, so that the node refuses jobs before the kernel kills
+//! it.
+
+use std::time::{Duration, Instant};
+
+use super::allocator::trim_heap;
+use super::process::resident_bytes;
+
+/// The waste that is tolerated, as a percentage of `maxmemory`. Jobs fill 95%, and the manual advises a container limit
+/// of 150%.
+const ALLOWED_PERCENT: u64 = 35;
+/// Tolerated in addition, for code, stacks and the buffers of the AOF.
+const ALLOWED_BYTES: u64 = 32 << 20;
+/// The pause between two trims is at least this long, and at least 50 times as long as the last trim took.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Fragmentation {
+    /// The resident memory of the process before it had any job.
+    at_start: u64,
+    /// The least waste since the last trim.
+    least_waste: u64,
+    next_trim: Instant,
+    /// What counts against `maxmemory` now.
+    counted: u64,
+}
+
+impl Fragmentation {
+    pub(super) fn new() -> Fragmentation {
+        Fragmentation { at_start: resident_bytes(), least_waste: 0, next_trim: Instant::now(), counted: 0 }
+    }
+
+    /// Measures the waste, trims the heap if that may help, and returns how many bytes count against `limit`.
+    /// `accounted` is the memory of the engine, including the last result, and of the clients.
+    pub(super) fn measure(&mut self, accounted: u64, limit: u64) -> u64 {
+        let known = self.at_start + accounted.saturating_sub(self.counted);
+        let mut waste = if limit == 0 { 0 } else { resident_bytes().saturating_sub(known) };
+        self.least_waste = self.least_waste.min(waste);
+        let has_grown = waste > self.least_waste + (limit / 8).max(ALLOWED_BYTES);
+        let begin = Instant::now();
+        if (has_grown && waste > limit / 4 || excess(waste, limit) > 0) && self.next_trim <= begin {
+            trim_heap();
+            self.next_trim = Instant::now() + MIN_PAUSE.max(50 * begin.elapsed());
+            waste = resident_bytes().saturating_sub(known);
+            self.least_waste = waste;
+        }
+        self.counted = excess(waste, limit);
+        self.counted
+    }
+}
+
+/// Returns the waste beyond the allowance. It takes at most half of the limit, so that an empty node accepts jobs.
+fn excess(waste: u64, limit: u64) -> u64 {
+    waste.saturating_sub(limit / 100 * ALLOWED_PERCENT + ALLOWED_BYTES).min(limit / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_waste_beyond_the_allowance_counts_and_never_more_than_half_the_limit() {
+        let counted = [0, 382, 500, 5000].map(|waste| excess(waste << 20, 1000 << 20) >> 20);
+        assert_eq!(counted, [0, 0, 118, 500]);
+    }
+}
