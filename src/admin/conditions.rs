@@ -23,10 +23,12 @@ pub(crate) enum ConditionCode {
     PeerFailed,
     PeerReplaced,
     UnderReplicated,
+    ClockSkew,
+    CertificateExpired,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 13] = [
+    pub(crate) const ALL: [ConditionCode; 15] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -40,6 +42,8 @@ impl ConditionCode {
         ConditionCode::PeerFailed,
         ConditionCode::PeerReplaced,
         ConditionCode::UnderReplicated,
+        ConditionCode::ClockSkew,
+        ConditionCode::CertificateExpired,
     ];
 
     /// The name that operators and scripts see.
@@ -58,6 +62,8 @@ impl ConditionCode {
             ConditionCode::PeerFailed => "peer-failed",
             ConditionCode::PeerReplaced => "peer-replaced",
             ConditionCode::UnderReplicated => "under-replicated",
+            ConditionCode::ClockSkew => "clock-skew",
+            ConditionCode::CertificateExpired => "certificate-expired",
         }
     }
 }
@@ -123,6 +129,8 @@ pub(crate) struct HealthFacts<'a> {
     pub(crate) is_counting_replicas: bool,
     /// The retryable jobs of this node that have a single replica.
     pub(crate) unreplicated_jobs: u64,
+    /// The `cluster-zone` of this node.
+    pub(crate) zone: &'a str,
 }
 
 #[cfg(test)]

@@ -253,6 +253,7 @@ pub(super) const SECTIONS: [Section; 11] = [
             ),
             ("counting_replicas", "1 while that number may be too low, just after a node has come or gone"),
             ("unreplicated_jobs", "retryable jobs with a single replica, which would be lost with this node"),
+            ("cluster_zone", "the node's `cluster-zone`, if it has one"),
         ],
     },
 ];

@@ -16,7 +16,7 @@
 
 use super::message::{Durability, Message, extensions, frames, long_entries, short_entries};
 use crate::types::extras::{BATCH_PART, ENDED, ENDED_IN, PROGRESS, Tag};
-use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId};
+use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId, UnixMillis};
 
 /// The request ID of a KEPT message that carries other messages.
 pub(crate) const CARRIER: u64 = 0;
@@ -28,6 +28,7 @@ const DIGEST: Tag = Tag(1000);
 const NODE: Tag = Tag(1100);
 const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
+const ZONE: Tag = Tag(1103);
 
 /// The limit on a decoded duration, about 35,000 years, so that adding it to a time cannot overflow.
 const MAX_SPAN_MS: u64 = 1 << 50;
@@ -86,6 +87,8 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
             NO_JOB,
             with(0, DIGEST, &digests.iter().flat_map(|digest| digest.to_le_bytes()).collect::<Vec<_>>()),
         ),
+        Message::About { ref zone, wall_time } => (NO_JOB, with(wall_time.0, ZONE, zone)),
+        Message::AskHeard { node } | Message::Heard { node } => (NO_JOB, with(0, NODE, node.bytes())),
         frames::any!() | short_entries::any!() | long_entries::any!() => return None,
     })
 }
@@ -165,6 +168,11 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::REPAIRED => Message::Repaired { reached: number.try_into().ok()? },
         extensions::ASKPURGED => Message::AskPurged { digests: digests()? },
         extensions::PURGED => Message::Purged { digests: digests()? },
+        extensions::ABOUT => {
+            Message::About { zone: extras.get(ZONE)?.to_vec(), wall_time: UnixMillis(span.0) }
+        }
+        extensions::ASKHEARD => Message::AskHeard { node: node()? },
+        extensions::HEARD => Message::Heard { node: node()? },
         _ => return None,
     })
 }
@@ -174,7 +182,6 @@ mod tests {
     use super::*;
     use crate::bus::internal::decode;
     use crate::bus::{Features, FrameWriter, Header};
-    use crate::types::UnixMillis;
 
     const JOB: JobId = JobId::from_bytes([1; 24]);
 
@@ -189,6 +196,9 @@ mod tests {
             Message::Release { job, delay: Millis(7) },
             Message::Released { job },
             Message::AskRepaired,
+            Message::About { zone: b"eu-1a".to_vec(), wall_time: UnixMillis(1 << 41) },
+            Message::AskHeard { node: NodeId::from_bytes([7; 20]) },
+            Message::Heard { node: NodeId::from_bytes([7; 20]) },
             Message::AskPurged { digests: vec![1, u64::MAX] },
             Message::Purged { digests: Vec::new() },
             Message::Repaired { reached: 2 },

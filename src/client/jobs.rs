@@ -196,6 +196,7 @@ impl Client {
         }
         words.push(b"FROM".to_vec());
         words.extend(queues.iter().map(|queue| queue.as_ref().to_vec()));
+        self.compare_nodes_if_due();
         let reply = self.run(&words, Resend::Safe, options.timeout)?;
         jobs(&reply).ok_or_else(|| unexpected(&words, &reply))
     }

@@ -44,6 +44,7 @@ mod options;
 mod peers;
 mod policy;
 mod pool;
+mod reach;
 mod renewal;
 mod schedules;
 #[cfg(feature = "tls")]
@@ -100,6 +101,8 @@ pub struct Client {
     current: Option<Current>,
     /// The connection that [`Client::run_at`] used last.
     direct: Option<Current>,
+    /// When the nodes were last compared (`reach.rs`).
+    compared: Instant,
 }
 
 /// A connection to a node, with that node's last HELLO reply.
@@ -120,7 +123,7 @@ impl Client {
 
     /// Creates a client that connects when it is first used.
     pub fn new(config: Config) -> Client {
-        Client { config, known: Vec::new(), current: None, direct: None }
+        Client { config, known: Vec::new(), current: None, direct: None, compared: Instant::now() }
     }
 
     /// Returns the connected node as `host:port`, or `None` if the client is not connected.
@@ -157,6 +160,12 @@ impl Client {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
                     let should_fail_over = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
+                    // After these two kinds of NOREPL the job may exist.
+                    let may_exist =
+                        text.starts_with(b"NOREPL Timeout") || text.starts_with(b"NOREPL job removed");
+                    if refused.code() == Some("NOREPL") && self.move_to_better_node() && !may_exist && !last {
+                        continue;
+                    }
                     if !should_fail_over {
                         return Err(refused);
                     }

@@ -16,7 +16,7 @@ use super::kinds::{
     Password, SlowerThan,
 };
 use super::secret::{ClusterAuth, ClusterName, ClusterSecret};
-use super::seeds::{AnnouncedIp, Hostname, Seeds};
+use super::seeds::{AnnouncedIp, Hostname, Seeds, Zone};
 use super::table::{Change, Group, SettingSet, parameters};
 use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::engine::EvictionPolicy;
@@ -287,6 +287,10 @@ parameters! {
         /// Clients verify the node's TLS certificate against it. Nodes still connect to each other by address.
         ClusterAnnounceHostname = "cluster-announce-hostname", cluster_announce_hostname: Hostname =
             Hostname::default(), AtRunTime;
+
+        /// This node's zone, such as a rack or an availability zone; empty means that it is a zone of its own.
+        /// The replicas of each job are spread over at least two zones, so that the loss of one loses no job.
+        ClusterZone = "cluster-zone", cluster_zone: Zone = Zone::default(), AtRunTime;
 
         /// The client port to announce; 0 means port.
         ClusterAnnouncePort = "cluster-announce-port", cluster_announce_port: u16 = 0, AtRunTime,

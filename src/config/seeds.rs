@@ -143,6 +143,38 @@ impl Value for Hostname {
     }
 }
 
+/// The name of a node's zone; empty if it has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Zone(String);
+
+impl Zone {
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Value for Zone {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str =
+            "one name of up to 63 letters, digits, dots, hyphens and underscores, such as eu-west-1a";
+        let name = one(words, EXPECTED)?;
+        let is_valid =
+            name.len() <= 63 && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(byte));
+        is_valid
+            .then(|| Zone(String::from_utf8_lossy(name).into_owned()))
+            .ok_or(ValueError::Expected(EXPECTED))
+    }
+
+    fn show(&self) -> Vec<u8> {
+        self.0.clone().into_bytes()
+    }
+
+    fn write(&self) -> Option<Vec<u8>> {
+        Some(self.show()).filter(|name| !name.is_empty())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

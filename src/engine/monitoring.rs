@@ -74,6 +74,16 @@ impl Monitoring<'_> {
         self.0.nodes.has_member_without(Features::CRITERIA)
     }
 
+    /// Returns the IDs of the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.
+    pub(crate) fn skewed_peers(self) -> Vec<(crate::types::NodeId, i64)> {
+        self.0.nodes.skewed_members().map(|(node, ahead)| (self.0.nodes.id(node), ahead)).collect()
+    }
+
+    /// The time of the wall clock.
+    pub(crate) fn wall_now(self) -> crate::types::UnixMillis {
+        self.0.store.wall_now()
+    }
+
     /// Whether too few nodes are reachable for a job with the default replication.
     pub(crate) fn lacks_nodes(self) -> bool {
         admit::lacks_nodes(self.0)

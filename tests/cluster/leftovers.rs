@@ -4,6 +4,7 @@ use disque::engine::Persistence;
 use disque::internals::Control;
 use disque::types::Millis;
 
+use crate::budget::is_full;
 use crate::net::Net;
 
 const MAXMEMORY: u64 = 2 << 20;
@@ -53,7 +54,7 @@ const KINDS: &[Kind] = &[
         finish(net, "t.q", &format!("DEDUP {key} WINDOW 86400"), "");
     }),
     ("delivered at-most-once jobs", 8000, |net, _| {
-        run(net, &format!("ADDJOB t.once {} 1000 RETRY 0", text(8000)));
+        run(net, &format!("ADDJOB t.once {} 1000 RETRY 0 REPLICATE 1", text(8000)));
         run(net, "GETJOB FROM t.once");
     }),
     ("results of Celery", 8000, |net, name| {
@@ -84,15 +85,17 @@ const KINDS: &[Kind] = &[
     }),
 ];
 
-/// Creates each kind for ten times as long as `bytes` would last, and adds a plain job after each use.
+/// Creates each kind for twice as long as `bytes` would last, or ten times in a full run, and adds a plain job after each use.
 fn accepts_jobs_throughout(make: impl Fn() -> Net, bytes: u64) {
     for (kind, size, create) in KINDS {
         eprintln!("{kind}");
         let mut net = make();
-        for number in 0..10 * bytes / size {
+        for number in 0..if is_full() { 10 } else { 2 } * bytes / size {
             create(&mut net, &format!("n{number}"));
             finish(&mut net, "t.plain", "", "");
             net.run(Millis(1));
+            // Nothing restarts here, and the harness would search the whole stored file at each save.
+            net.nodes.iter_mut().for_each(|node| node.disk.policies.clear());
         }
         net.nodes.iter().for_each(|node| node.engine.audit().expect(kind));
     }
@@ -105,7 +108,7 @@ fn a_small_node_accepts_jobs_whatever_was_done_before() {
 
 #[test]
 fn a_small_cluster_accepts_jobs_whatever_was_done_before() {
-    accepts_jobs_throughout(|| small(3), MAXMEMORY / 4);
+    accepts_jobs_throughout(|| small(3), MAXMEMORY);
 }
 
 #[test]
@@ -165,9 +168,12 @@ fn the_load_of_others_spares_the_results_of_a_small_tenant_until_it_is_removed()
 #[test]
 fn pending_jobs_the_state_of_chords_and_the_keys_of_users_are_never_given_up() {
     let mut net = small(3);
-    let pending =
-        ["t.once x 1000 RETRY 0", "celery.results x 1000 DEDUP chord-1", "my.results x 1000 DEDUP k"]
-            .map(|job| net.add_job(0, &format!("ADDJOB {job}")));
+    let pending = [
+        "t.once x 1000 RETRY 0 REPLICATE 1",
+        "celery.results x 1000 DEDUP chord-1",
+        "my.results x 1000 DEDUP k",
+    ]
+    .map(|job| net.add_job(0, &format!("ADDJOB {job}")));
     let keyed = finish(&mut net, "t.q", "DEDUP order-1 WINDOW 3600", "");
     for number in 0..600 {
         run(&mut net, &format!("ADDJOB celery.results {} 1000 DEDUP celery-task-meta-{number}", text(8000)));
@@ -230,7 +236,7 @@ fn a_purge_stays_until_the_older_jobs_of_a_topic_have_fanned_out() {
     let mut net = Net::cluster(3);
     run(&mut net, "QBIND news purged");
     run(&mut net, "QBIND news spared");
-    net.add_job(1, "ADDJOB news x 1000 DELAY 60");
+    net.add_job(0, "ADDJOB news x 1000 DELAY 60");
     net.run(Millis(10));
     run(&mut net, "QPURGE purged");
     purge_many(&mut net);

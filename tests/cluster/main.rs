@@ -36,6 +36,7 @@ mod matching;
 mod medley;
 mod moves;
 mod net;
+mod networks;
 mod node_changes;
 mod order;
 mod patterns;

@@ -10,6 +10,9 @@ pub(super) fn write(source: &InfoSource<'_>, page: &mut Page) {
     page.field("under_replicated_jobs", health.under_replicated_jobs);
     page.flag("counting_replicas", health.is_counting_replicas);
     page.field("unreplicated_jobs", health.unreplicated_jobs);
+    if !health.zone.is_empty() {
+        page.field("cluster_zone", health.zone);
+    }
     for Condition { code, cause, remedy, since } in health.conditions {
         // Clients split such a value at each comma and equals sign.
         let [cause, remedy] = [cause, remedy].map(|text| text.replace(',', "").replace('=', " "));

@@ -19,7 +19,7 @@ use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
-    PolicyRow, QueueFigures,
+    PolicyRow, QueueFigures, UnixMillis,
 };
 
 // The values of the features column. `RC1` means that every peer understands the message.
@@ -536,6 +536,23 @@ messages! {
         /// Those of the purges that the sender has applied too.
         digests: Vec<u64>,
     } = PURGED(54), EXTENSIONS, Immediate;
+    /// The sender's zone and time.
+    About {
+        /// Its `cluster-zone`; empty if it has none.
+        zone: Vec<u8>,
+        /// The time of its wall clock.
+        wall_time: UnixMillis,
+    } = ABOUT(55), EXTENSIONS, Immediate;
+    /// Asks for HEARD.
+    AskHeard {
+        /// A member that does not answer the sender.
+        node: NodeId,
+    } = ASKHEARD(56), EXTENSIONS, Immediate;
+    /// Answers ASKHEARD.
+    Heard {
+        /// The member, which has just answered the sender.
+        node: NodeId,
+    } = HEARD(57), EXTENSIONS, Immediate;
 }
 
 impl Notice {

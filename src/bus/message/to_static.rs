@@ -39,7 +39,7 @@ macro_rules! to_static {
 
 to_static! {
     owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), Bid, Ctime, End, EndRange, EndReason, Gossip, GroupWord, HybridClock, JobId,
-        JobReport, KeyAnswer, KeyMark, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, Totals;
+        JobReport, KeyAnswer, KeyMark, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, Totals, crate::types::UnixMillis;
     borrowing: Extras, JobImage, JobSearch, Piece, Sibling;
 }
 

@@ -34,6 +34,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes)).chain(noted);
     // A node that is alone has nowhere to drain to.
     let notes = notes.chain(nodes.iter().filter(|_| nodes.len() > 1).filter_map(Node::unreplicated_note));
+    let notes = notes.chain(super::zones::notes(&nodes));
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
         let found = json!({
@@ -246,7 +247,7 @@ fn clocks(nodes: &mut [Node], faults: &mut Vec<String>) -> Result<(), Fault> {
         let apart = (ahead - *base_ahead).abs() - margin - *base_margin;
         if apart > CLOCKS_APART_MAX_MS {
             faults.push(format!(
-                "the clocks of {name} and {} are {apart} ms apart at least. Let both follow a time server (NTP)",
+                "the clocks of {name} and {} are {apart} ms apart at least. Let both follow a time server (NTP), and restart a node that started with a wrong clock",
                 node.name()
             ));
         }

@@ -310,12 +310,14 @@ pub(super) fn all_of(cluster: &Cluster, mut nodes: Vec<Node>) -> (Vec<Node>, Vec
     let mut next = 0;
     // Read every node's table, since one may list members that the others do not. A table has at most 64 rows.
     while next < nodes.len() {
-        for member in nodes[next].others().cloned().collect::<Vec<_>>() {
-            let known = nodes.iter().any(|node| node.id == member.id);
-            if known || missing.iter().any(|(other, _)| other.id == member.id) {
-                continue;
-            }
-            match member.dial().map(|address| cluster.open_from(&nodes[next], address)) {
+        let is_known = |member: &Member| {
+            nodes.iter().any(|node| node.id == member.id)
+                || missing.iter().any(|(other, _)| other.id == member.id)
+        };
+        let members: Vec<Member> = nodes[next].others().filter(|member| !is_known(member)).cloned().collect();
+        let opened = open_together(cluster, &nodes[next], &members);
+        for (member, node) in members.into_iter().zip(opened) {
+            match node {
                 Some(Ok(node)) if node.id == member.id => nodes.push(node),
                 Some(Ok(node)) => {
                     let reason = format!("at its address answers {}", short(&node.id));
@@ -332,6 +334,16 @@ pub(super) fn all_of(cluster: &Cluster, mut nodes: Vec<Node>) -> (Vec<Node>, Vec
         next += 1;
     }
     (nodes, missing)
+}
+
+/// Connects to all `members` of `from` at once, so that several vanished nodes take no longer than one. The result for
+/// a member without an address is `None`.
+fn open_together(cluster: &Cluster, from: &Node, members: &[Member]) -> Vec<Option<Result<Node, Fault>>> {
+    std::thread::scope(|scope| {
+        let open = |address| scope.spawn(move || cluster.open_from(from, address));
+        let threads: Vec<_> = members.iter().map(|member| member.dial().map(open)).collect();
+        threads.into_iter().map(|thread| Some(thread?.join().expect("connecting does not panic"))).collect()
+    })
 }
 
 /// Abbreviates a node ID to its first 8 characters.

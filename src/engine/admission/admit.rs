@@ -23,6 +23,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::placement::DISK_FEATURES;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
 use crate::types::extras::{BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
@@ -180,7 +181,7 @@ fn charge(
 fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
     if let Some(at) = job.at {
         // A time in the past means no delay.
-        job.delay = Span32::new(at.since(store.now));
+        job.delay = Span32::new(at.since(store.wall_now()));
     }
     if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
         // The commit needs the original delay, and a later replica gets the time to the next status check in
@@ -331,6 +332,13 @@ fn check_cluster(
     }
     if local.nodes.is_refused() {
         return Err(Refusal::NoMember);
+    }
+    // A package that can send the job again wants to know at once that it should try another node.
+    if !local.nodes.silent().is_empty()
+        && is_resend_key(&job.extras)
+        && local.nodes.reachable().without(local.nodes.silent()).len() + 1 < terms.replicate_min.into()
+    {
+        return Err(Refusal::NotEnoughNodes);
     }
     check_replicas(local, u64::from(terms.replicate_min), job.replication, !is_stored_locally)
 }

@@ -151,6 +151,13 @@ pub enum Control {
         /// The difference, which is negative if the wall clock is behind.
         ahead: i64,
     },
+    /// Like `WallClock`, for calendar times, which follow smaller changes too.
+    Calendar {
+        /// The difference, which is negative if the wall clock is behind.
+        ahead: i64,
+    },
+    /// The zone of this node (`cluster-zone`); empty if it has none.
+    Zone(Box<[u8]>),
     /// An operator has changed users on this node.
     Users(Box<UsersChange>),
     /// The node has written its ACL file, which now has these rules for these users, or no longer has the

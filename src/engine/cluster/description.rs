@@ -10,7 +10,7 @@ use crate::engine::api::EngineSettings;
 use crate::engine::api::reply::{ClusterInfo, HelloNode};
 use crate::types::{NodeIndex, UnixMillis, limits};
 
-/// The priorities in a HELLO reply, best first: a healthy node, one without a link, a suspected one, and one that
+/// The priorities in a HELLO reply, best first: a healthy node, one without a link or late with its PONG, a suspected one, and one that
 /// has failed or is leaving.
 const PRIORITY_GOOD: u8 = 1;
 const PRIORITY_UNLINKED: u8 = 5;
@@ -124,7 +124,8 @@ impl Cluster {
         let priority = if self.leaving { PRIORITY_BAD } else { PRIORITY_GOOD };
         let myself = HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };
         let members = self.table.members();
-        let members = members.iter().map(|node| hello_member(&self.table[node]));
+        let members =
+            members.iter().map(|node| hello_member(&self.table[node], self.unheard().contains(node)));
         let handshakes = self.handshakes.iter().map(|handshake| HelloNode {
             id: handshake.name,
             ip: Some(handshake.address.ip),
@@ -135,12 +136,12 @@ impl Cluster {
     }
 }
 
-fn hello_member(node: &Node) -> HelloNode {
+fn hello_member(node: &Node, is_unheard: bool) -> HelloNode {
     let priority = if node.fail || node.leaving {
         PRIORITY_BAD
     } else if node.pfail {
         PRIORITY_SUSPECTED
-    } else if node.link_up().is_none() {
+    } else if node.link_up().is_none() || is_unheard {
         PRIORITY_UNLINKED
     } else {
         PRIORITY_GOOD

@@ -54,6 +54,7 @@ impl Cluster {
         }
         self.end_ping_round();
         self.review_lag(step);
+        self.ask_for_witnesses(step);
     }
 
     /// Pings a member if a ping is due. If a ping is outstanding, tries the alternate address, closes the link or
@@ -223,6 +224,9 @@ impl Cluster {
             row.fail = false;
             row.dial.failures = 0;
             row.absence.note_pong(is_first_on_link, now);
+            if is_first_on_link {
+                row.about.announce_soon();
+            }
             if let Some(link) = &mut row.link {
                 link.answered = true;
             }

@@ -99,6 +99,10 @@ impl Cluster {
         if is_first_pong && matches!(via, Via::Own(_)) {
             self.events.push(Event::Answers(sender));
         }
+        if heartbeat == Heartbeat::Pong && matches!(via, Via::Own(_)) {
+            self.announce(sender, step);
+            self.bear_witness(sender, step);
+        }
         self.review_acceptance(step);
         // Ignore the gossip of a member that has forgotten this node: it describes a cluster that this node has
         // left.

@@ -4,13 +4,14 @@
 //! | State | Begins when | Effect |
 //! |---|---|---|
 //! | lagging | a ping or another request to it times out | Requests that can do without its answer do not wait for it. |
-//! | avoided | it lags, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
+//! | avoided | it lags, is in a crash loop, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
 //! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can, or if half of the nodes are unstable. |
 //! | down | it is silent for a majority of the nodes | Its jobs are taken over. |
 //!
-//! A node stays unstable for a probation period, whose end it announces itself. The avoidance after an unconfirmed
-//! replica also lasts for a set time. The other states end when the member answers a ping in time, with one exception:
+//! A node stays unstable for a probation period, whose end it announces itself. After an unconfirmed replica, a member
+//! is sent *trial* replicas that nobody waits for, and is avoided until it has confirmed those promptly for a while.
+//! The other states end when the member answers a ping in time, with one exception:
 //! a node with a hung disk still answers pings. So a member that let another kind of request time out keeps lagging
 //! until it answers such a request, or until some seconds have passed.
 //!
@@ -29,7 +30,13 @@ const PING_TIMEOUT: Millis = Millis(1000);
 /// An unanswered request counts against its receiver only after this time.
 const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
 /// How long a member is avoided after it has failed to confirm a replica. The time doubles if that happens again soon.
-const AVOIDANCE_TIME: ExpBackoff = ExpBackoff::new(Millis(4000), Millis(32_000));
+const AVOIDANCE_TIME: ExpBackoff = ExpBackoff::new(Millis(10_000), Millis(40_000));
+/// For how long the PONGs of a member do not end its lag, after it has let another kind of request time out.
+const PING_IGNORED_FOR: Millis = Millis(4000);
+/// The time between two trial replicas for one member.
+const TRIAL_INTERVAL: Millis = Millis(100);
+/// A trial replica that is not confirmed in this time, beyond two round trips, prolongs the avoidance.
+const TRIAL_TIMEOUT: Millis = Millis(250);
 /// The ping interval is this time multiplied by the size of the cluster, which keeps each node's idle traffic constant.
 const PING_INTERVAL_PER_NODE: Millis = Millis(125);
 const MIN_PING_INTERVAL: Millis = Millis(1000);
@@ -68,6 +75,8 @@ pub(super) struct PeerLag {
     /// The round-trip times of the last two pings, the latest first.
     round_trips: [Millis; 2],
     avoided_until: UnixMillis,
+    /// When the last trial replica was sent.
+    trial_at: UnixMillis,
     /// How many times in a row the member was avoided again soon after an avoidance had ended.
     relapses: u8,
     /// When a message from the member last arrived, to the precision of a tick.
@@ -82,6 +91,10 @@ pub(super) struct Lag {
     takeover_timeout: Millis,
     lagging: NodeSet,
     avoided: NodeSet,
+    /// The members that have not confirmed their last trial replica.
+    on_trial: NodeSet,
+    /// The members that have left a ping unanswered for [`PING_TIMEOUT`].
+    unheard: NodeSet,
     /// The members that announce that they accept no replicas.
     full: NodeSet,
     silent: NodeSet,
@@ -108,6 +121,8 @@ impl Default for Lag {
             takeover_timeout: limits::DEFAULT_TAKEOVER_TIMEOUT,
             lagging: NodeSet::EMPTY,
             avoided: NodeSet::EMPTY,
+            on_trial: NodeSet::EMPTY,
+            unheard: NodeSet::EMPTY,
             full: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
             down: NodeSet::EMPTY,
@@ -173,6 +188,58 @@ impl Cluster {
     #[inline]
     pub(in crate::engine) fn avoided(&self) -> NodeSet {
         self.lag.avoided
+    }
+
+    /// Returns the members whose ping has been unanswered for a second.
+    pub(in crate::engine) fn unheard(&self) -> NodeSet {
+        self.lag.unheard
+    }
+
+    /// Returns the members whose ping has been unanswered for the takeover timeout.
+    pub(in crate::engine) fn silent(&self) -> NodeSet {
+        self.lag.silent
+    }
+
+    /// Returns the round trip to a member, including the time that a ping waits behind other messages. It is the
+    /// shorter of the last two, since one may have met a stall.
+    pub(in crate::engine) fn round_trip(&self, node: NodeIndex) -> Millis {
+        self.table.get(node).map_or(Millis(0), |row| row.lag.round_trips[0].min(row.lag.round_trips[1]))
+    }
+
+    /// Returns those of `nodes` that are avoided and due for a trial replica. The caller must send it.
+    pub(in crate::engine) fn begin_trials(&mut self, nodes: NodeSet, now: UnixMillis) -> NodeSet {
+        let idle = nodes.intersection(self.lag.avoided).without(self.lag.on_trial.union(self.lag.unheard));
+        let due = idle.intersection(self.linked()).without(self.lag.full).filter(|node| {
+            let lag = &self.table[node].lag;
+            now < lag.avoided_until && now.since(lag.trial_at) >= TRIAL_INTERVAL
+        });
+        due.iter().for_each(|node| self.table.lag_mut(node).1.trial_at = now);
+        self.lag.on_trial = self.lag.on_trial.union(due);
+        due
+    }
+
+    /// Records that a member has confirmed or refused a replica.
+    #[inline]
+    pub(in crate::engine) fn end_trial(&mut self, node: NodeIndex) {
+        self.lag.on_trial.remove(node);
+    }
+
+    /// Prolongs the avoidance of the members whose trial replicas are overdue.
+    fn review_trials(&mut self, now: UnixMillis) {
+        self.lag.on_trial = self.lag.on_trial.intersection(self.members()).intersection(self.linked());
+        for node in self.lag.on_trial.iter() {
+            let (timeout, resumed_at) =
+                (Millis(TRIAL_TIMEOUT.0 + 2 * self.round_trip(node).0), self.lag.resumed_at);
+            let (_, lag) = self.table.lag_mut(node);
+            let waited = now.since(lag.trial_at);
+            if waited >= timeout && resumed_at <= lag.trial_at {
+                lag.avoided_until = now + AVOIDANCE_TIME.delay(lag.relapses);
+            }
+            // The replica may have been dropped, so another one follows.
+            if waited.0 >= timeout.0 + PING_TIMEOUT.0 {
+                self.lag.on_trial.remove(node);
+            }
+        }
     }
 
     /// Returns the members that announce that they accept no replicas.
@@ -270,7 +337,7 @@ impl Cluster {
     pub(in crate::engine) fn note_timeout(&mut self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) {
         for node in self.overdue(nodes, asked_at, now).iter() {
             // A linked member may answer pings although its disk hangs, so its PONGs do not end the lag for a while.
-            let until = if self.linked().contains(node) { now + AVOIDANCE_TIME.delay(0u8) } else { now };
+            let until = if self.linked().contains(node) { now + PING_IGNORED_FOR } else { now };
             let (_, lag) = self.table.lag_mut(node);
             if !std::mem::replace(&mut lag.is_lagging, true) {
                 lag.ping_ignored_until = until;
@@ -379,7 +446,9 @@ impl Cluster {
         let recent_senders = std::mem::take(&mut self.lag.recent_senders);
         for node in members.iter() {
             let (unanswered_ping_at, lag) = self.table.lag_mut(node);
-            lag.is_lagging |= unanswered_ping_at.is_some_and(|ping| now.since(ping) >= PING_TIMEOUT);
+            let is_unheard = unanswered_ping_at.is_some_and(|ping| now.since(ping) >= PING_TIMEOUT);
+            lag.is_lagging |= is_unheard;
+            self.lag.unheard.set(node, is_unheard);
             if recent_senders.contains(node) {
                 lag.last_message_at = now;
             }
@@ -388,14 +457,23 @@ impl Cluster {
             }
         }
         self.lag.lagging = members.filter(|node| self.table[node].lag.is_lagging);
-        self.lag.avoided =
-            members.filter(|node| now < self.table[node].lag.avoided_until).union(self.lag.lagging);
+        self.review_trials(now);
+        let slow = members.filter(|node| now < self.table[node].lag.avoided_until);
+        self.lag.avoided = slow.union(self.lag.lagging).union(self.unstable_members());
         self.lag.full = self.members_with(Features::FULL);
         self.lag.all_support_silence = !self.has_member_without(Features::SILENCE);
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
         self.find_down_members(timeout, now);
         self.report_silence(now, step.out);
         self.review_probation(now);
+        // A member may have been removed.
+        if self
+            .shared_zones()
+            .iter()
+            .any(|zone| !members.union(NodeSet::only(NodeIndex::MYSELF)).contains_all(*zone))
+        {
+            self.review_zones();
+        }
     }
 
     /// Starts or ends this node's probation. At the end, pings all members, so that they learn of it at once.

@@ -12,6 +12,7 @@
 //! *row*, the index in the node table, so a holder that is no member has a row too. A *link* is a connection to
 //! another node, and a *tick* is one run of the periodic checks in `links.rs`.
 
+mod about;
 mod acceptance;
 pub(super) mod capabilities;
 mod commands;
@@ -32,6 +33,8 @@ mod seeds;
 #[cfg(test)]
 mod tests;
 mod unmet;
+mod witnesses;
+mod zones;
 
 use std::net::IpAddr;
 
@@ -95,6 +98,9 @@ pub(in crate::engine) struct Cluster {
     unmet: unmet::Unmet,
     acceptance: acceptance::Acceptance,
     lag: lag::Lag,
+    zones: zones::Zones,
+    /// How many milliseconds the wall clock is ahead of the engine's time.
+    wall_ahead: i64,
     /// This node's IP address as its peers see it. Unknown until a peer connects.
     ip: Option<IpAddr>,
     /// When a peer last connected to `ip` with a PING or MEET.
@@ -171,6 +177,8 @@ impl Cluster {
             unmet: unmet::Unmet::default(),
             acceptance: acceptance::Acceptance::default(),
             lag: lag::Lag::default(),
+            zones: zones::Zones::default(),
+            wall_ahead: 0,
             ip: None,
             ip_used: now,
             leaving: myself.flags.has(NodeFlags::LEAVING),

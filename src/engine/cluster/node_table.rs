@@ -139,6 +139,8 @@ pub(super) struct Node {
     pub(super) dial: Dial,
     pub(super) absence: Absence,
     pub(super) lag: PeerLag,
+    pub(super) hearsay: super::witnesses::Hearsay,
+    pub(super) about: super::about::About,
     /// Whether to send MEET instead of PING, because the node may not have this node as a member yet (see
     /// `links.rs`).
     pub(super) needs_meet: bool,
@@ -171,6 +173,8 @@ impl Node {
             dial: Dial::now(now),
             absence: Absence::default(),
             lag: PeerLag::default(),
+            hearsay: Default::default(),
+            about: Default::default(),
             needs_meet: false,
             has_forgotten_me: false,
         }

@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     /// Finds out which members are left now that `newcomer` has arrived, since it may have replaced one. Suspects
-    /// those that are gone, without waiting for the node timeout, and pings those that have not answered since.
+    /// those that are gone or silent, without waiting for the node timeout, and pings those that have not answered since.
     ///
     /// Returns whether every member has either answered or is suspected.
     pub(in crate::engine) fn take_roll_call(
@@ -145,7 +145,8 @@ impl Cluster {
         let mut is_complete = true;
         for node in self.table.trusted().iter() {
             let row = &self.table[node];
-            if node != newcomer && self.is_gone(node, step.now) {
+            // Silence suffices, since the newcomer has not met such a member and cannot vote on it.
+            if node != newcomer && (self.is_gone(node, step.now) || self.silent().contains(node)) {
                 self.suspect(node, step);
             } else if !row.answers() || row.pong_received.is_none_or(|pong| pong < since) {
                 is_complete = false;

@@ -157,6 +157,11 @@ impl Cluster {
                 || (self.seeds.tries == 0 && self.seeds.next_deadline().is_some()))
     }
 
+    /// Whether some seed leads to no member.
+    pub(in crate::engine) fn has_unsettled_seeds(&self, now: UnixMillis) -> bool {
+        self.seeds.next_deadline().is_some() && self.seeds.list.iter().any(|seed| !self.is_settled(seed, now))
+    }
+
     /// Begins a handshake with every unsettled seed, if an attempt is due.
     pub(super) fn try_seeds(&mut self, step: &mut StepContext<'_>) {
         if self.seeds.next_try > step.now {

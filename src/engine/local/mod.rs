@@ -95,7 +95,11 @@ impl Local {
         let job = &self.store.jobs[index];
         job.phase != Phase::Ended
             && !job.is_at_most_once()
-            && job.replicas().confirmed().len() < self.replicas_wanted(job).into()
+            && self.nodes.missing_replicas(
+                self.replicas_wanted(job).into(),
+                job.replicas().confirmed(),
+                self.nodes.members(),
+            ) > 0
     }
 
     /// Calls [`Store::follow`] with the owner's row in the node table.

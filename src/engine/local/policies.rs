@@ -84,7 +84,7 @@ impl Policies {
         name: &[u8],
         values: Vec<FieldValue>,
     ) -> Vec<PolicyRow> {
-        let rows = self.set_rows(store, name, values);
+        let rows = self.set_rows(store, name, values, store.now);
         self.changed(store, name);
         self.save_now();
         store.note_purges(&rows);
@@ -100,7 +100,7 @@ impl Policies {
     ) -> Vec<PolicyRow> {
         let [.., run] = SCHEDULE_FIELDS;
         let only_last_run = values.iter().all(|(field, _)| **field == *run);
-        let rows = self.set_rows(store, name, values);
+        let rows = self.set_rows(store, name, values, store.wall_now());
         if only_last_run {
             self.save_by(store, store.now + RUNS_SAVE_DELAY);
         } else {
@@ -118,8 +118,14 @@ impl Policies {
     }
 
     /// Stamps the values, inserts them into this node's map, and returns their rows.
-    fn set_rows(&mut self, store: &mut Store, name: &[u8], values: Vec<FieldValue>) -> Vec<PolicyRow> {
-        let stamp = Some(store.queues.policies.next_stamp(store.now, store.membership.me));
+    fn set_rows(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        values: Vec<FieldValue>,
+        now: UnixMillis,
+    ) -> Vec<PolicyRow> {
+        let stamp = Some(store.queues.policies.next_stamp(now, store.membership.me));
         let rows =
             values.into_iter().map(|(field, value)| PolicyRow { queue: name.into(), field, value, stamp });
         let rows: Vec<PolicyRow> = rows.collect();
@@ -153,7 +159,7 @@ impl Policies {
     pub(super) fn end_timed_pauses(&mut self, store: &mut Store) {
         const BATCH_SIZE: usize = 64;
         for _ in 0..BATCH_SIZE {
-            let Some(name) = store.queues.policies.end_due_pause(store.now) else { return };
+            let Some(name) = store.queues.policies.end_due_pause(store.wall_now()) else { return };
             self.changed(store, &name);
             if name.ends_with(b"*") {
                 return;

@@ -74,7 +74,9 @@ impl Replicator {
         let number = self.batches.last;
         local.rt.blocked.insert(client, WaitsFor::Batch(number));
         let (requester, replication) = (Requester::Batch(number), draft.replication);
-        let wait = replica_wait::new_wait(&local.store, requester, draft);
+        let sending =
+            super::patience::time_to_send(jobs.iter().map(|job| local.store.jobs[*job].body().len()).sum());
+        let wait = ReplicaWait { sending, ..replica_wait::new_wait(&local.store, requester, draft) };
         for index in &jobs {
             if replication == Replication::OnDisk {
                 local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
@@ -90,7 +92,7 @@ impl Replicator {
             && bytes <= MAX_SINGLE_MESSAGE_BYTES
             && !local.store.jobs.lacks_sequence_number(jobs[0])
         {
-            send_in_one_message(local, &jobs, out);
+            send_in_one_message(local, &jobs, wait.min_replicas, out);
             replica_wait::schedule_next_attempt(local, jobs[0], wait);
             return self.complete_batch_if_ready(local, number, out);
         }
@@ -241,6 +243,10 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let first = jobs.first().and_then(|id| local.store.jobs.find(id));
+        local.nodes.end_trial(sender);
+        first
+            .into_iter()
+            .for_each(|index| self.confirmations.note(sender, &local.store.jobs[index], local.store.now));
         // The batch is gone here, perhaps because it was withdrawn.
         if first.is_none() {
             self.batch_parts.withdraw_again(local, sender, jobs, out);
@@ -306,15 +312,21 @@ impl Replicator {
 }
 
 /// Chooses the same holders for all jobs of a batch, and sends each of them one REPLJOBS.
-fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], out: &mut Effects) {
+fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], min_replicas: u32, out: &mut Effects) {
     let (first, others) = jobs.split_first().expect("a batch has a job");
     let job = &local.store.jobs[*first];
     let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
+    let needed = min_replicas.saturating_sub(job.holders().len());
     let candidates = placement::candidates(local, Replication::Sync);
-    let chosen = match placement::needs_capable_holders(&local.store, *first) {
-        true => placement::choose_holders(local, *first, candidates, wanted),
-        false => placement::choose(local, candidates, wanted),
-    };
+    let holders = job.holders();
+    let eligible = placement::prefer_healthy(local, candidates, wanted, needed);
+    let chosen = placement::across_zones(local, (holders, eligible), wanted, |local, nodes, wanted| {
+        match placement::needs_capable_holders(&local.store, *first) {
+            true => placement::choose_holders(local, *first, nodes, wanted),
+            false => placement::choose(local, nodes, wanted),
+        }
+    });
+    let chosen = chosen.union(placement::trial_holders(local, *first, candidates.without(chosen)));
     for index in jobs {
         local.store.add_holders(*index, chosen);
     }

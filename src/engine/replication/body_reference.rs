@@ -20,7 +20,7 @@ use crate::types::extras::{BATCH_PART, KEY};
 use crate::types::{JobId, JobImage, NodeIndex, NodeSet};
 
 /// Returns the job that a replica for `node` can name in place of its body, if any. `has_replica` says that the node
-/// has confirmed a replica before.
+/// was sent the body before.
 pub(super) fn choose(
     local: &mut Local,
     index: JobIndex,

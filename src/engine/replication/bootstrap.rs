@@ -125,7 +125,7 @@ impl Wait {
     /// Whether this node has met all nodes that its peers reach, and all that may be up have answered. Legacy nodes
     /// are not waited for.
     fn is_over(&self, local: &Local) -> bool {
-        let up = local.nodes.maybe_up().intersection(local.nodes.trusted());
+        let up = local.nodes.maybe_up().intersection(local.nodes.trusted()).without(local.nodes.silent());
         up.len() >= self.reached_by_peers && self.repaired.contains_all(up.without(local.nodes.legacy()))
     }
 }

@@ -269,8 +269,8 @@ impl Replicator {
             return;
         }
         let targets = target_nodes(local);
-        let holders = local.store.jobs[index].holders().intersection(targets).len();
-        let missing = replicas_needed(local, index).saturating_sub(holders);
+        let holders = local.store.jobs[index].holders().intersection(targets);
+        let missing = local.nodes.missing_replicas(replicas_needed(local, index), holders, possible);
         replica_sender::verify_and_add_replicas(local, index, missing, out);
         self.note_unconfirmed_job(&mut local.store, index);
     }
@@ -400,11 +400,8 @@ fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 
-/// Counts the confirmed replicas on nodes that can be given jobs.
-fn replicas_elsewhere(local: &Local, index: JobIndex) -> u32 {
-    local.store.jobs[index].replicas().confirmed().intersection(target_nodes(local)).len()
-}
-
+/// Whether the nodes that can be given jobs have confirmed enough replicas.
 fn has_replicas_elsewhere(local: &Local, index: JobIndex) -> bool {
-    replicas_elsewhere(local, index) >= replicas_needed(local, index)
+    let replicas = local.store.jobs[index].replicas().confirmed().intersection(target_nodes(local));
+    local.nodes.missing_replicas(replicas_needed(local, index), replicas, possible_holders(local, index)) == 0
 }

@@ -21,10 +21,12 @@ use crate::types::{JobId, NodeId, NodeIndex, NodeSet};
 impl Replicator {
     /// Handles GOTJOB: a node has stored a replica. Continues whatever was waiting for that confirmation.
     pub(crate) fn got_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        local.nodes.end_trial(sender);
         let Some(index) = local.store.jobs.find(&id) else {
             return answer_late_holder(local, sender, id, out);
         };
         let job = &local.store.jobs[index];
+        self.confirmations.note(sender, job, local.store.now);
         let phase = job.phase;
         if phase == Phase::Ended {
             return collect::send_end_to(local, sender, index, out);

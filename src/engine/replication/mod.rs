@@ -65,6 +65,7 @@ pub(crate) mod offers;
 pub(crate) mod outcome;
 pub(crate) mod outcome_transfer;
 pub(crate) mod ownership;
+mod patience;
 pub(crate) mod pending;
 pub(crate) mod placement;
 pub(crate) mod quorum;
@@ -101,6 +102,8 @@ use unreadable::BodyRequests;
 /// The state of the replication work in progress, apart from what the job records hold.
 #[derive(Default)]
 pub(crate) struct Replicator {
+    /// The last confirmation of each node.
+    confirmations: patience::Confirmations,
     pending: Pending,
     batches: Batches,
     batch_parts: BatchParts,

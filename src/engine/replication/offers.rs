@@ -27,8 +27,14 @@ impl Replicator {
         }
         let name = job.queue;
         let coordinator = local.coordinator(name);
-        let slow_or_full = local.nodes.avoided().union(local.nodes.full());
-        if slow_or_full.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
+        // A replica in this node's own zone could be the one that another zone needs.
+        let neighbours = local.nodes.zone_of(NodeIndex::MYSELF).without(NodeSet::only(NodeIndex::MYSELF));
+        let unsuitable = local
+            .nodes
+            .avoided()
+            .union(local.nodes.full())
+            .union(neighbours.intersection(local.nodes.members()));
+        if unsuitable.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
             return;
         }
         let queue = local.store.queues.open(name, now);

@@ -6,7 +6,7 @@ use crate::engine::api::ClientId;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::{Job, Usage};
-use crate::types::{KeyMark, NodeSet, UnixMillis};
+use crate::types::{KeyMark, Millis, NodeSet, UnixMillis};
 
 /// The terms on which a new job waits for its replicas.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +18,10 @@ pub(crate) struct ReplicaWait {
     pub(crate) min_replicas: u32,
     /// From this time on, `min_replicas` also suffice if other nodes are merely silent.
     pub(crate) min_suffices_at: UnixMillis,
+    /// When the replicas were last sent, or `None` if they must be sent again at once.
+    pub(crate) asked_at: Option<UnixMillis>,
+    /// How long a slow link takes for the job, or for its whole batch.
+    pub(crate) sending: Millis,
     /// The nodes that have refused a replica. The job does not wait for them.
     pub(crate) refused_by: NodeSet,
     /// Whether the job counts against its queue's length limit while it waits.

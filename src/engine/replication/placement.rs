@@ -1,7 +1,7 @@
 //! Chooses the nodes that store the replicas of a job.
 //!
 //! `replica_sender.rs` starts from `candidates`, narrows them with `prefer_healthy`, and then calls one of the `choose`
-//! functions.
+//! functions through `across_zones`.
 
 use rand::Rng as _;
 
@@ -66,6 +66,34 @@ pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, nee
     let chosen_slow = choose(local, slow, needed.saturating_sub(healthy.len()));
     let chosen_full = choose(local, full, wanted.saturating_sub(healthy.len() + chosen_slow.len()));
     healthy.union(chosen_slow).union(chosen_full)
+}
+
+/// Chooses `wanted` of `nodes` with `choose`, each from the zones that have the fewest of `holders` so far.
+#[inline(always)]
+pub(super) fn across_zones(
+    local: &mut Local,
+    (holders, nodes): (NodeSet, NodeSet),
+    wanted: u32,
+    choose: impl Fn(&mut Local, NodeSet, u32) -> NodeSet,
+) -> NodeSet {
+    if !local.nodes.has_zones() {
+        return choose(local, nodes, wanted);
+    }
+    (0..wanted).fold(NodeSet::EMPTY, |chosen, _| {
+        let emptiest = local.nodes.in_emptiest_zones(nodes.without(chosen), holders.union(chosen));
+        chosen.union(choose(local, emptiest, 1))
+    })
+}
+
+/// Returns those of `nodes` that are avoided as slow, and get a replica of this new job as a trial. The job does not
+/// wait for them.
+#[inline]
+pub(super) fn trial_holders(local: &mut Local, index: JobIndex, nodes: NodeSet) -> NodeSet {
+    let job = &local.store.jobs[index];
+    if local.nodes.avoided().is_empty() || job.replicate() < 2 || job.waits_for_disks() {
+        return NodeSet::EMPTY;
+    }
+    local.nodes.begin_trials(nodes.intersection(local.nodes.current()), local.store.now)
 }
 
 /// Chooses `wanted` of `nodes` at random, or all of them if there are no more.

@@ -113,7 +113,10 @@ fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     }
     let live = job.replicas().confirmed().intersection(local.nodes.trusted());
     let missing =
-        u32::from(local.replicas_wanted(job)).checked_sub(live.len()).filter(|missing| *missing > 0)?;
+        local.nodes.missing_replicas(local.replicas_wanted(job).into(), live, local.nodes.reachable());
+    if missing == 0 {
+        return None;
+    }
     // Legacy nodes know no owners, and leave repair to the holder of the highest rank.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
     let is_possible = !live.contains_all(local.nodes.reachable())

@@ -70,7 +70,7 @@ pub(crate) fn send_to_unconfirmed(local: &mut Local, index: JobIndex, out: &mut 
 
 /// Sends a job again to one holder, which could not use its replica.
 pub(super) fn resend_replica(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
-    let round = Round { is_first: false, has_late_holder: false, confirmed_before: NodeSet::EMPTY };
+    let round = Round { is_first: false, has_late_holder: false, have_body: NodeSet::EMPTY };
     send_to(local, index, NodeSet::only(node), round, out);
 }
 
@@ -100,21 +100,11 @@ pub(super) fn send_replicas(
         Resend::Unconfirmed | Resend::No => candidates,
     };
     let unasked = candidates.without(local.store.jobs[index].holders());
-    let eligible = placement::prefer_healthy(local, unasked, wanted, needed);
-    let offered_to = offers::notified_by_replica(local, index).intersection(eligible);
-    let is_free_choice = offered_to.is_empty() || wanted == 0;
-    let chosen = match is_free_choice {
+    let asked_before = local.store.jobs[index].holders();
+    let chosen = match batch_parts::holders_of_first(&local.store, index) {
         // All jobs of a batch have the same holders.
-        _ if let Some(holders) = batch_parts::holders_of_first(&local.store, index) => {
-            holders.intersection(unasked)
-        }
-        true if placement::needs_capable_holders(&local.store, index) => {
-            placement::choose_holders(local, index, eligible, wanted)
-        }
-        true if resend != Resend::No => placement::choose_preferring_disks(local, eligible, wanted),
-        true => placement::choose(local, eligible, wanted),
-        // The queue's coordinator must get one of the replicas (`offers.rs`).
-        false => offered_to.union(placement::choose(local, eligible.without(offered_to), wanted - 1)),
+        Some(holders) => holders.intersection(unasked),
+        None => choose_new_holders(local, index, unasked, Demand { wanted, needed }, resend),
     };
     local.store.add_holders(index, chosen);
     let job = &local.store.jobs[index];
@@ -130,7 +120,66 @@ pub(super) fn send_replicas(
     if has_late_holder {
         local.store.journal.hold_replies(Hold::Policy);
     }
-    send_to(local, index, receivers, Round { is_first, has_late_holder, confirmed_before }, out);
+    // A link loses nothing, so a node that was sent the job probably has its body or is about to. If not, it asks.
+    let job = &local.store.jobs[index];
+    let is_repetition = match job.phase {
+        Phase::Replicating => job.replication_attempts() > 0,
+        _ => job.repair_attempts() > 1,
+    };
+    let have_body =
+        if is_repetition && !is_first { confirmed_before.union(asked_before) } else { confirmed_before };
+    send_to(local, index, receivers, Round { is_first, has_late_holder, have_body }, out);
+}
+
+/// Chooses the new holders of a job among the `unasked` nodes.
+#[inline(always)]
+fn choose_new_holders(
+    local: &mut Local,
+    index: JobIndex,
+    unasked: NodeSet,
+    Demand { wanted, needed }: Demand,
+    resend: Resend,
+) -> NodeSet {
+    let job = &local.store.jobs[index];
+    let (mut holders, mut useful) = (job.holders(), unasked);
+    if local.nodes.has_zones() {
+        holders = holders.intersection(local.nodes.trusted());
+        holders.set(NodeIndex::MYSELF, holders.contains(NodeIndex::MYSELF) && !local.nodes.is_leaving());
+        // A job that lacks only a second zone gains nothing from another replica in its first.
+        let elsewhere = local.nodes.outside_only_zone(holders, local.nodes.members());
+        if job.phase != Phase::Replicating && holders.len() >= job.replicate().into() && !elsewhere.is_empty()
+        {
+            useful = unasked.intersection(elsewhere);
+        }
+    }
+    let eligible = placement::prefer_healthy(local, useful, wanted, needed);
+    // The queue's coordinator must get one of the replicas (`offers.rs`).
+    let offered_to = if wanted == 0 {
+        NodeSet::EMPTY
+    } else {
+        offers::notified_by_replica(local, index).intersection(eligible)
+    };
+    let (holders, others) = (holders.union(offered_to), eligible.without(offered_to));
+    let chosen = placement::across_zones(
+        local,
+        (holders, others),
+        wanted - offered_to.len(),
+        |local, nodes, wanted| match resend {
+            _ if placement::needs_capable_holders(&local.store, index) => {
+                placement::choose_holders(local, index, nodes, wanted)
+            }
+            Resend::No => placement::choose(local, nodes, wanted),
+            Resend::Unconfirmed | Resend::UnconfirmedAddingNoRc1 => {
+                placement::choose_preferring_disks(local, nodes, wanted)
+            }
+        },
+    );
+    let chosen = chosen.union(offered_to);
+    if resend == Resend::No {
+        chosen.union(placement::trial_holders(local, index, unasked.without(chosen)))
+    } else {
+        chosen
+    }
 }
 
 /// The properties of one round of sending a job's replicas.
@@ -140,8 +189,8 @@ struct Round {
     is_first: bool,
     /// Whether the replicas name a new holder of an active job. This node must log that holder before they leave.
     has_late_holder: bool,
-    /// The holders that had confirmed their replicas before this round, and so probably have the body.
-    confirmed_before: NodeSet,
+    /// The holders that probably have the body, although they count as unconfirmed.
+    have_body: NodeSet,
 }
 
 /// Sends each of `receivers` the job's image. The receivers that need the same image share one encoding of it.
@@ -176,7 +225,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
                 // A leaving node takes its AOF along, and the producer may have been promised a replica on disk.
                 _ => disks.contains(node),
             };
-            let has_replica = no_reply || round.confirmed_before.contains(node);
+            let has_replica = no_reply || round.have_body.contains(node);
             let body_of =
                 may_refer.then(|| body_reference::choose(local, index, node, has_replica)).flatten();
             let image = match body_of {

@@ -1,8 +1,8 @@
 //! Makes a new job wait until other nodes have confirmed its replicas (docs/internals/protocol/jobs.md, "Adding a job
 //! with copies").
 //!
-//! This node sends REPLJOB, and each receiver answers GOTJOB (`holders.rs`). While too few have answered, each attempt
-//! asks one more node. The wait ends in [`Replicator::on_replicated`], in [`Replicator::fail_replication`], or in
+//! This node sends REPLJOB, and each receiver answers GOTJOB (`holders.rs`). While too few have answered in the time
+//! that their links need (`patience.rs`), each attempt asks one more node. The wait ends in [`Replicator::on_replicated`], in [`Replicator::fail_replication`], or in
 //! [`Replicator::abandon`] if the producer has gone.
 //!
 //! A waiting job is in `Phase::Replicating`, and `pending.rs` has the terms of its wait. A job has only one timer, so
@@ -17,7 +17,7 @@ use super::ends::collect;
 use super::holders::become_holder;
 use super::pending::{ReplicaWait, Requester};
 use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
-use super::{Replicator, create, offers, placement};
+use super::{Replicator, create, offers, patience, placement};
 use crate::engine::api::{Effects, Hold, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, WaitsFor};
@@ -68,6 +68,8 @@ impl Replicator {
             deadline,
             min_replicas,
             min_suffices_at: deadline,
+            asked_at: Some(local.store.now),
+            sending: patience::time_to_send(local.store.jobs[index].body().len()),
             refused_by: NodeSet::EMPTY,
             reserves_capacity: true,
         };
@@ -128,7 +130,10 @@ impl Replicator {
         let silent = placement::candidates(local, replication_of(&local.store, index))
             .without(job.replicas().confirmed().union(not_awaited(local, index)));
         // Fast path: during the first attempt more confirmations are expected, so the wait need not be looked up.
-        if !silent.is_empty() && job.replication_attempts() <= 1 {
+        if !silent.is_empty()
+            && job.replication_attempts() <= 1
+            && local.store.now < job.ctime.millis() + REPLICA_TIMEOUT
+        {
             return false;
         }
         rules::accepts_fewer(&self.pending.of(index), confirmed, silent, local.store.now)
@@ -144,6 +149,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
+        local.nodes.end_trial(sender);
         let wait = self.pending.of(index);
         if local.store.jobs.lacks_sequence_number(index) {
             return;
@@ -165,6 +171,11 @@ impl Replicator {
     /// Makes all waiting jobs try again at once, because a node has become reachable.
     pub(super) fn retry_replication_now(&mut self, store: &mut Store) {
         for index in self.pending.jobs() {
+            self.pending.insert(
+                index,
+                &store.jobs[index],
+                ReplicaWait { asked_at: None, ..self.pending.of(index) },
+            );
             let mut job = store.jobs.marks(index);
             job.set_replication_attempts(1);
             store.set_due(index, Due::Attempt(store.now));
@@ -196,6 +207,9 @@ impl Replicator {
         if local.store.jobs.lacks_sequence_number(index) {
             return self.continue_waiting_for_sequence_number(local, index, wait, out);
         }
+        if let Some(until) = self.patient_until(local, index, wait) {
+            return local.store.set_due(index, Due::Attempt(until));
+        }
         if let Requester::Batch(batch) = wait.requester {
             self.retry_batch_now(local, batch);
         }
@@ -215,8 +229,34 @@ impl Replicator {
                 self.on_replicated(local, index, out);
             }
             NextStep::Fail => self.fail_replication(local, index, Refusal::NotReplicated, out),
-            NextStep::AskAgain => ask_again(local, index, wait, out),
+            NextStep::AskAgain => {
+                let asked = ReplicaWait { asked_at: Some(local.store.now), ..wait };
+                self.pending.insert(index, &local.store.jobs[index], asked);
+                ask_again(local, index, wait, out)
+            }
         }
+    }
+
+    /// Returns until when a job keeps waiting without another attempt, because the nodes that it has asked would
+    /// suffice, and their links are still busy with it.
+    fn patient_until(&self, local: &Local, index: JobIndex, wait: ReplicaWait) -> Option<UnixMillis> {
+        let (job, now) = (&local.store.jobs[index], local.store.now);
+        let holders = job.holders().without(wait.refused_by);
+        let silent = holders.without(job.replicas().confirmed()).without(NodeSet::only(NodeIndex::MYSELF));
+        let is_needed = job.replicas().confirmed().len() < wait.min_replicas;
+        let awaited = if is_needed { silent } else { silent.without(not_awaited(local, index)) };
+        let unasked =
+            placement::candidates(local, replication_of(&local.store, index)).without(job.holders());
+        let can_ask_more =
+            holders.len() < job.replicate().into() && !unasked.without(local.nodes.avoided()).is_empty();
+        if can_ask_more || holders.len() < wait.min_replicas || self.has_enough_replicas(local, index) {
+            return None;
+        }
+        let until =
+            self.confirmations.expected_until(local, (job, awaited), (wait.asked_at?, wait.sending))?;
+        let min_suffices_at = Some(wait.min_suffices_at).filter(|at| *at > now || !is_needed);
+        Some(until.min(wait.deadline).min(min_suffices_at.unwrap_or(wait.deadline)))
+            .filter(|until| *until > now)
     }
 
     /// Fails a waiting job: notifies its requester, and deletes it here and on the nodes that may have a replica.
@@ -285,6 +325,8 @@ pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> Re
         deadline,
         min_replicas,
         min_suffices_at,
+        asked_at: Some(store.now),
+        sending: patience::time_to_send(draft.body.view().len()),
         refused_by: NodeSet::EMPTY,
         reserves_capacity: draft.reserves_capacity,
     }
@@ -325,8 +367,9 @@ fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
 
 /// Reports the holders that have neither confirmed nor refused in time, so that later jobs do not wait for them.
 fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
-    /// With fewer attempts, the job has spent its time on something else, such as getting its sequence number.
-    const MIN_ATTEMPTS: u8 = 4;
+    /// With fewer attempts, the job has spent its time on something else, such as getting its sequence number, or
+    /// waiting behind other jobs on a busy link.
+    const MIN_ATTEMPTS: u8 = 3;
     let (job, now) = (&local.store.jobs[index], local.store.now);
     let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
     if has_timed_out && job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {

@@ -39,6 +39,10 @@ struct CountedNodes {
     live: NodeSet,
     /// How many nodes could hold a replica if all members were up. No job is expected to have more.
     max_replicas: u32,
+    /// The other nodes that could hold a replica if all members were up.
+    staying: NodeSet,
+    /// Changes when the zones do.
+    zones: u32,
 }
 
 impl CountedNodes {
@@ -48,6 +52,8 @@ impl CountedNodes {
         CountedNodes {
             live: cluster.trusted().without(cluster.exited(local.store.now)),
             max_replicas: staying.len() + u32::from(!cluster.is_leaving()),
+            staying,
+            zones: cluster.zones_version(),
         }
     }
 
@@ -59,7 +65,8 @@ impl CountedNodes {
         let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
-        let is_counted = replicas.len() < self.max_replicas.min(local.replicas_wanted(job).into())
+        let wanted = self.max_replicas.min(local.replicas_wanted(job).into());
+        let is_counted = local.nodes.missing_replicas(wanted, replicas, self.staying) > 0
             // The owner counts the job. If it is not live, the holder of the highest rank does.
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,
@@ -135,7 +142,8 @@ impl ShortageScan {
         self.scan.visit(&local.store.jobs, slots, |_, job| {
             if let Some(replicas) = nodes.too_few_replicas(local, job) {
                 self.found += 1;
-                self.found_repairable |= !replicas.contains_all(takers);
+                self.found_repairable |= !replicas.contains_all(takers)
+                    && local.nodes.missing_replicas(local.replicas_wanted(job).into(), replicas, takers) > 0;
             }
             true
         });

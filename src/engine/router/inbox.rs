@@ -230,6 +230,13 @@ impl Engine {
             Message::Silent { nodes: silent } => {
                 self.in_cluster(out, |nodes, step| nodes.silent_message(sender, &silent, step))
             }
+            Message::About { zone, wall_time } => {
+                self.in_cluster(out, |nodes, step| nodes.about_message(sender, (zone, wall_time), step.now))
+            }
+            Message::AskHeard { node } => {
+                self.in_cluster(out, |nodes, step| nodes.ask_heard_message(sender, node, step))
+            }
+            Message::Heard { node } => self.local.nodes.heard_message(sender, node),
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, step| nodes.forget_non_member(node, step))
             }

@@ -185,9 +185,12 @@ impl Engine {
     }
 
     /// Whether the driver should look up `cluster-seeds`, because this node is alone, misses members, or has
-    /// seeds left to meet.
+    /// seeds left to meet. A seed that does not complete its handshake may have a new address too.
     pub fn looks_for_nodes(&self) -> bool {
-        self.local.nodes.is_alone() || self.local.nodes.misses_members() || self.unmet_seeds() > 0
+        self.local.nodes.is_alone()
+            || self.local.nodes.misses_members()
+            || self.unmet_seeds() > 0
+            || self.local.nodes.has_unsettled_seeds(self.local.store.now)
     }
 
     /// This node's identity.
@@ -261,6 +264,12 @@ impl Engine {
                 self.local.store.disk.fails = fails;
                 self.features.resumption.scan_for_suspended_jobs(&mut self.local.store);
             }
+            Input::Control(Control::Calendar { ahead }) => {
+                self.local.store.set_wall_clock(ahead);
+                self.local.nodes.set_wall_clock(ahead);
+                self.features.schedules.load_schedules(&mut self.local.store);
+            }
+            Input::Control(Control::Zone(zone)) => self.in_cluster(out, |nodes, _| nodes.set_zone(zone)),
             Input::Control(Control::WallClock { ahead }) => self.local.store.journal.set_wall_clock(ahead),
         }
     }

@@ -122,7 +122,8 @@ impl Journal {
     pub(crate) fn set_persistent(&mut self, jobs: &JobTable, persistence: Persistence) {
         let on = persistence != Persistence::Off;
         let (is_permanent, wall_ahead) = (persistence == Persistence::On, self.wall_ahead);
-        *self = Journal { on, is_permanent, wall_ahead, ..Journal::default() };
+        let purged_at_start = std::mem::take(&mut self.purged_at_start);
+        *self = Journal { on, is_permanent, wall_ahead, purged_at_start, ..Journal::default() };
         if on {
             // The key that maps job IDs to slots, so that jobs return to their slots after a restart.
             self.log.add(&Record::Slots { key: jobs.key() }, Hold::No);

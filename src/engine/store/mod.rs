@@ -7,6 +7,7 @@
 
 pub(crate) mod agenda;
 pub(crate) mod audit;
+mod calendar;
 mod creation_clock;
 mod delayed;
 pub(crate) mod derived;
@@ -90,6 +91,8 @@ pub(crate) use tenants::Usage;
 pub(crate) struct Store {
     /// The time of the current engine step. It never decreases.
     pub(crate) now: UnixMillis,
+    /// How many milliseconds the wall clock is ahead of `now`.
+    wall_ahead: i64,
     pub(crate) membership: Membership,
     pub(crate) agenda: Agenda,
     pub(crate) jobs: JobTable,
@@ -139,6 +142,7 @@ impl Store {
     ) -> Store {
         Store {
             now,
+            wall_ahead: 0,
             membership,
             agenda: Agenda::new(),
             jobs: JobTable::new(seed),
@@ -170,7 +174,7 @@ impl Store {
             self.statistics.unmatched.next_deadline(),
             self.outcomes.next_deadline(),
             has_pass.then_some(self.now),
-            self.queues.policies.next_pause_end(),
+            self.next_pause_end(),
             self.spill.for_filters.next_deadline(),
         ]
         .into_iter()

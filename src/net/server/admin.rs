@@ -245,7 +245,7 @@ impl Server {
             self.submit_users(edits)?;
         }
         self.security.warn_of_earlier_categories();
-        self.configure_takeovers();
+        self.configure_failure_handling();
         self.follow_barrier();
         self.http.iter().for_each(Mailbox::open);
         Ok(())

@@ -138,9 +138,12 @@ impl Server {
         self.storage.change_sync_policy(&self.config);
         if matches!(
             parameter,
-            Setting::ClusterFastTakeover | Setting::ClusterTakeoverTimeout | Setting::ClusterRestartHold
+            Setting::ClusterFastTakeover
+                | Setting::ClusterTakeoverTimeout
+                | Setting::ClusterRestartHold
+                | Setting::ClusterZone
         ) {
-            self.configure_takeovers();
+            self.configure_failure_handling();
         }
         if tell_engine {
             self.step(Input::Control(Control::Settings(engine)));
@@ -149,10 +152,11 @@ impl Server {
         Ok(())
     }
 
-    pub(super) fn configure_takeovers(&mut self) {
+    pub(super) fn configure_failure_handling(&mut self) {
         self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
         self.step(Input::Control(Control::TakeoverTimeout(self.config.cluster_takeover_timeout)));
         self.step(Input::Control(Control::RestartHold(self.config.cluster_restart_hold)));
+        self.step(Input::Control(Control::Zone(self.config.cluster_zone.as_str().as_bytes().into())));
     }
 
     /// Applies a change that the operating system may refuse.

@@ -31,6 +31,7 @@ pub(super) fn diagnose(
     engine: &Engine,
     storage: &Storage,
     config: &Configuration,
+    certificate_expiry: Option<UnixMillis>,
     now: UnixMillis,
 ) -> Vec<Condition> {
     let mut findings = Findings { now, list: Vec::new() };
@@ -39,6 +40,7 @@ pub(super) fn diagnose(
         node.diagnose_memory(&mut findings);
         node.diagnose_disk(&mut findings);
         node.diagnose_cluster(&mut findings);
+        node.diagnose_time(certificate_expiry, &mut findings);
     }
     findings.list
 }
@@ -153,6 +155,28 @@ impl Node<'_> {
             format!("cannot move more bodies to disk: {reason}"),
             remedy,
         );
+    }
+
+    fn diagnose_time(&self, certificate_expiry: Option<UnixMillis>, findings: &mut Findings) {
+        let monitoring = self.engine.monitoring();
+        if let Some((id, ahead)) =
+            monitoring.skewed_peers().into_iter().max_by_key(|(_, ahead)| ahead.unsigned_abs())
+        {
+            let (seconds, side) =
+                (ahead.unsigned_abs() / 1000, if ahead > 0 { "behind" } else { "ahead of" });
+            findings.add(
+                ConditionCode::ClockSkew,
+                format!("has a clock that is {seconds} s {side} that of node {id}"),
+                "Synchronize the clocks with NTP. Until then, schedules and AT are off by that time",
+            );
+        }
+        if certificate_expiry.is_some_and(|expiry| expiry < monitoring.wall_now()) {
+            findings.add(
+                ConditionCode::CertificateExpired,
+                "has a TLS certificate that has expired, so new connections to it fail",
+                "Renew tls-cert-file; the node reloads it by itself",
+            );
+        }
     }
 
     fn diagnose_cluster(&self, findings: &mut Findings) {

@@ -60,6 +60,8 @@ pub(in crate::net) struct Server {
     http: Option<Mailbox>,
     trimmer: MemoryTrimmer,
     fragmentation: Fragmentation,
+    /// How far the wall clock is ahead of the engine's time, as the engine's calendar last learned it.
+    calendar_ahead: i64,
 }
 
 /// Why the event loop had to stop.
@@ -128,6 +130,7 @@ impl Server {
             http,
             trimmer,
             fragmentation: Fragmentation::new(),
+            calendar_ahead: 0,
         })
     }
 
@@ -151,6 +154,7 @@ impl Server {
                 self.step(Input::Control(Control::Stalled(late)));
                 self.follow_barrier();
             }
+            self.follow_calendar();
             self.telemetry.traffic().turn(self.reactor.now());
             self.run_iteration(&events);
             self.continue_loading().map_err(RunError::Aof)?;
@@ -370,7 +374,13 @@ impl Server {
             }));
         }
         let now = self.reactor.now();
-        let found = diagnosis::diagnose(&self.engine, &self.storage, &self.config, now);
+        let found = diagnosis::diagnose(
+            &self.engine,
+            &self.storage,
+            &self.config,
+            self.security.certificate_expiry(),
+            now,
+        );
         self.telemetry.conditions_mut().update(found, now);
     }
 

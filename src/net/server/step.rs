@@ -329,6 +329,17 @@ impl Server {
         }
     }
 
+    /// Has the engine's calendar times follow the wall clock, if that has moved noticeably.
+    #[inline]
+    pub(super) fn follow_calendar(&mut self) {
+        const NOTICEABLE_MILLIS: u64 = 250;
+        let ahead = self.reactor.clock().wall_ahead();
+        if ahead.abs_diff(self.calendar_ahead) >= NOTICEABLE_MILLIS && !self.storage.is_loading() {
+            self.calendar_ahead = ahead;
+            self.step(Input::Control(Control::Calendar { ahead }));
+        }
+    }
+
     /// Notifies the engine if the wall clock was set. Returns true if the AOF must therefore be rewritten.
     pub(super) fn follow_wall_clock(&mut self) -> bool {
         let ahead = self.reactor.clock().wall_ahead();

@@ -44,7 +44,7 @@ impl Telemetry {
         &self,
         source: InfoSource<'_>,
         args: &Args<'_>,
-        config: &Configuration,
+        config: &'a Configuration,
         config_path: Option<&Path>,
         client_memory: u64,
     ) -> Value {
@@ -80,7 +80,7 @@ impl Telemetry {
         &'a self,
         owners: OwnerStats<'a>,
         engine: &Engine,
-        config: &Configuration,
+        config: &'a Configuration,
         now: UnixMillis,
     ) -> InfoSource<'a> {
         let (sys_micros, user_micros) = process::cpu_micros();
@@ -125,6 +125,7 @@ impl Telemetry {
                 under_replicated_jobs: shortage.jobs,
                 is_counting_replicas: shortage.is_outdated,
                 unreplicated_jobs: engine.monitoring().unreplicated_jobs(),
+                zone: config.cluster_zone.as_str(),
             }),
         }
     }

@@ -20,6 +20,7 @@ fn a_holder_that_has_begun_to_deliver_a_refused_batch_delivers_all_of_it() {
         let producer = net.tell(0, &batch(200, options, 2));
         net.run(Millis(100));
         net.cut_link(0, 1);
+        net.cut_link(2, 1);
         assert_error(&net.await_answer(0, producer, Millis(1000)).expect("a reply"), "NOREPL");
         net.run(Millis(partition));
         let early = usize::from(net.take(1, "q").is_some());

@@ -168,7 +168,7 @@ pub(crate) fn pause_for(
     span: Millis,
     out: &mut Effects,
 ) -> Reply {
-    let (policies, end) = (&local.store.queues.policies, local.store.now + span);
+    let (policies, end) = (&local.store.queues.policies, local.store.wall_now() + span);
     if !policies.has_urgent_capacity_for(timed_growth(local, name, state, span)) {
         return Reply::Refused(Refusal::PoliciesFull);
     }
@@ -181,7 +181,7 @@ pub(crate) fn pause_for(
 
 /// Returns how many bytes a timed pause adds to the policy map.
 fn timed_growth(local: &Local, name: &[u8], state: PauseState, span: Millis) -> usize {
-    let end = (local.store.now + span).show();
+    let end = (local.store.wall_now() + span).show();
     timed_pause_fields(state, local.nodes.me())
         .map(|field| local.store.queues.policies.growth(name, &field, &end))
         .sum()

@@ -6,6 +6,8 @@
 //!
 //! The job's deduplication key is derived from the schedule and the tick, so a node whose clock is late finds the job
 //! that another node has added. During a network partition, each side adds its own job.
+//!
+//! Ticks are times of the wall clock, and timers those of the engine (`store/calendar.rs`).
 
 pub(crate) mod commands;
 pub(crate) mod health;
@@ -23,9 +25,9 @@ use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
-use crate::engine::store::policy::map::SCHEDULE_FIELDS;
+use crate::engine::store::policy::map::{MAX_CLOCK_SKEW, SCHEDULE_FIELDS};
 use crate::types::extras::{ATTRIBUTES, KEY, Pairs, set_attribute};
-use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{HybridClock, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The policy field that publishes a refusal: the tick that has no job, and the reason. It is separate from the last
 /// run, because a partitioned node would otherwise overwrite that with an older value.
@@ -135,7 +137,7 @@ impl Schedules {
         };
         self.plans.insert(name.into(), plan);
         if let Some(due) = due {
-            self.plan_schedule(store, name, due);
+            self.plan_schedule(store, name, store.engine_time(due));
         }
     }
 
@@ -188,13 +190,15 @@ impl Schedules {
     ) {
         let delay = takeover_delay(local, name);
         let (now, timeout) = (local.store.now, local.rt.settings.node_timeout);
+        let (wall_now, store) = (local.store.wall_now(), &local.store);
         let plan = self.plans.get_mut(name).expect("only schedules with a plan have a time");
         let Some(due) = plan.due else { return self.set_next_check(name, UnixMillis::NEVER) };
         let noticed = *plan.noticed.get_or_insert(now);
         // A node that was down or partitioned first waits to learn what the others did meanwhile. Nodes that are
         // answering have already sent that at the start barrier.
         let is_unheard = |node| !local.nodes.current().contains(node) || !local.nodes.is_answering(node);
-        let was_away = noticed.since(due) > timeout && local.nodes.members().iter().any(is_unheard);
+        let was_away =
+            noticed.since(store.engine_time(due)) > timeout && local.nodes.members().iter().any(is_unheard);
         let acts_at = noticed + if was_away { delay.max(timeout) } else { delay };
         if local.rt.is_joining {
             return self.plan_schedule(&mut local.store, name, now + JOINING_LOOK_AGAIN);
@@ -203,8 +207,8 @@ impl Schedules {
             return self.plan_schedule(&mut local.store, name, acts_at.min(now + LOOK_AGAIN));
         }
         // `due` is the first tick without a job, and `last` is the latest tick that has passed.
-        let last = plan.timing.last_until(due, now);
-        let is_missed = |time| now.since(time) > IN_TIME.max(Millis(4 * timeout.0));
+        let last = plan.timing.last_until(due, wall_now);
+        let is_missed = |time| wall_now.since(time) > IN_TIME.max(Millis(4 * timeout.0));
         if plan.missed == Missed::Skip && is_missed(last) {
             return self.schedule_ran(local, name, last, None, out);
         }
@@ -277,8 +281,9 @@ impl Schedules {
             |name: &[u8]| Some(Pairs::new(extras.get(ATTRIBUTES)?).find(|pair| pair.0 == name)?.1);
         let (name, date) = (attribute(b"schedule")?, attribute(b"due")?);
         let plan = self.plans.get(name)?;
-        let due = plan.due.filter(|due| *due <= store.now)?;
-        let times = [due, plan.timing.last_until(due, job.ctime.millis().max(due))];
+        let due = plan.due.filter(|due| *due <= store.wall_now())?;
+        let created = store.wall_now() - store.now.since(job.ctime.millis());
+        let times = [due, plan.timing.last_until(due, created.max(due))];
         let time = times.into_iter().find(|time| plan.timing.text_of(*time).as_bytes() == date)?;
         // Check the key and the queue too, because any producer can set the attributes. A producer that can use the key
         // in this queue can block the schedule anyway.
@@ -316,7 +321,7 @@ impl Schedules {
             local.policies.save_by(&mut local.store, now);
         }
         if let Some(plan) = self.plans.get_mut(name) {
-            plan.is_catching_up = plan.due.is_some_and(|due| due <= local.store.now);
+            plan.is_catching_up = plan.due.is_some_and(|due| due <= local.store.wall_now());
         }
     }
 
@@ -375,18 +380,29 @@ fn end_of_refusal(store: &Store, name: &[u8]) -> Option<FieldValue> {
 /// Decodes a schedule from the policy map. Returns `None` if it does not exist or cannot be read.
 fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
     let [definition, state, run] = SCHEDULE_FIELDS.map(|field| store.queues.policies.schedule(name, field));
-    let (definition, set_at) = definition?;
+    let ((definition, set_at), now) = (definition?, store.wall_now());
     // The value is `done_until`, followed by the last tick that got a job and that job's ID.
     let mut words = run.and_then(|(run, _)| std::str::from_utf8(run).ok()).unwrap_or_default().split(' ');
     let mut time = || words.next().and_then(|word| word.parse().ok()).map(UnixMillis);
-    let (done_until, last) = (time().unwrap_or(UnixMillis(0)), time());
+    let (_, last) = (time(), time());
+    let done_until = store.queues.policies.schedule_done_until(name, now);
     let job = words.next().and_then(|id| JobId::parse(id.as_bytes()).ok());
-    let state_since = state.map_or(UnixMillis(0), |(_, since)| since);
+    let changed = set_at.max(state.map_or(HybridClock(0), |(_, since)| since));
+    let mut changed_at = UnixMillis(changed.0 >> 16);
+    let has_run_since = run.is_some_and(|(_, ran)| ran > changed);
+    // Stamps never go back, so they stay in the future after any clock has been there.
+    if changed_at > now + MAX_CLOCK_SKEW || (changed_at > now && has_run_since) {
+        changed_at = if has_run_since { UnixMillis(0) } else { now };
+    }
+    let settled = match done_until {
+        None if run.is_some() => changed_at.max(now),
+        _ => changed_at.max(done_until.unwrap_or_default()),
+    };
     Some(Known {
         schedule: Schedule::read(definition)?,
         is_paused: state.is_some_and(|(state, _)| state == b"paused"),
-        settled: set_at.max(state_since).max(done_until),
-        done_until,
+        settled,
+        done_until: done_until.unwrap_or_default(),
         last: last.zip(job),
     })
 }

@@ -61,6 +61,8 @@ pub(crate) struct Takeovers {
     gone: NodeSet,
     /// The watched nodes that have been silent for [`RECALL_AFTER`].
     late: NodeSet,
+    /// The absent nodes, each with the members that still hear it (`cluster/witnesses.rs`).
+    witnessed: Vec<(NodeIndex, NodeSet)>,
     /// When the owners are checked next.
     check_at: UnixMillis,
     scan: JobScan,
@@ -109,6 +111,7 @@ impl Default for Takeovers {
             absent: NodeSet::EMPTY,
             gone: NodeSet::EMPTY,
             late: NodeSet::EMPTY,
+            witnessed: Vec::new(),
             check_at: UnixMillis(0),
             scan: JobScan::default(),
             needs_scan: false,
@@ -214,6 +217,8 @@ impl Takeovers {
             None if self.is_fast => return Some(now),
             Some(owner) if self.is_fast && local.nodes.is_gone(owner, now) => return Some(now),
             Some(owner) if self.is_recalled(local, job, owner) => return Some(now),
+            // Only the link to the owner is broken, since another holder still hears it.
+            Some(owner) if is_reliable(owner) && is_witnessed(local, job, owner) => return None,
             Some(owner) if is_reliable(owner) => self.silent_since(local, owner)?,
             _ => UnixMillis(0),
         };
@@ -284,7 +289,14 @@ impl Takeovers {
                 gone.contains(node) || !reliable.contains(node) || self.silent_since(local, node).is_some(),
             );
         }
-        if !self.absent.contains_all(absent) || !self.gone.contains_all(gone) || !self.late.contains_all(late)
+        let has_lost_witness = (self.witnessed.iter()).any(|(node, witnesses)| {
+            absent.contains(*node) && !local.nodes.witnesses(*node).contains_all(*witnesses)
+        });
+        self.witnessed = absent.iter().map(|node| (node, local.nodes.witnesses(node))).collect();
+        if !self.absent.contains_all(absent)
+            || !self.gone.contains_all(gone)
+            || !self.late.contains_all(late)
+            || has_lost_witness
         {
             self.scan_all(&mut local.store);
         }
@@ -292,6 +304,11 @@ impl Takeovers {
         // Ping the owners at least once in 60 % of the shortest retry time.
         local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
+}
+
+/// Whether a holder of the job hears its owner.
+fn is_witnessed(local: &Local, job: &Job, owner: NodeIndex) -> bool {
+    !local.nodes.witnesses(owner).intersection(job.replicas().confirmed()).is_empty()
 }
 
 /// Whether no other holder that can take the job ranks higher.

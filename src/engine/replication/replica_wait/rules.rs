@@ -84,6 +84,8 @@ mod tests {
         deadline: UnixMillis(5000),
         min_replicas: 2,
         min_suffices_at: UnixMillis(1000),
+        asked_at: None,
+        sending: Millis(0),
         refused_by: NodeSet::EMPTY,
         reserves_capacity: false,
     };

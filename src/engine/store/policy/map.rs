@@ -39,6 +39,8 @@ pub(crate) use walk::Cursor;
 
 /// The fields of a schedule: its definition, its state, and its last run. No field of a queue starts with `cron`.
 pub(crate) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
+/// A time of a schedule that is further in the future than this comes from a wrong clock.
+pub(crate) const MAX_CLOCK_SKEW: Millis = Millis(60_000);
 /// How long a tombstone stays, unless all nodes agree to drop it earlier.
 const TOMBSTONE_TTL: Millis = Millis(30 * 86_400_000);
 /// The number of partitions of the map. Nodes compare one digest per partition to find where their maps differ.
@@ -197,19 +199,25 @@ impl PolicyMap {
         self.schedules.keys().cloned().collect()
     }
 
-    /// The value of a field of a schedule, and when it was set.
-    pub(crate) fn schedule(&self, name: &[u8], field: &[u8]) -> Option<(&[u8], UnixMillis)> {
+    /// The value of a field of a schedule, and the clock of its stamp.
+    pub(crate) fn schedule(&self, name: &[u8], field: &[u8]) -> Option<(&[u8], HybridClock)> {
         let register = self.schedules.get(name)?.register(field)?;
-        Some((register.value.as_deref()?, UnixMillis(register.stamp.clock.0 >> 16)))
+        Some((register.value.as_deref()?, register.stamp.clock))
     }
 
     /// Whether a schedule still exists, and its run at `time` has been neither started nor skipped.
-    pub(crate) fn schedule_awaits(&self, name: &[u8], time: UnixMillis) -> bool {
-        let [definition, _, run] = SCHEDULE_FIELDS.map(|field| self.schedule(name, field));
-        // The value starts with the time of the last run. `None` compares less than any time.
-        let done_until =
-            run.and_then(|(run, _)| std::str::from_utf8(run).ok()?.split(' ').next()?.parse().ok());
-        definition.is_some() && done_until.map(UnixMillis) < Some(time)
+    pub(crate) fn schedule_awaits(&self, name: &[u8], time: UnixMillis, wall_now: UnixMillis) -> bool {
+        // `None` compares less than any time.
+        self.schedule(name, SCHEDULE_FIELDS[0]).is_some()
+            && self.schedule_done_until(name, wall_now) < Some(time)
+    }
+
+    /// The time up to which the runs of a schedule were started or skipped. A time far in the future comes from a
+    /// wrong clock and is ignored, or it would silence the schedule until then.
+    pub(crate) fn schedule_done_until(&self, name: &[u8], wall_now: UnixMillis) -> Option<UnixMillis> {
+        let (run, _) = self.schedule(name, SCHEDULE_FIELDS[2])?;
+        let time = UnixMillis(std::str::from_utf8(run).ok()?.split(' ').next()?.parse().ok()?);
+        (time <= wall_now + MAX_CLOCK_SKEW).then_some(time)
     }
 
     /// Returns the stamp for a local change, which is later than every stamp that this node has seen.

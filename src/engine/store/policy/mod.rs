@@ -75,7 +75,7 @@ impl Store {
     /// Applies the current policy to the queues that `name` matches.
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.follow_tenant(name);
-        if let Some(end) = self.queues.policies.next_pause_end() {
+        if let Some(end) = self.next_pause_end() {
             self.agenda.work_by(end);
         }
         if !name.ends_with(b"*") && self.queues.policies.policy_of(name).pause != PauseState::NONE {

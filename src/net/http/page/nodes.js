@@ -76,6 +76,7 @@ const WARNINGS = [
   'peer-unstable',
   'peer-replaced',
   'under-replicated',
+  'clock-skew',
 ];
 
 /**

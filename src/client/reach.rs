@@ -1,0 +1,81 @@
+//! Moves a client to a node that reaches more members than its own does.
+//!
+//! A node that reaches no peer cannot know whether it is cut off or the last survivor, so it keeps serving. A client can
+//! know, because it can ask the other nodes. That covers a blocked bus port, a removed node and one broken link.
+
+use std::time::{Duration, Instant};
+
+use super::connection::Address;
+use super::nodes::HelloReply;
+use super::{Client, Current, greet, open};
+
+/// How often a client that fetches jobs compares the nodes.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long another node may take to answer, since the caller waits meanwhile.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+
+impl HelloReply {
+    /// How many working nodes the node that answered reaches, including itself.
+    fn reach(&self) -> usize {
+        self.nodes.iter().filter(|node| node.priority == 1).count()
+    }
+
+    fn reaches_all(&self) -> bool {
+        self.nodes.len() > 1 && self.reach() == self.nodes.len()
+    }
+}
+
+impl Client {
+    /// Like [`Client::move_to_better_node`], unless the nodes were compared within the last second.
+    pub(super) fn compare_nodes_if_due(&mut self) {
+        let last = self.current.as_ref().map(|current| current.greeted.max(self.compared));
+        if last.is_some_and(|last| last.elapsed() >= INTERVAL) {
+            self.move_to_better_node();
+        }
+    }
+
+    /// Connects to a node that reaches more members than the current one, if there is one. Returns whether it did.
+    pub(super) fn move_to_better_node(&mut self) -> bool {
+        let Some(current) = &self.current else { return false };
+        // These come first, because a node that was removed lists only itself.
+        let known = self.known.iter().map(|node| node.address()).chain(self.config.seeds.iter().cloned());
+        let mut others: Vec<Address> = Vec::new();
+        for address in known.chain(self.config.topology.members()) {
+            if address != *current.session.address()
+                && !others.contains(&address)
+                && !self.config.topology.has_failed(&address)
+            {
+                others.push(address);
+            }
+        }
+        let better = if others.is_empty() { None } else { self.find_better_node(others) };
+        self.compared = Instant::now();
+        better.is_some_and(|better| {
+            self.config.topology.learn(better.session.address(), &better.greeting);
+            self.known = better.greeting.others();
+            self.current = Some(better);
+            true
+        })
+    }
+
+    fn find_better_node(&mut self, others: Vec<Address>) -> Option<Current> {
+        let Ok(own) = greet(&mut self.current.as_mut()?.session, &self.config) else {
+            self.current = None;
+            return None;
+        };
+        let mut config = self.config.clone();
+        config.connect_timeout = config.connect_timeout.min(TIMEOUT);
+        let mut best: Option<Current> = None;
+        for address in others {
+            let greeting = best.as_ref().map_or(&own, |best| &best.greeting);
+            if greeting.reaches_all() {
+                break;
+            }
+            let reach = greeting.reach();
+            let is_better =
+                |other: &Current| other.greeting.own_priority() == 1 && other.greeting.reach() > reach;
+            best = open(&config, address).ok().filter(is_better).or(best);
+        }
+        best
+    }
+}

@@ -1,0 +1,56 @@
+//! Decides how long a new job waits for a confirmation before it asks again, or asks another node.
+//!
+//! A link loses nothing and keeps the order, so asking again on a slow link only adds to its queue. A job therefore
+//! waits for the link's round trip, for its own bytes to cross, and for as long as the node confirms earlier jobs.
+
+use crate::engine::local::Local;
+use crate::engine::store::Job;
+use crate::types::{Ctime, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The time that a node gets to answer, beyond what its link needs.
+const ANSWER_TIME: Millis = Millis(50);
+/// A link is assumed to carry at least this much, which is 10 Mbit/s.
+const BYTES_PER_MILLI: usize = 1250;
+/// The longest round trip that is allowed for. A longer one comes from a node that has stalled.
+const MAX_ROUND_TRIP: Millis = Millis(1000);
+
+/// Returns how long a slow link takes for `bytes`.
+#[inline]
+pub(super) fn time_to_send(bytes: usize) -> Millis {
+    Millis((bytes / BYTES_PER_MILLI) as u64)
+}
+
+/// The last confirmation of each node: when it arrived, and when its job was created.
+#[derive(Debug)]
+pub(crate) struct Confirmations([(UnixMillis, Ctime); NodeSet::CAPACITY as usize]);
+
+impl Default for Confirmations {
+    fn default() -> Confirmations {
+        Confirmations([Default::default(); NodeSet::CAPACITY as usize])
+    }
+}
+
+impl Confirmations {
+    #[inline]
+    pub(super) fn note(&mut self, node: NodeIndex, job: &Job, now: UnixMillis) {
+        self.0[usize::from(node.0)] = (now, job.ctime);
+    }
+
+    /// Returns until when all of `nodes` can be expected to confirm a job that they were sent at `asked_at`, in a
+    /// message that takes `sending` to cross. Returns `None` if one of them has no link.
+    pub(super) fn expected_until(
+        &self,
+        local: &Local,
+        (job, nodes): (&Job, NodeSet),
+        (asked_at, sending): (UnixMillis, Millis),
+    ) -> Option<UnixMillis> {
+        let of_node = |node: NodeIndex| {
+            let (confirmed_at, created) = self.0[usize::from(node.0)];
+            // A node that has confirmed a later job has passed this one over.
+            let since = if created < job.ctime { confirmed_at.max(asked_at) } else { asked_at };
+            let round_trip = local.nodes.round_trip(node).min(MAX_ROUND_TRIP);
+            since + sending + round_trip + round_trip + ANSWER_TIME
+        };
+        nodes.iter().map(|node| local.nodes.linked().contains(node).then(|| of_node(node))).min()?
+    }
+}
