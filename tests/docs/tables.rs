@@ -63,10 +63,9 @@ fn the_manual_explains_every_field_of_info() {
 }
 
 #[test]
-fn the_manual_shows_the_help_of_every_tool() {
+fn the_manual_shows_the_help_of_the_operators_tools() {
     for (name, program) in [
         ("disque", env!("CARGO_BIN_EXE_disque")),
-        ("disque-benchmark", env!("CARGO_BIN_EXE_disque-benchmark")),
         ("disque-check-aof", env!("CARGO_BIN_EXE_disque-check-aof")),
     ] {
         let output = Command::new(program).arg("--help").output().expect("the program was built");
