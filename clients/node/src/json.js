@@ -7,6 +7,18 @@ const { types } = require('node:util');
 /** @param {any} value */
 const kindOf = (value) => value?.constructor?.name ?? typeof value;
 
+/**
+ * Whether a value is an object literal or an array. It also recognizes those of another realm, as in Jest.
+ *
+ * @param {unknown} value
+ * @returns {value is Record<PropertyKey, any>}
+ */
+function isPlain(value) {
+  if (typeof value !== 'object' || value === null) return false;
+  const prototype = Object.getPrototypeOf(value);
+  return Array.isArray(value) || !prototype || !Object.getPrototypeOf(prototype);
+}
+
 /** Throws for a value whose content JSON would drop. @param {any} value */
 function refuseOpaque(value) {
   if (typeof value?.toJSON === 'function') return;
@@ -28,11 +40,9 @@ function exactJson(value) {
 
 /** The JSON of data. An instance of a class, such as an HTTP response, is rarely meant as a result. @param {any} value */
 function dataJson(value) {
-  const prototype = typeof value === 'object' ? Object.getPrototypeOf(value) : null;
-  // This also recognizes the plain objects of another realm, as in Jest.
-  const isData = Array.isArray(value) || !prototype || !Object.getPrototypeOf(prototype) || typeof value.toJSON === 'function';
+  const isData = typeof value !== 'object' || isPlain(value) || typeof value.toJSON === 'function';
   if (!isData) throw new TypeError(`a ${kindOf(value)} is not a JSON value`);
   return exactJson(value);
 }
 
-module.exports = { refuseOpaque, exactJson, dataJson };
+module.exports = { isPlain, refuseOpaque, exactJson, dataJson };

@@ -5,7 +5,9 @@
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
 const { refuseGenerator } = require('../handlers.js');
 const { isAtLeastOnce } = require('../ids.js');
+const { STATE } = require('../internal.js');
 const { exactJson } = require('../json.js');
+const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
 const { snoozeUntilEnded } = require('./batch.js');
 const { decodeBody } = require('./body.js');
@@ -122,9 +124,17 @@ class TaskRunner {
       throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
     }
     if (!this.#schema) return data;
-    const { value, problem } = await applySchema(this.#schema, data);
-    if (problem) throw await onMismatch(`the body does not fit the task ${job.queue}: ${problem}`);
+    const { value, problem, loss } = await applySchema(this.#schema, job.text);
+    const why = `the body does not fit the task ${job.queue}: ${problem ?? loss}`;
+    if (problem || (loss && (await this.#wasEnqueuedAsTask(job)))) throw await onMismatch(why);
+    // The body of a plain job, such as a webhook's, often has more fields than its task wants.
+    if (loss) warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a plain job, although ${loss}`, `dropped ${job.queue}`);
     return value;
+  }
+
+  /** @param {Job} job */
+  async #wasEnqueuedAsTask(job) {
+    return !job[STATE].node || isOfTask(await showJob(this.#context.disque, job));
   }
 
   /**
@@ -138,17 +148,19 @@ class TaskRunner {
     const { disque, deployWindow, report } = this.#context;
     if (!deployWindow || !isAtLeastOnce(job.id)) return new GiveUp(why);
     const shown = await showJob(disque, job);
-    const wasEnqueuedAsTask = !shown || shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
     const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown?.['last-error'] ?? '')?.[1] ?? '');
     // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
     const since = recorded || Date.now() - (shown ? 0 : job.additionalDeliveries * LONGEST_PAUSE);
     const waited = Date.now() - since;
-    if (!wasEnqueuedAsTask || waited >= deployWindow) return new GiveUp(why);
+    if (!isOfTask(shown) || waited >= deployWindow) return new GiveUp(why);
     if (!recorded) report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
     const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
     return new Snooze(reason, { delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE });
   }
 }
+
+/** Whether a job has the options that a task gives it. One that cannot be shown is assumed to. @param {import('./handle.js').Shown | null} shown */
+const isOfTask = (shown) => !shown || shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
 
 /**
  * Replaces the body of a callback with its data, which hooks and `job.json()` expect there.

@@ -2,6 +2,8 @@
 
 'use strict';
 
+const { isDeepStrictEqual } = require('node:util');
+
 const { CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
@@ -9,6 +11,7 @@ const { Then } = require('../then.js');
 const { queueName, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, encodeBody, membersOf } = require('./body.js');
+const { describePath, findChanges, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, withDefaults } = require('./options.js');
 const { applySchema, checkSchema } = require('./schema.js');
@@ -18,7 +21,8 @@ const { applySchema, checkSchema } = require('./schema.js');
  * @typedef {import('./options.js').Options} Options
  * @typedef {import('./body.js').Member} Member
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
- * @typedef {{ jsons: string[], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
+ * @typedef {import('./data.js').Change} Change
+ * @typedef {{ jsons: string[], changes: Change[][], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
  */
 
 /** @type {WeakMap<Disque, GroupQueues>} */
@@ -29,6 +33,7 @@ class Task {
   #options;
   #declared;
   #schema;
+  #origin;
 
   /**
    * @param {Disque} disque
@@ -42,6 +47,7 @@ class Task {
     this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', 'timeLimit'] : ['schema']);
     this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
+    this.#origin = origin;
   }
 
   /** @returns {Declaration} */
@@ -96,6 +102,7 @@ class Task {
   #request(items, options) {
     return {
       jsons: items.map((data) => exactJson(data)),
+      changes: items.map((data) => findChanges(data)),
       options: mergeOptions(this.#options, readOptions(this.queue, options, ['after']), this.#declared),
       members: options?.after == null ? undefined : membersOf(options.after),
     };
@@ -106,18 +113,39 @@ class Task {
    *
    * @param {Request} request
    */
-  async #prepare({ jsons, options, members }) {
-    if (this.#schema) {
-      for (const json of jsons) {
-        const { problem } = await applySchema(this.#schema, JSON.parse(json));
-        if (problem) throw new TypeError(`the data does not fit the task ${this.queue}: ${problem}`);
-      }
-    }
+  async #prepare({ jsons, changes, options, members }) {
+    for (const [at, json] of jsons.entries()) if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
     if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options };
     const barriers = options.group == null ? [] : await this.#joinGroup(options);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
     const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
     return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: adding };
+  }
+
+  /**
+   * Reads the data as a worker will. Throws if a part would be lost, and warns if a value would arrive as another type.
+   *
+   * @param {string} json
+   * @param {Change[]} changes
+   */
+  async #check(json, changes) {
+    // The worker's schema, or a Python task, may restore the type.
+    if (!this.#schema && this.#origin === 'producer') return;
+    const reading = this.#schema ? await applySchema(this.#schema, json) : { value: JSON.parse(json) };
+    const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
+    if (reading.problem) throw misfit(reading.problem);
+    if (reading.loss) throw misfit(`${reading.loss}. Add that to the schema, or leave it out of the data`);
+    const sentDates = new Set(changes.map(({ path }) => describePath(path)));
+    const text = reading.guessedDates?.map(describePath).find((path) => !sentDates.has(path));
+    if (text) throw misfit(`${text} is text, and would arrive as a Date`);
+    const parsed = changes.length > 0 ? JSON.parse(json) : undefined;
+    for (const { path, kind } of changes) {
+      const arrived = valueAt(reading.value, path);
+      if (!isDeepStrictEqual(arrived, valueAt(parsed, path))) continue;
+      const form = typeof arrived === 'string' ? 'text' : 'plain JSON';
+      const warning = `task ${this.queue}: ${describePath(path)} (${kind}) arrives as ${form}. Convert it, or give the task a schema that restores it`;
+      warnOnce('DISQUE_TYPE_CHANGED', warning, `${kind} ${this.queue}`);
+    }
   }
 
   /**

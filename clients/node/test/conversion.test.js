@@ -1,0 +1,126 @@
+// A task's data arrives equal to what was sent, or its enqueue says what would change.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { inspect } from 'node:util';
+
+import { z } from 'zod';
+
+import { Worker } from '../src/index.js';
+import { capture } from '../src/testing.js';
+import { eventually } from './servers.js';
+import { single } from './setup.js';
+import { serve } from './workers.js';
+
+const AT = new Date('2027-03-01T08:00:00Z');
+let queues = 0;
+
+/** Enqueues the data, and resolves to what the task gets and to the warnings on the way. */
+async function deliver(t, schema, data) {
+  const worker = new Worker();
+  const warn = t.mock.method(process, 'emitWarning', () => {});
+  let received;
+  const task = worker.task(`q${queues++}`, (value) => void (received = value), { schema });
+  const tasks = capture({ worker, eager: true });
+  try {
+    await task.enqueue(data);
+    return { received, warnings: warn.mock.calls.map((call) => call.arguments[0]) };
+  } finally {
+    tasks.restore();
+    warn.mock.restore();
+  }
+}
+
+/** Returns a seeded function that makes a schema, and a value which the schema accepts. */
+function generator(seed) {
+  const below = (limit) => (seed = (seed * 48_271) % 2_147_483_647) % limit;
+  const pick = (list) => list[below(list.length)];
+  const leaves = [
+    () => [z.string(), pick(['', 'é', AT.toISOString()])],
+    () => [z.number(), pick([0, 1.5, 2 ** 53])],
+    () => [pick([z.date(), z.coerce.date(), z.date().nullable()]), AT],
+    () => [z.any(), pick([null, AT, AT.toISOString(), { a: [1] }, [undefined], /a/, new Error('no'), Buffer.of(1), Uint8Array.of(1), new URL('a:b')])],
+  ];
+  const object = (depth) => {
+    const fields = ['a', 'b', 'c'].filter(() => below(3) > 0).map((name) => [name, ...model(depth)]);
+    const declared = fields.filter(() => below(8) > 0).map(([name, schema]) => [name, schema]);
+    return [z.object({ ...Object.fromEntries(declared), unset: z.number().optional() }), Object.fromEntries(fields.map(([name, , value]) => [name, value]))];
+  };
+  const model = (depth) => {
+    if (depth === 0) return pick(leaves)();
+    const [[schema, value], [other]] = [pick([object, object, model])(depth - 1), model(depth - 1)];
+    return pick([[schema, value], [z.array(schema), [value, value]], [z.union([other, schema]), value]]);
+  };
+  return () => object(below(3));
+}
+
+test('generated data arrives equal, or its enqueue throws or warns', async (t) => {
+  const next = generator(11);
+  const counts = { equal: 0, refused: 0, warned: 0 };
+  for (let round = 0; round < 600; round++) {
+    const [schema, data] = next();
+    const checked = round % 4 === 0 ? undefined : schema;
+    const { received, warnings, error } = await deliver(t, checked, data).catch((error) => ({ error }));
+    if (error) assert.equal(error.name, 'TypeError');
+    else if (warnings.length === 0) assert.deepEqual(received, checked?.safeParse(data).data ?? data, inspect(data, { depth: null }));
+    if (!error && checked) assert.deepEqual(Object.keys(received).sort(), Object.keys(data));
+    counts[error ? 'refused' : warnings.length > 0 ? 'warned' : 'equal']++;
+  }
+  assert.ok(Object.values(counts).every((count) => count > 100), inspect(counts));
+});
+
+test('a value whose content JSON drops is refused, and one whose type it changes causes a warning', async (t) => {
+  class Money {
+    #cents = 5;
+    get cents() {
+      return this.#cents;
+    }
+  }
+  for (const value of [new Error('no'), /a/, Uint8Array.of(1), new URLSearchParams('a=1'), new Money(), new Date(NaN)]) {
+    await assert.rejects(deliver(t, undefined, { list: [value] }), { name: 'TypeError', message: /^list\.0 is / });
+  }
+  for (const schema of [undefined, z.object({ at: z.union([z.date(), z.string()]) })]) {
+    const { received, warnings } = await deliver(t, schema, { at: AT });
+    assert.deepEqual(received, { at: AT.toISOString() });
+    assert.match(String(warnings), /: at \(Date\) arrives as text/);
+  }
+});
+
+test('a field that the schema would drop is refused', async (t) => {
+  const [charge, refund] = [z.object({ cents: z.number() }), z.object({ cents: z.number(), of: z.string() })];
+  const cases = [
+    [z.union([charge, refund]), { cents: 5, of: 'order' }, /would drop of\./],
+    [z.object({}), { locale: 'de' }, /would drop locale\./],
+    [z.object({ lines: z.array(charge) }), { lines: [{ cents: 5, tax: 1 }] }, /would drop lines\.0\.tax\./],
+    [charge.transform(({ cents }) => cents), { cents: 5, currency: 'CHF' }, /would drop currency\./],
+  ];
+  for (const [schema, data, message] of cases) await assert.rejects(deliver(t, schema, data), { name: 'TypeError', message });
+});
+
+test('a transform applies once, and may rename or remove fields', async (t) => {
+  const inPlace = z.preprocess((data) => Object.assign(data, { cents: data.cents * 100 }), z.object({ cents: z.number(), at: z.date() }));
+  const reshaping = z.object({ old: z.any(), secret: z.string() }).transform(({ old }) => ({ renamed: old }));
+  const cases = [
+    [z.object({ cents: z.number().transform((euros) => euros * 100) }), { cents: 5 }, { cents: 500 }],
+    [inPlace, { cents: 5, at: AT }, { cents: 500, at: AT }],
+    [reshaping, { old: { a: { b: 1 } }, secret: 'x' }, { renamed: { a: { b: 1 } } }],
+    [z.record(z.string(), z.any()).transform((all) => new Map(Object.entries(all))), { a: { b: 1 } }, new Map([['a', { b: 1 }]])],
+  ];
+  for (const [schema, data, received] of cases) assert.deepEqual(await deliver(t, schema, data), { received, warnings: [] });
+});
+
+test('a field that a worker does not know leaves the job of a task for a newer worker', async (t) => {
+  const { address, disque } = await single(t);
+  const old = new Worker(address);
+  old.task('q', (data) => data, { schema: z.object({ to: z.string() }) });
+  serve(t, old);
+  const data = { to: 'alice', locale: 'de' };
+  assert.deepEqual(await disque.call('q', data, { json: true }), { to: 'alice' });
+  const handle = await disque.task('q').enqueue(data, { maxAttempts: 1 });
+  await eventually(async () => /^NeedsNewerWorker: .*would drop locale/.test((await handle.status()).error), 'it waits');
+  const newer = new Worker(address);
+  newer.task('q', (data) => data, { schema: z.object({ to: z.string(), locale: z.string() }) });
+  serve(t, newer);
+  old.stop();
+  assert.deepEqual(await handle.result(), data);
+});
