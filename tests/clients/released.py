@@ -24,6 +24,11 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
     ("b9bbd65", "test_worker.py"): {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
     },
+    ("2d50b9f3", "task-types.test.js"): {
+        "a Date needs a schema, and earlier uses of tasks compile": (
+            "it expects an error for a Date that is sent to a task elsewhere, which may have a schema or be Python's"
+        ),
+    },
     ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.

@@ -291,7 +291,7 @@ export class Disque {
     queue: string,
     options: TaskOptions & { schema: Schema<Data> },
   ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
-  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions): Replaceable<Marker, JsonTask<Data, Result>, Task<Data, Result>>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */

@@ -116,11 +116,20 @@ type HasDate<T, Depth extends unknown[] = []> = 0 extends 1 & T
           ? { [Key in keyof T]-?: HasDate<T[Key], [...Depth, 0]> }[keyof T]
           : false;
 
+type DatesAsText<T, Depth extends unknown[] = []> = T extends Date
+  ? string
+  : Depth['length'] extends 6
+    ? T
+    : T extends object
+      ? { [Key in keyof T]: DatesAsText<T[Key], [...Depth, 0]> }
+      : T;
+
 /** This type is `never`. The compiler's error about a use of it quotes the name of the property. */
 type DateNeedsSchema = { 'a Date arrives as text: give the task a schema': true } & { 'a Date arrives as text: give the task a schema': false };
 
-/** A task without a schema. It cannot be used if its data contains a `Date`, which would arrive as a string. */
-export type JsonTask<Data, Result> = true extends HasDate<Data> ? DateNeedsSchema : QueueTask<Data, Result>;
+/** A task without a schema. It cannot be used if its data contains a `Date` in a place where its type allows no string. */
+export type JsonTask<Data, Result> =
+  true extends HasDate<Data> ? ([DatesAsText<Data>] extends [Data] ? QueueTask<Data, Result> : DateNeedsSchema) : QueueTask<Data, Result>;
 
 // Without this, a declaration file exports all of its types.
 export {};

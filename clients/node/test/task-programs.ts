@@ -14,7 +14,21 @@ worker.task('a', (data: { at: Date }) => data.at.getTime()).enqueue({ at: new Da
 // @ts-expect-error It would arrive as a string.
 worker.task('b', (data: { list?: { at: Date | null }[] }, job) => [data, job.id]).enqueue({});
 // @ts-expect-error It would arrive as a string.
-new Disque().task<Date>('c').enqueue(new Date());
+worker.task('c', (data: { at: Date | string; until: Date | number }) => data).enqueue({ at: '', until: 1 });
+
+// It can if the function takes a string there too, or if the function is elsewhere: that may have a schema, or be Python's.
+await worker.task('d', (data: { at: Date | string; list?: (Date | string | null)[] }) => new Date(data.at)).enqueue({ at: new Date() });
+await worker.task('e', (data: { at: Date } | { at: string }) => new Date(data.at)).enqueue({ at: new Date() });
+type Nested = Date | string | Nested[] | { [key: string]: Nested };
+await worker.task('f', (data: Nested) => typeof data).enqueue([new Date()]);
+interface Dated {
+  readonly at: Date | string;
+  note?: unknown;
+  next?: Dated;
+  pair: readonly [Date | string, number];
+}
+await worker.task('g', (data: Dated) => typeof data).enqueue({ at: new Date(), pair: ['', 1] });
+await new Disque().task<Date>('h').enqueue(new Date());
 
 // With a schema, it arrives as a Date.
 const schema = z.object({ at: z.date(), copies: z.number().default(1) });
