@@ -2,10 +2,8 @@
 
 'use strict';
 
-const { StringDecoder } = require('node:string_decoder');
-const { inspect } = require('node:util');
-
 const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unsupported } = require('./errors.js');
+const { failureText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, ROUTE, STATE } = require('./internal.js');
@@ -41,8 +39,6 @@ const { textOrBytes } = require('./words.js');
 const CLEANUP = 1000;
 /** The limit of ACKJOB RESULT. */
 const MAX_RESULT_BYTES = 64 * 1024;
-/** The limit of NACK REASON. */
-const MAX_REASON_BYTES = 4096;
 /** The wait before an acknowledgement is sent again. */
 const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
@@ -58,23 +54,8 @@ const SHORTAGE_PAUSE = 5000;
 /** Dead-letters a job whose last attempt has failed in another process. Its message is the error of that attempt. */
 class NoAttemptLeft extends GiveUp {}
 
-/** One line, and for an unexpected error its stack trace. Handlers can throw any value. @param {any} error */
-function describe(error) {
-  if (error instanceof NoAttemptLeft) return error.message;
-  let text;
-  let frames = '';
-  try {
-    text = `${error?.name ?? 'Error'}: ${error?.message ?? error}`;
-    const isExpected = error instanceof GiveUp || error instanceof JobAborted;
-    for (let each = isExpected ? error.cause : error, depth = 0; each && depth < 4; each = each.cause, depth++) {
-      if (each !== error) frames += `\nCaused by ${String(each).slice(0, 500)}`;
-      frames += String(each.stack).match(/\n +at .*/g)?.join('') ?? '';
-    }
-  } catch {
-    text ??= `Error: ${inspect(error)}`;
-  }
-  return new StringDecoder().write(Buffer.from(text.replaceAll('\n', ' ').slice(0, 500) + frames).subarray(0, MAX_REASON_BYTES));
-}
+/** @param {unknown} error */
+const describe = (error) => (error instanceof NoAttemptLeft ? error.message : failureText(error));
 
 /** @param {any} error */
 const isShortage = (error) => error instanceof Refused && SHORTAGES.includes(error.code);

@@ -6,6 +6,7 @@ const { randomBytes } = require('node:crypto');
 
 const { Job } = require('../client.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
+const { failureText } = require('../failure-text.js');
 const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { Then } = require('../then.js');
@@ -100,7 +101,7 @@ class Capture {
     try {
       returned = await run(job);
     } catch (error) {
-      Object.assign(entry.status, { state: 'failed', error: error instanceof Error ? error.stack : String(error) });
+      Object.assign(entry.status, { state: 'failed', error: failureText(error) });
       throw error;
     }
     Object.assign(entry.status, { state: 'succeeded', attempt: 0 });

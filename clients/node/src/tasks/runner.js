@@ -3,6 +3,7 @@
 'use strict';
 
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
+const { headline } = require('../failure-text.js');
 const { refuseGenerator } = require('../handlers.js');
 const { isAtLeastOnce } = require('../ids.js');
 const { STATE } = require('../internal.js');
@@ -90,7 +91,7 @@ class TaskRunner {
     } catch (error) {
       // A job with retry 0 never runs again. Its failure ends it.
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
-      throw new GiveUp(String(error), { cause: error });
+      throw new GiveUp(headline(error), { cause: error });
     }
     let result;
     try {

@@ -1,0 +1,59 @@
+// What a handler has thrown, as the text that is stored with its job.
+
+'use strict';
+
+const { StringDecoder } = require('node:string_decoder');
+const { inspect, types } = require('node:util');
+
+const { GiveUp, JobAborted } = require('./errors.js');
+
+/** The limit of NACK REASON. */
+const MAX_REASON_BYTES = 4096;
+const MAX_LINE = 500;
+/** How many causes, and how many members of an `AggregateError`, are described. */
+const MAX_NESTED = 4;
+
+/**
+ * One line, and for an unexpected error its stack trace and causes.
+ *
+ * @param {any} error Handlers can throw any value.
+ */
+function failureText(error) {
+  let text = 'Error: a value that cannot be described';
+  try {
+    text = headline(error);
+    const isExpected = error instanceof GiveUp || error instanceof JobAborted;
+    for (let each = isExpected ? error.cause : error, depth = 0; each && depth < MAX_NESTED; each = each.cause, depth++) {
+      if (each !== error) text += `\nCaused by ${headline(each)}`;
+      text += String(each.stack).match(/\n +at .*/g)?.join('') ?? '';
+    }
+  } catch {
+    // A getter has thrown. What was read before it is kept.
+  }
+  return new StringDecoder().write(Buffer.from(text).subarray(0, MAX_REASON_BYTES));
+}
+
+/**
+ * Returns `Type: message`. An `AggregateError` also names its members, since it often has no message, as after a refused connection.
+ *
+ * @param {any} error
+ * @param {number} [depth]
+ * @returns {string}
+ */
+function headline(error, depth = 0) {
+  const isError = error instanceof Error || types.isNativeError(error);
+  let message = typeof error === 'string' ? error : error?.message;
+  if (!isError && typeof error !== 'string') message = inspect(error, { breakLength: Infinity, compact: true, depth: 3 });
+  if (isAggregate(error) && depth < MAX_NESTED) {
+    const members = error.errors.slice(0, MAX_NESTED).map((/** @type {unknown} */ member) => headline(member, depth + 1));
+    if (error.errors.length > MAX_NESTED) members.push(`${error.errors.length - MAX_NESTED} more`);
+    message = `${message} [${members.join('; ')}]`.trim();
+  }
+  const name = isError || typeof error?.name === 'string' ? error.name : 'Error';
+  return `${name}: ${message}`.replaceAll('\n', ' ').slice(0, MAX_LINE);
+}
+
+/** The name recognizes one of another realm, as in Jest. @param {any} error */
+const isAggregate = (error) => (error instanceof AggregateError || error?.name === 'AggregateError') && error.errors?.length > 0;
+
+module.exports = { failureText, headline };
