@@ -422,7 +422,9 @@ export class Worker extends EventEmitter {
   onStop(hook: () => unknown): this;
   /** Works until `stop`, the signal, SIGTERM or SIGINT. It can run again afterwards. `only` and `exclude` choose among its queues. */
   run(options?: { signal?: AbortSignal; only?: string[]; exclude?: string[] }): Promise<void>;
-  stop(): void;
+  /** Resolves when `run` has ended, and never rejects. In a handler or hook it resolves at once, since the worker waits for those. */
+  stop<Marker>(): Replaceable<Marker, Promise<void>, void>;
+  stop<Marker>(): Replaceable<Marker, void, void>;
 }
 
 export class DisqueError extends Error {}

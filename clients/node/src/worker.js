@@ -5,6 +5,7 @@
 const { EventEmitter, setMaxListeners } = require('node:events');
 
 const { deliveryNumber } = require('./attempts.js');
+const { Callers } = require('./callers.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { CLEANUP, Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
@@ -67,6 +68,9 @@ class Worker extends EventEmitter {
   /** The `SupervisorLink`, in a process of `disque-worker`. */
   #supervisor;
   #failure;
+  #callers = new Callers();
+  /** Resolves when the latest `run` has ended. */
+  #ended = Promise.resolve();
 
   constructor(nodes, all) {
     super();
@@ -133,6 +137,8 @@ class Worker extends EventEmitter {
   stop() {
     this.#stopping.abort();
     this.#onFreeSlot();
+    // A handler or hook that waited for the end would wait for itself.
+    return this.#callers.isAwaited() ? Promise.resolve() : this.#ended;
   }
 
   async run(options) {
@@ -153,12 +159,14 @@ class Worker extends EventEmitter {
     const leaveSignals = onStopSignal(onSignal);
     this.disque[CLUSTER].reopen();
     this.#failure = undefined;
+    let onEnd;
+    this.#ended = new Promise((resolve) => (onEnd = resolve));
     this.#supervisor = this.#context.supervisor = supervisor;
     try {
-      for (const hook of this.#startHooks) await hook();
+      for (const hook of this.#startHooks) await this.#callers.run(hook);
       supervisor?.send({ type: 'ready', connection: this.#connection, grace: this.grace });
       await this.#serve(hurry.signal);
-      for (const hook of this.#stopHooks) await (async () => hook())().catch((error) => this.#tell(error));
+      for (const hook of this.#stopHooks) await this.#callers.run(hook).catch((error) => this.#tell(error));
     } finally {
       leaveSignals();
       signal?.removeEventListener('abort', stop);
@@ -168,6 +176,7 @@ class Worker extends EventEmitter {
       // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
       await atMost(Promise.all(this.#slots.values()), CLEANUP);
       this.#reset();
+      onEnd();
     }
     if (this.#failure) throw this.#failure;
   }
@@ -258,7 +267,7 @@ class Worker extends EventEmitter {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const jobs = await (this.#supervisor?.isIsolator
       ? this.#supervisor.takeSuspects(this.disque, WAIT)
-      : this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal }));
+      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal })));
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     this.#supervisor?.shareNodes(this.disque[CLUSTER]);
@@ -328,7 +337,7 @@ class Worker extends EventEmitter {
   async #call(handler, job) {
     let result;
     const innermost = async () => (result = refuseGenerator(await handler(job)));
-    await this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost)();
+    await this.#callers.run(this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost));
     return result;
   }
 

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 
 import { Worker } from '../src/index.js';
 import { cluster, eventually } from './servers.js';
-import { client, single } from './setup.js';
+import { client, latch, single } from './setup.js';
 import { serve } from './workers.js';
 
 const names = async (disque) => (await disque.schedules()).map(({ name }) => name).sort();
@@ -61,6 +61,26 @@ describe('startup', { concurrency: 4, timeout: 120_000 }, () => {
     await worker.run();
     assert.deepEqual(events, ['start', 'job', 'stop 2', 'stop 1']);
     await assert.rejects(worker.onStart(() => Promise.reject(new Error('no database'))).run(), /no database/);
+  });
+
+  test('stop resolves after the jobs and hooks, except for a job or hook that awaits it', async (t) => {
+    const { address } = await single(t);
+    const events = [];
+    const [started, release] = [latch(), latch()];
+    const worker = new Worker(address, { grace: 600_000 }).onStop(async () => (await worker.stop(), events.push('hook')));
+    const task = worker.task('q', async () => {
+      started.resolve();
+      await release;
+      await worker.stop();
+      events.push('job');
+    });
+    const handle = await task.enqueue();
+    worker.run();
+    await started;
+    const stopped = Promise.resolve(worker.stop()).then(() => events.push('stopped'));
+    release.resolve();
+    await stopped;
+    assert.deepEqual([events, (await handle.status()).state], [['job', 'hook', 'stopped'], 'succeeded']);
   });
 
   test('a worker serves only the chosen queues', async (t) => {

@@ -77,6 +77,14 @@ export class PlainWorker extends Worker {
     return super.task(queue, run, options);
   }
 }
+export class QuietWorker extends Worker {
+  override stop(): void {
+    super.stop();
+  }
+}
+export const stopped: Promise<void> = worker.stop();
+worker.stop = () => {};
+mock.method(worker, 'stop', () => {});
 export class PlainClient extends Disque {
   override task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): Task<Data, Result> {
     return super.task<Data, Result>(queue, options);
