@@ -71,8 +71,8 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
 }
 
 export interface TaskStatus {
-  /** `unknown` means that no node remembers the job, usually because it ended longer ago than its `keep` time. */
-  state: 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
+  /** `unknown` means that no node remembers the job, usually because it ended longer ago than its `keep` time. A `prepared` job awaits its commit. */
+  state: 'prepared' | 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
   /** The latest text of `job.progress`, while the job runs. */
   progress: string | null;
   /** The number of attempts so far, without snoozes and failovers. It is 0 once the job has ended, unless it has failed. */

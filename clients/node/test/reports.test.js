@@ -21,3 +21,11 @@ test('a thrown object and an AggregateError keep their contents', async (t) => {
   for (const [index, [, error]] of cases.entries()) await assert.rejects((await task.enqueue(index)).result(), { error });
   await assert.rejects((await task.enqueue(0, { lease: 0 })).result(), /status: 502/);
 });
+
+test('a task is prepared until it is committed', async (t) => {
+  const { disque } = await single(t);
+  const handle = await disque.task('q').enqueue(null, { prepared: 600_000 });
+  assert.equal((await handle.status()).state, 'prepared');
+  await disque.enqueue(handle.id);
+  assert.equal((await handle.status()).state, 'waiting');
+});

@@ -113,6 +113,7 @@ function openStatus(shown) {
   /** @type {TaskStatus['state']} */
   let state = 'waiting';
   if (isRunning) state = 'running';
+  else if (shown.prepared !== undefined) state = 'prepared';
   else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
   else if (shown.state === 'active' && (shown.delay > 0 || shown['additional-deliveries'] > 0)) state = 'delayed';
   // The numbers in a history include snoozes, so they are used only once it may have dropped entries.
