@@ -63,6 +63,25 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
     assert.deepEqual(order, [1, 2, 'end']);
   });
 
+  for (const enqueuer of ['the worker', 'another process']) {
+    test(`a barrier that is a successor waits for a group that ${enqueuer} has enqueued`, async (t) => {
+      const { address, disque } = await single(t);
+      await disque.setPolicy('member', { groupInFlight: 0 });
+      const worker = new Worker(address);
+      const [release, finished] = [latch(), latch()];
+      const order = [];
+      const finish = worker.task('finish', () => finished.resolve(order.push('end')));
+      worker.task('member', async (name) => (name === 'quick' ? finish.successor(null, { group: 'g', barrier: true }) : order.push(await release)));
+      await (enqueuer === 'the worker' ? worker.disque : disque).task('member').enqueueMany(['slow', 'quick'], { group: 'g' });
+      serve(t, worker);
+      const hasWaited = async () => String(await disque.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'finish', 'REPLY', 'all')).includes('waits for its batch');
+      await eventually(async () => order.length > 0 || hasWaited(), 'the barrier is offered');
+      release.resolve('slow');
+      await finished;
+      assert.deepEqual(order, ['slow', 'end']);
+    });
+  }
+
   test('data that looks like a callback or a barrier stays data', async (t) => {
     const { address } = await single(t);
     const worker = new Worker(address);

@@ -6,7 +6,7 @@ const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js')
 const { headline } = require('../failure-text.js');
 const { refuseGenerator } = require('../handlers.js');
 const { isAtLeastOnce } = require('../ids.js');
-const { STATE } = require('../internal.js');
+const { PREPARE, STATE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
@@ -100,7 +100,10 @@ class TaskRunner {
       // The function has done its work, so the job must not run again.
       report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`));
     }
-    return returned instanceof Then ? Object.assign(Object.create(Then.prototype), returned, { result }) : result;
+    if (!(returned instanceof Then)) return result;
+    const prepare = /** @type {any} */ (returned)[PREPARE];
+    const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job.queue) } : {};
+    return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
   }
 
   /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */

@@ -84,7 +84,7 @@ class Task {
   successor(data, options) {
     const request = this.#request([data], options);
     const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), request.options);
-    return Object.assign(then, { [PREPARE]: () => this.#prepare(request) });
+    return Object.assign(then, { [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) => this.#prepare(request, predecessorQueue) });
   }
 
   /** @param {string} id */
@@ -112,11 +112,12 @@ class Task {
    * Resolves to the bodies and options for `add`.
    *
    * @param {Request} request
+   * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
    */
-  async #prepare({ jsons, changes, options, members }) {
+  async #prepare({ jsons, changes, options, members }, predecessorQueue) {
     for (const [at, json] of jsons.entries()) if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
     if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options };
-    const barriers = options.group == null ? [] : await this.#joinGroup(options);
+    const barriers = options.group == null ? [] : await this.#joinGroup(options, predecessorQueue);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
     const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
     return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: adding };
@@ -131,6 +132,7 @@ class Task {
   async #check(json, changes) {
     // The worker's schema, or a Python task, may restore the type.
     if (!this.#schema && this.#origin === 'producer') return;
+    /** @type {import('./schema.js').Reading} */
     const reading = this.#schema ? await applySchema(this.#schema, json) : { value: JSON.parse(json) };
     const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
     if (reading.problem) throw misfit(reading.problem);
@@ -152,15 +154,18 @@ class Task {
    * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
    *
    * @param {Options} options
+   * @param {string} [predecessorQueue]
    * @returns {Promise<Member[]>}
    */
-  async #joinGroup({ group, barrier }) {
+  async #joinGroup({ group, barrier }, predecessorQueue) {
     const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
     groupsByClient.set(this.#disque, groups);
     if (!barrier) {
       groups.add(group, this.queue);
       return [];
     }
+    // Another process may have enqueued the group. The job that returns the barrier is then the only member that this one knows.
+    if (predecessorQueue !== undefined) groups.add(group, predecessorQueue);
     const queues = groups.of(group);
     if (queues.length === 0) {
       const text = `task ${this.queue}: a barrier waits only within its own queue. To wait for other tasks, enqueue it with { after: handles }`;
