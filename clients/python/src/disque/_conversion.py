@@ -8,50 +8,41 @@ from __future__ import annotations
 import collections.abc
 import functools
 import inspect
-import json
+import sys
 import types
 import typing
 from collections.abc import Callable, Mapping
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
+
+from ._equality import ValueChanged
+
+if TYPE_CHECKING:
+    from ._models import Converter
 
 Direction = Literal["dump", "load"]
 
 _JSON_SCALARS = (type(None), bool, int, float, str)
 _JSON_ARRAYS = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
 _JSON_OBJECTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
-#: What pydantic writes instead of a `SecretStr`.
-_MASKED = b'"**********"'
 
 
-class Converter:
-    """For one annotation. `None` always passes. Both methods raise `ValueError` for a value that does not fit."""
+def signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Python 3.14 evaluates annotations here, and would raise for a name that is not defined yet, or never is."""
+    options: dict[str, Any] = {"follow_wrapped": follow_wrapped}
+    if sys.version_info >= (3, 14):
+        import annotationlib
 
-    def __init__(self, annotation: object) -> None:
-        # Importing it takes a tenth of a second, which tasks with only JSON types are spared.
-        import pydantic  # type: ignore[import-not-found, unused-ignore]
-
-        self._adapter: Any = pydantic.TypeAdapter(annotation)
-
-    def dump(self, value: Any) -> Any:
-        if value is None:
-            return None
-        valid = _briefly(self._adapter.validate_python, value)
-        data = self._adapter.dump_json(valid, by_alias=True, round_trip=True, warnings="error")
-        # A value that the receiver could not read is refused here, where the caller sees the error.
-        copy = _briefly(self._adapter.validate_json, data)
-        if _MASKED in data and copy != valid:
-            raise ValueError("a secret would arrive as asterisks")
-        return json.loads(data)
-
-    def load(self, value: Any) -> Any:
-        return None if value is None else _briefly(self._adapter.validate_json, json.dumps(value))
+        options["annotation_format"] = annotationlib.Format.FORWARDREF
+    return inspect.signature(function, **options)
 
 
 class Conversion:
     """For one function. Annotations are read at first use, when the names that they refer to are defined."""
 
     def __init__(self, function: Callable[..., object]) -> None:
-        self.signature = inspect.signature(function)
+        self.signature = signature(function)
+        #: Whether a decorator stands before the function, and may supply some of its arguments.
+        self.is_decorated = hasattr(function, "__wrapped__")
         self._function = function
 
     def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
@@ -69,15 +60,24 @@ class Conversion:
         return converted
 
     def result(self, direction: Direction, value: Any) -> Any:
-        """A result that does not fit its annotation stays as it is, since the task has done its work."""
+        """A result that does not fit its annotation stays as it is, since the task has done its work.
+
+        Raises `TypeError` for one that fits, but would arrive changed.
+        """
+        if (converter := self._converters.get("return")) is None:
+            return value
         try:
-            return self._convert(direction, "return", value) if "return" in self._converters else value
-        except TypeError:
+            return converter.dump(value) if direction == "dump" else converter.load_known(value)
+        except ValueChanged as error:
+            raise TypeError(f"the result cannot be sent: {error}") from None
+        except ValueError:
             return value
 
     def _convert(self, direction: Direction, name: str, value: Any) -> Any:
         try:
             return getattr(self._converters[name], direction)(value)
+        except ValueChanged as error:
+            raise TypeError(f"the argument {name!r} cannot be sent: {error}") from None
         except ValueError as error:
             raise TypeError(f"the argument {name!r} does not fit its annotation: {error}") from None
 
@@ -93,7 +93,11 @@ def _converter(annotation: object, namespace: dict[str, Any]) -> Converter | Non
     try:
         holder: Any = types.SimpleNamespace(__annotations__={"value": annotation})
         resolved = typing.get_type_hints(holder, namespace, include_extras=True)["value"]
-        return None if _is_json(resolved, frozenset()) else Converter(resolved)
+        if _is_json(resolved, frozenset()):
+            return None
+        from ._models import Converter
+
+        return Converter(resolved)
     except (AttributeError, NameError, RuntimeError, SyntaxError, TypeError):
         return None  # Its name exists only for type checkers, or pydantic does not support the type.
 
@@ -115,14 +119,3 @@ def _is_json(annotation: Any, enclosing: frozenset[int]) -> bool:
     elif origin not in (typing.Union, types.UnionType, *_JSON_ARRAYS, *_JSON_OBJECTS):
         return isinstance(origin, (typing.TypeVar, typing.ForwardRef))
     return all(_is_json(part, enclosing | {id(annotation)}) for part in parts)
-
-
-def _briefly(validate: Callable[[Any], Any], value: object) -> Any:
-    """Pydantic's messages have several lines, and quote the value, which may be confidential."""
-    try:
-        return validate(value)
-    except ValueError as error:
-        if not hasattr(error, "errors"):
-            raise
-        first = error.errors()[0]
-        raise ValueError(": ".join([*map(str, first["loc"]), first["msg"]])) from None

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from . import _conversion
 from ._core import Core, completion, renewal
 from ._nodes import Address
 from ._options import AddOptions, Duration
@@ -30,7 +31,7 @@ class WorkerCore(Core):
     def _through(self, direct: Call[T], name: str, *arguments: object, **options: object) -> Call[T]:
         method = getattr(self._client, name)
         try:
-            signature = self._signatures.get(name) or self._signatures.setdefault(name, inspect.signature(method))
+            signature = self._signatures.get(name) or self._signatures.setdefault(name, _conversion.signature(method))
             signature.bind(*arguments, **options)
         except (TypeError, ValueError):
             pass

@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 
 from . import _batches, _task_options
 from ._batches import Member
-from ._conversion import Conversion
+from ._conversion import Conversion, signature
 from ._options import JobOptions
 from ._producer import Producer
 from ._results import Then, exact_json
@@ -106,7 +106,8 @@ class Task(Generic[P, R_co]):
         return _task_options.for_add(self.options, self._declared)
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        arguments = self._conversion.arguments("dump", self._signature.bind(*args, **kwargs).arguments)
+        bind = self._signature.bind_partial if self._conversion.is_decorated else self._signature.bind
+        arguments = self._conversion.arguments("dump", bind(*args, **kwargs).arguments)
         try:
             return exact_json(arguments)
         except (TypeError, ValueError) as error:
@@ -136,8 +137,19 @@ class Task(Generic[P, R_co]):
         named = self._named_arguments(job)
         with self._fitting():
             given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
+            if self._conversion.is_decorated and self._decorator_takes(given):
+                return given  # A default would collide with an argument that the decorator supplies.
             given.apply_defaults()
             return self._signature.bind(*given.args, **given.kwargs)
+
+    def _decorator_takes(self, given: inspect.BoundArguments) -> bool:
+        try:
+            signature(self.function, follow_wrapped=False).bind(*given.args, **given.kwargs)
+        except TypeError:
+            return False
+        except ValueError:  # A decorator in C, such as `functools.cache`, has no signature.
+            pass
+        return True
 
     @contextlib.contextmanager
     def _fitting(self) -> Iterator[None]:

@@ -8,8 +8,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from django.tasks import Task
+from django.utils.json import normalize_json
 
-from .._conversion import Conversion, Direction
+from .._conversion import Conversion, Direction, signature
 
 Arguments = tuple[list[Any], dict[str, Any]]
 
@@ -21,7 +22,7 @@ def conversion(function: Callable[..., Any]) -> Conversion:
 
 def check(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     """Raise `TypeError` if the call is sure to fail. A decorator may take other arguments than its function."""
-    inspect.signature(task.func, follow_wrapped=False).bind(*_context(task), *args, **kwargs)
+    signature(task.func, follow_wrapped=False).bind(*_context(task), *args, **kwargs)
 
 
 def bind(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.BoundArguments | None:
@@ -35,10 +36,27 @@ def bind(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.
 def convert(direction: Direction, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Arguments:
     """Each argument stays positional or named, as it was given."""
     if (bound := bind(task, args, kwargs)) is None:
-        return list(args), dict(kwargs)
+        return _convert_named(direction, task, args, kwargs)
     bound.arguments.update(conversion(task.func).arguments(direction, bound.arguments))
     named = {**bound.arguments, **bound.kwargs}
     return list(bound.args[task.takes_context :][: len(args)]), {name: named[name] for name in kwargs}
+
+
+def _convert_named(direction: Direction, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Arguments:
+    """For a function whose decorator supplies an argument, which may shift the positional ones.
+
+    So those stay as they are if they are JSON. Otherwise they are passed by name.
+    """
+    own = conversion(task.func)
+    parameters = list(own.signature.parameters.values())[task.takes_context :]
+    names = [each.name for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
+    try:
+        normalize_json(args)
+    except TypeError:
+        if len(args) > len(names):
+            raise
+        args, kwargs = (), dict(**dict(zip(names, args, strict=False)), **kwargs)
+    return list(args), own.arguments(direction, kwargs)
 
 
 def _context(task: Task) -> list[None]:

@@ -1,0 +1,290 @@
+"""A value arrives equal to what was sent, or its enqueue raises."""
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import functools
+import random
+import sys
+import threading
+import typing
+import uuid
+import zoneinfo
+from collections.abc import Iterable
+
+import disque
+import pydantic
+import typing_extensions
+from disque.testing import capture
+from pydantic import BaseModel, Field
+from support import ServerTest
+
+
+class Patch(BaseModel):
+    name: str | None = None
+    email: str | None = None
+
+
+class Charge(BaseModel):
+    cents: int
+
+
+class Refund(BaseModel):
+    cents: int
+
+
+class Tip(Charge):
+    waiter: str
+
+
+class Price(BaseModel):
+    cents: int
+
+    @pydantic.field_validator("cents")
+    @classmethod
+    def from_euros(cls, euros):
+        return 100 * euros
+
+
+class Event(BaseModel):
+    id: uuid.UUID = Field(default_factory=uuid.uuid4)
+    day: datetime.date = Field(default_factory=datetime.date.today)
+    tags: list[str] = []
+    note: str | None = None
+
+
+class Colour(enum.Enum):
+    RED = "red"
+    BLUE = "blue"
+
+
+class ConversionTest(ServerTest):
+    def setUp(self):
+        self.tasks = self.enter(capture())
+
+    def task(self, annotation):
+        def echo(value):
+            return value
+
+        echo.__annotations__ = {"value": annotation, "return": annotation}
+        return disque.Worker("disque://nowhere.invalid").task(echo)
+
+    def send(self, annotation, value):
+        self.task(annotation).enqueue(value)
+        return self.tasks.enqueued[-1].arguments["value"]
+
+    def receive(self, annotation):
+        """Decode the last job as a worker with this version of the type would."""
+        return self.task(annotation)._named_arguments(self.tasks.enqueued[-1]._job)["value"]
+
+
+class Examples(ConversionTest):
+    def test_unset_fields_stay_unset(self):
+        self.assertEqual(self.send(Patch, Patch(name="a")).model_dump(exclude_unset=True), {"name": "a"})
+        self.assertEqual(self.tasks.enqueued[-1]._job.json(), {"value": {"name": "a"}})
+        self.assertEqual(self.send(Patch, Patch(email=None)).model_dump(exclude_unset=True), {"email": None})
+
+    def test_defaults_are_those_of_the_sender(self):
+        event = Event()
+        event.tags.append("changed in place")
+        [copy] = self.send(list[Event], [event])
+        self.assertEqual((copy, copy.model_fields_set), (event, set()))
+        self.assertEqual(self.tasks.enqueued[-1]._job.json()["value"][0]["day"], event.day.isoformat())
+
+    def test_a_value_that_would_change_is_refused(self):
+        for annotation, value, message in (
+            (Charge | Refund, Refund(cents=1), "as Charge, not as Refund"),
+            (list[Charge], [Tip(cents=1, waiter="a")], r"\[0\] would arrive as Charge, not as Tip"),
+            (Price, Price(cents=5), "cents would arrive changed"),
+            (Charge, {"cents": 1, "waiter": "a"}, "no field 'waiter'"),
+            (dict[uuid.UUID, typing.Any], {uuid.UUID(int=1): decimal.Decimal(1)}, "as str, not as Decimal"),
+        ):
+            self.assertRaisesRegex(TypeError, message, self.send, annotation, value)
+
+    def test_a_result_that_would_change_is_discarded(self):
+        @disque.Worker("disque://nowhere.invalid").task
+        def settle() -> Charge | Refund:
+            return Refund(cents=1)
+
+        handle = settle.enqueue()
+        with self.assertLogs("disque.worker") as logs:
+            self.tasks.run()
+        self.assertIn("not as Refund", logs.output[0])
+        self.assertRaises(disque.NoResult, handle.result)
+
+    def test_values_that_equality_alone_would_refuse(self):
+        class Guarded(BaseModel):
+            _lock = pydantic.PrivateAttr(default_factory=threading.Lock)
+            numbers: Iterable[int]
+
+        repeated = datetime.datetime(2030, 10, 27, 2, 30, tzinfo=zoneinfo.ZoneInfo("Europe/Berlin"), fold=1)
+        self.assertEqual(self.send(datetime.datetime, repeated).timestamp(), repeated.timestamp())
+        self.assertEqual(list(self.send(Guarded, Guarded(numbers=[1, 2])).numbers), [1, 2])
+        self.assertEqual(list(self.send(Iterable[Charge], iter([Charge(cents=1)]))), [Charge(cents=1)])
+        self.assertEqual(self.send(uuid.UUID, str(uuid.UUID(int=1))), uuid.UUID(int=1))
+        self.assertEqual(self.send(Charge, {"cents": "1"}), Charge(cents=1))
+
+    def test_a_field_that_the_worker_does_not_know_leaves_the_job_for_a_newer_one(self):
+        class Newer(Charge):
+            currency: str = "EUR"
+
+        class Lenient(Charge, extra="ignore"):
+            pass
+
+        @dataclasses.dataclass
+        class Plain:
+            cents: int
+
+        class Typed(typing_extensions.TypedDict):
+            cents: decimal.Decimal
+
+        self.send(dict[str, list[Newer]], {"a": [Newer(cents=1, currency="USD")]})
+        for older in (Charge, Plain, Typed):
+            with self.assertRaisesRegex(disque.NeedsNewerWorker, "unexpected field 'currency'"):
+                self.receive(dict[str, list[older]])
+        self.assertEqual(self.receive(dict[str, list[Lenient]]), {"a": [Lenient(cents=1)]})
+        self.send(Newer, Newer(cents=1))
+        self.assertEqual(self.receive(Charge), Charge(cents=1))
+
+    def test_a_decorator_may_supply_an_argument(self):
+        def with_database(function):
+            return functools.wraps(function)(lambda *args, **kwargs: function(*args, database="db", **kwargs))
+
+        def required(id: uuid.UUID, database, count=2):
+            return [id.int, database, count]
+
+        def optional(id: uuid.UUID, database=None, count=2):
+            return [id.int, database, count]
+
+        for function in (required, optional):
+            task = disque.Worker("disque://nowhere.invalid").task(with_database(function))
+            handles = [task.enqueue(uuid.UUID(int=1)), task.enqueue(uuid.UUID(int=1), count=3)]
+            self.tasks.run()
+            self.assertEqual([each.result() for each in handles], [[1, "db", 2], [1, "db", 3]])
+            self.assertRaises(TypeError, task.enqueue, uuid.UUID(int=1), colour="red")
+
+    def test_an_annotation_may_name_what_is_defined_later_or_only_for_type_checkers(self):
+        # Only Python 3.14 evaluates annotations lazily by itself.
+        future = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"
+        code = "@worker.task\ndef task(a: Missing, b: list[Missing] | None, c: list[Later]) -> Missing: pass"
+        exec(future + code, names := {"worker": disque.Worker("disque://nowhere.invalid")})
+        names["Later"] = Colour
+        names["task"].enqueue(1, [2], [Colour.RED])
+        self.assertEqual(self.tasks.calls(names["task"]), [{"a": 1, "b": [2], "c": [Colour.RED]}])
+
+
+class Generator:
+    """Makes random types, each with a function that makes its values.
+
+    `is_risky` notes whether a type has something that JSON may not carry, so that a refusal is right.
+    """
+
+    def __init__(self, seed):
+        self.random = random.Random(seed)
+        self.is_risky = False
+        self.count = 0
+
+    def type(self, depth):
+        kinds = [self.scalar, self.model, self.model, self.dataclass, self.collection, self.union]
+        return self.random.choice(kinds if depth else [self.scalar])(depth - 1)
+
+    def scalar(self, depth):
+        number = functools.partial(self.random.randrange, 1000)
+        return self.random.choice(
+            [
+                (int, number),
+                (str, lambda: f"é{number()}"),
+                (decimal.Decimal, lambda: decimal.Decimal(number()) / 100),
+                (uuid.UUID, lambda: uuid.UUID(int=number())),
+                (datetime.date, lambda: datetime.date.fromordinal(700_000 + number())),
+                (Colour, lambda: self.random.choice(list(Colour))),
+            ]
+        )
+
+    def collection(self, depth):
+        kind, make = self.type(depth)
+        return self.random.choice(
+            [
+                (list[kind], lambda: [make() for _ in range(self.random.randrange(3))]),
+                (tuple[kind, int], lambda: (make(), 1)),
+                (dict[int, kind], lambda: {2: make(), 1: make()}),
+                (kind | None, lambda: self.random.choice([None, make()])),
+            ]
+        )
+
+    def union(self, depth):
+        self.is_risky = True
+        members = [self.model(min(depth, 0)) for _ in range(2)]
+        return members[0][0] | members[1][0], lambda: self.random.choice(members)[1]()
+
+    def dataclass(self, depth):
+        fields = {name: self.type(depth) for name in "ab"}
+        kind = dataclasses.make_dataclass(self.name(), [(name, each) for name, (each, _) in fields.items()])
+        return kind, lambda: kind(**{name: make() for name, (_, make) in fields.items()})
+
+    def model(self, depth):
+        fields, makers = {}, {}
+        for name in "abc"[: self.random.randint(1, 3)]:
+            kind, make = self.type(depth)
+            default = self.random.choice([{}, {"default": None}, {"default": make()}, {"default_factory": make}])
+            key = self.random.choice([name, name.upper()])
+            if self.is_rare() and kind is int:
+                kind = typing.Annotated[int, pydantic.AfterValidator(lambda number: 100 * number)]
+            # No sender can tell what a random factory would give the receiver for an excluded field.
+            is_excluded = "default_factory" not in default and self.is_rare()
+            fields[name] = kind | None, Field(alias=key, exclude=is_excluded, **default)
+            makers[key] = make, not default
+        config = {"extra": self.random.choice([None, "forbid", "allow"])}
+        made = declared = pydantic.create_model(self.name(), __config__=config, **fields)
+        if self.is_rare():
+            made = pydantic.create_model(self.name(), __base__=declared, more=(int, 1))
+
+        def instance():
+            return made(**{key: make() for key, (make, is_needed) in makers.items() if is_needed or self.is_likely()})
+
+        return declared, instance
+
+    def name(self):
+        self.count += 1
+        return f"Type{self.count}"
+
+    def is_likely(self):
+        return self.random.random() < 0.5
+
+    def is_rare(self):
+        self.is_risky |= (is_rare := self.random.random() < 0.05)
+        return is_rare
+
+
+def described(value):
+    """All that a task can see of a value, in a form that `==` compares exactly."""
+    if isinstance(value, BaseModel):
+        return type(value), value.model_fields_set, described(dict(value))
+    if dataclasses.is_dataclass(value):
+        return type(value), described(vars(value))
+    if isinstance(value, dict):
+        return {key: described(each) for key, each in value.items()}
+    return type(value), [described(each) for each in value] if isinstance(value, (list, tuple)) else value
+
+
+class Property(ConversionTest):
+    def test_generated_values_arrive_equal_or_are_refused(self):
+        arrived = refused = 0
+        for seed in range(100):
+            generator = Generator(seed)
+            annotation, make = generator.model(2)
+            task = self.task(annotation)
+            for value in [make() for _ in range(3)]:
+                try:
+                    handle = task.enqueue(value)
+                except TypeError as error:
+                    self.assertTrue(generator.is_risky, f"seed {seed}: {error}")
+                    refused += 1
+                    continue
+                self.tasks.run()
+                for copy in (self.tasks.enqueued[-1].arguments["value"], handle.result()):
+                    self.assertEqual(described(copy), described(value), f"seed {seed}")
+                arrived += 1
+        self.assertGreater(arrived, 2 * refused)
+        self.assertGreater(refused, 0)
