@@ -20,6 +20,10 @@ DATABASES = {
 TASKS = {
     "default": {
         "BACKEND": "disque.django.DisqueBackend",
-        "OPTIONS": {"url": os.environ.get("DISQUE_URL", "localhost:7711"), "time_limit": 300},
+        "OPTIONS": {
+            "url": os.environ.get("DISQUE_URL", "localhost:7711"),
+            "enqueue_on_commit": True,
+            "time_limit": 300,
+        },
     }
 }

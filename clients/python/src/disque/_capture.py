@@ -19,6 +19,10 @@ from ._work import _current_job
 from .jobs import Job
 
 
+class UntilCommit(float):
+    """The option `prepared` of a job that the package itself commits."""
+
+
 class Runnable(Protocol):
     """A typed task or a Django task."""
 
@@ -74,7 +78,8 @@ class Capture:
             id, queue, body.encode() if isinstance(body, str) else body, attributes=options.get("attributes") or {}
         )
         given = {name: value for name, value in options.items() if not isinstance(value, Fallback | None)}
-        waiting = Snapshot("waiting", body=job.body)
+        # An application commits its own prepared tasks through a client, which a capture does not see.
+        waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         self.enqueued.append(EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting))
         return id
 
@@ -85,8 +90,14 @@ class Capture:
         return entry._snapshot if (entry := self._find(id)) else Snapshot("unknown")
 
     def _cancel(self, id: str) -> None:
-        if (entry := self._find(id)) and entry._snapshot.state == "waiting":
+        if (entry := self._find(id)) and entry._snapshot.state in ("prepared", "waiting"):
             entry._snapshot = replace(entry._snapshot, state="cancelled", reason="cancelled")
+
+    def _commit(self, id: str) -> None:
+        if (entry := self._find(id)) and entry._snapshot.state == "prepared":
+            entry._snapshot = replace(entry._snapshot, state="waiting")
+            if self._eager:
+                self.run()
 
     def _waiting(self) -> Iterator[EnqueuedTask]:
         # The list grows while tasks run.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from . import _async_client as aio
-from . import _capture, client
+from . import _capture, _features, client
 from ._capture import Runnable
 from ._task_options import warn
 
@@ -46,6 +46,13 @@ class Producer:
                 await capture.arun()
             return id
         return await self.asyncio().add(queue, body, **options)
+
+    def commit(self, id: str) -> None:
+        """Queue a prepared job."""
+        if capture := _capture.active:
+            return capture._commit(id)
+        blocking = self.blocking()
+        return blocking._run(_features.commit(blocking._core, id))
 
     def other_queues_of_group(self, queue: str, options: Mapping[str, Any]) -> list[str]:
         """Note the group of a job. For a barrier, return the other queues in which its group has been used."""

@@ -13,7 +13,9 @@ from ._protocol import Call, to_fields, to_text
 from .errors import OUTAGES, Refused
 from .jobs import End
 
-State = Literal["waiting", "delayed", "running", "retrying", "succeeded", "failed", "cancelled", "expired", "unknown"]
+State = Literal[
+    "prepared", "waiting", "delayed", "running", "retrying", "succeeded", "failed", "cancelled", "expired", "unknown"
+]
 
 #: Seconds that WAITJOB needs to conclude that no node of a cluster knows a job.
 UNKNOWN_AFTER = 2.0

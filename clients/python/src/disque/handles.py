@@ -32,7 +32,7 @@ class TaskStatus:
 
     @property
     def is_finished(self) -> bool:
-        return self.state not in ("waiting", "delayed", "running", "retrying")
+        return self.state not in ("prepared", "waiting", "delayed", "running", "retrying")
 
 
 class TaskHandle(Generic[R_co]):

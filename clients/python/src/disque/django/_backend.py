@@ -26,14 +26,19 @@ from .._options import seconds
 from .._periodic import Periodic
 from .._producer import Producer
 from .._status import Snapshot
-from .._work import log
+from .._task_options import warn
 from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
-from . import _arguments, _records, signals
+from . import _arguments, _records, _transactions, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options
+
+IN_TRANSACTION = (
+    "a task was enqueued inside a transaction, so it may run before the commit, or despite a rollback. "
+    "Set enqueue_on_commit to True in the backend's OPTIONS, or to False to keep this behaviour"
+)
 
 #: The periodic tasks that the application has declared, by the alias of their backend.
 schedules: dict[str, dict[str, Periodic]] = {}
@@ -116,21 +121,15 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker
 
-    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Sequence[Member] | None) -> TaskResult:
+    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Sequence[TaskResult] | None) -> TaskResult:
         result = self._new_result(task, args, kwargs, timezone.now())
-        is_legacy = self._records.may_have_legacy_readers()
-        body, options = _records.encode(result, is_legacy=is_legacy), self._job_options(task)
-        # The outcome keeps the key for this long.
-        wait = max(0, task.run_after.timestamp() - time.time()) if task.run_after else 0
-        if options["keep"] and not is_legacy:
-            options |= {"key": _records.summary(body), "window": round(seconds(options["keep"]) + wait, 3)}
-        id = self._producer.add(
-            CapturedTask(task, self._runner), self._queue(task), _batches.wrap(batch, body), options
-        )
-        _records.update(result, id=id)
-        if is_legacy:
-            self._runner.store(result, is_legacy=True, replace=False)  # A worker may have written a later state.
-        task_enqueued.send(type(self), task_result=result)
+        outbox = _Outbox(self, result, batch)
+        if self._settings.enqueue_on_commit is not False and _transactions.open_transactions():
+            if self._settings.enqueue_on_commit:
+                return _transactions.enqueue_on_commit(result, outbox, outbox.announce)
+            warn(f"backend {self.alias!r}", IN_TRANSACTION)
+        _records.update(result, id=outbox.send())
+        outbox.announce(result)
         return self.get_result(result.id) if _capture.active and _capture.active._eager else result
 
     def _new_result(self, task: Task, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
@@ -172,6 +171,44 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         return _capture.active._look(id) if _capture.active else self.disque._run(_status.look(self.disque._core, id))
 
 
+class _Outbox:
+    """Sends one task, at once or when its transaction commits."""
+
+    def __init__(self, backend: DisqueBackend, result: TaskResult, batch: Sequence[TaskResult] | None) -> None:
+        self._backend = backend
+        self._result = result
+        self._batch = batch
+        self._is_legacy = False
+
+    def send(self, prepared: float | None = None) -> str:
+        backend, task = self._backend, self._result.task
+        self._is_legacy = backend._records.may_have_legacy_readers()
+        body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
+        # The outcome keeps the key for this long.
+        wait = max(0, task.run_after.timestamp() - time.time()) if task.run_after else 0
+        if prepared:
+            options["prepared"] = prepared
+        elif options["keep"] and not self._is_legacy:
+            options |= {"key": _records.summary(body), "window": round(seconds(options["keep"]) + wait, 3)}
+        # A member that was rolled back has no ID.
+        members = [Member(each.task.queue_name, each.id) for each in self._batch or () if each.id]
+        body = body if self._batch is None else _batches.wrap(members, body)
+        runnable = CapturedTask(task, backend._runner)
+        return backend._producer.add(runnable, backend._queue(task), body, options)
+
+    def commit(self, id: str) -> None:
+        self._backend._producer.commit(id)
+
+    def cancel(self, id: str) -> None:
+        self._backend.cancel(id)
+
+    def announce(self, result: TaskResult) -> None:
+        if self._is_legacy:
+            # A worker may have written a later state.
+            self._backend._runner.store(result, is_legacy=True, replace=False)
+        task_enqueued.send(type(self._backend), task_result=result)
+
+
 def _apply(job: Snapshot, result: TaskResult) -> None:
     """Bring a result that no worker has finished up to date with its job."""
     if job.state == "running" and result.status != TaskResultStatus.RUNNING:
@@ -181,7 +218,10 @@ def _apply(job: Snapshot, result: TaskResult) -> None:
         result.worker_ids.append(job.worker or UNKNOWN_WORKER)
     elif job.state == "succeeded":
         if job.reason == "acknowledged":
-            log.warning("the return value of task %s is lost: the server had no room for it", result.id)
+            raise TaskResultDoesNotExist(
+                f"task {result.id} is done, but its return value is lost: "
+                "the nodes evicted it because they were short of memory (see maxmemory)"
+            )
         _records.update(result, status=TaskResultStatus.SUCCESSFUL, finished_at=_time(job.ended_at))
     elif job.state in ("failed", "cancelled", "expired"):
         error = task_error(JobFailed(result.id, job.reason or "dead"))

@@ -34,9 +34,13 @@ class Options:
     result_ttl: Duration = timedelta(days=1)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
     deploy_window: Duration = timedelta(hours=1)
+    #: Whether a task that is enqueued in a transaction waits for its commit. `None` is false, with a warning.
+    enqueue_on_commit: bool | None = None
 
     def __post_init__(self) -> None:
         option_words(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl)
+        if not isinstance(self.enqueue_on_commit, bool | None):
+            raise TypeError("enqueue_on_commit must be True or False")
         if self.attempts < 1:
             raise ValueError("attempts must be at least 1")
         if self.time_limit is not None and not seconds(self.time_limit) > 0:

@@ -10,7 +10,6 @@ from django.conf import settings
 from django.tasks import Task, TaskResult, task_backends
 
 from .. import _batches, _periodic
-from .._batches import Member
 from .._periodic import Periodic, Timing
 from .._work import current_job
 from . import _records
@@ -42,7 +41,7 @@ def schedule(
 class Callback:
     """A task that runs after a batch. Enqueue it as any other."""
 
-    def __init__(self, task: Task, batch: list[Member]) -> None:
+    def __init__(self, task: Task, batch: list[TaskResult]) -> None:
         self._task = task
         self._batch = batch
 
@@ -60,7 +59,7 @@ def after(batch: Iterable[TaskResult], task: Task) -> Callback:
         raise TypeError("after takes a list of the results that enqueue returns, and a task")
     if not isinstance(task.get_backend(), DisqueBackend) or any(each.backend != task.backend for each in results):
         raise ValueError("a batch and its callback must use one backend, which is disque.django.DisqueBackend")
-    return Callback(task, [Member(result.task.queue_name, result.id) for result in results])
+    return Callback(task, results)
 
 
 def current_batch() -> list[TaskResult]:

@@ -1,0 +1,147 @@
+"""Django: transactions, lost results and decorated tasks. Needs Python 3.12."""
+
+import contextlib
+import functools
+import uuid
+
+import disque.django
+import django
+from disque import _task_options
+from disque.testing import capture
+from django.conf import settings
+from django.db import transaction
+from django.tasks import TaskResult, task, task_backends
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.tasks.signals import task_enqueued
+from django.test import override_settings
+from servers import eventually
+from workers import WorkerTest
+
+if not settings.configured:
+    DATABASE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    settings.configure(INSTALLED_APPS=["disque.django"], DATABASES={"default": DATABASE, "other": {**DATABASE}})
+    django.setup()
+
+
+@task
+def echo(value):
+    return value
+
+
+@task
+def summarize():
+    return [each.return_value for each in disque.django.current_batch()]
+
+
+def with_database(function):
+    return functools.wraps(function)(lambda *args, **kwargs: function(*args, database="db", **kwargs))
+
+
+@task
+@with_database
+def look_up(id: uuid.UUID, database):
+    return [id.int, database]
+
+
+def finished(result):
+    eventually(lambda: result.refresh() or result.is_finished, "the task has finished")
+    return result
+
+
+@contextlib.contextmanager
+def rolled_back(using=None):
+    with transaction.atomic(using):
+        yield
+        transaction.set_rollback(True, using)
+
+
+class BackendTest(WorkerTest):
+    def configure(self, **options):
+        backend = {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": {"url": self.node.address, **options}}
+        self.enter(override_settings(TASKS={"default": backend}))
+        self.backend = task_backends["default"]
+
+    def start(self):
+        self.worker = self.backend.worker(threads=1)
+        return super().start()
+
+
+class Transactions(BackendTest):
+    def setUp(self):
+        super().setUp()
+        self.configure(enqueue_on_commit=True)
+
+    def test_a_task_is_enqueued_by_the_commit(self):
+        announced, values = [], [1]
+        task_enqueued.connect(receiver := lambda task_result, **_: announced.append(task_result.id))
+        self.addCleanup(task_enqueued.disconnect, receiver)
+        with transaction.atomic():
+            with rolled_back():
+                echo.enqueue("rolled back")
+            results = [echo.enqueue(values), echo.enqueue(2)]
+            values.append("too late")
+            results.append(disque.django.after(results, summarize).enqueue())
+            self.assertRaises(TypeError, echo.enqueue, object())
+            self.assertEqual((self.disque.queue("default"), announced), (None, []))
+        self.assertEqual((self.disque.length("default"), announced), (3, [each.id for each in results]))
+        self.assertIs(type(results[0]), TaskResult)
+        self.start()
+        self.assertEqual(finished(results[2]).return_value, [[1], 2])
+
+    def test_a_task_waits_for_every_database(self):
+        for outer, length in ((rolled_back("other"), 0), (transaction.atomic("other"), 1)):
+            with outer:
+                with transaction.atomic():
+                    echo.enqueue(1)
+                self.assertEqual(self.disque.length("default"), 0)
+            self.assertEqual(self.disque.length("default"), length)
+
+    def test_an_id_that_is_read_before_the_commit_is_that_of_the_job(self):
+        self.start()
+        with transaction.atomic():
+            id = (result := echo.enqueue(1)).id
+            self.assertEqual((echo.get_result(id).status, self.disque.queue("default")["jobs-in"]), ("READY", 0))
+        self.assertEqual((result.id, finished(echo.get_result(id)).return_value), (id, 1))
+        with rolled_back():
+            id = echo.enqueue(2).id
+        eventually(lambda: self.backend.status(id).state in ("cancelled", "unknown"), "its job is cancelled")
+        self.assertEqual(self.disque.queue("default")["jobs-in"], 1)
+
+    def test_a_capture_follows_the_transaction(self):
+        with capture(eager=True) as tasks:
+            with transaction.atomic():
+                results = [echo.enqueue(1), echo.enqueue(2)]
+                self.assertEqual(echo.get_result(results[0].id).status, "READY")
+            with rolled_back():
+                echo.enqueue(3)
+            self.assertEqual([finished(each).return_value for each in results], [1, 2])
+            self.assertEqual(len(tasks.enqueued), 2)
+
+    def test_without_the_option_a_task_is_enqueued_at_once_with_one_warning(self):
+        _task_options.warn.cache_clear()
+        self.configure(enqueue_on_commit=False)
+        with self.assertNoLogs("disque"), transaction.atomic():
+            echo.enqueue(1)
+        self.configure()
+        with self.assertNoLogs("disque"):
+            echo.enqueue(1)
+        with self.assertLogs("disque") as logs, transaction.atomic():
+            echo.enqueue(1), echo.enqueue(1)
+            self.assertEqual(self.disque.length("default"), 4)
+        self.assertEqual(["enqueue_on_commit" in line for line in logs.output], [True])
+
+
+class Results(BackendTest):
+    def setUp(self):
+        super().setUp()
+        self.configure()
+
+    def test_a_result_whose_value_is_lost_raises(self):
+        result = echo.enqueue(1)
+        self.disque.ack(result.id)  # This leaves the outcome that an eviction leaves: acknowledged, without a result.
+        self.assertRaisesRegex(TaskResultDoesNotExist, "return value is lost", result.refresh)
+
+    def test_a_decorator_may_supply_an_argument(self):
+        self.start()
+        for result in (look_up.enqueue(uuid.UUID(int=7)), look_up.enqueue(id=uuid.UUID(int=7))):
+            self.assertEqual(finished(result).return_value, [7, "db"])
