@@ -1,0 +1,248 @@
+#!/usr/bin/env python3
+"""Tests the Debian maintainer scripts, the unit's command line and the image's entry point, with a real server.
+
+Usage: tests/deployment/scripts.py DIRECTORY-WITH-THE-PROGRAMS [TEST...]
+
+Needs root. It runs in private mount, network and PID namespaces, with its own /etc and /var/lib. There is no systemd,
+so the unit's sandbox is not applied.
+"""
+
+import contextlib
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+ETC, DATA, DISK = Path("/etc/disque"), Path("/var/lib/disque"), Path("/run/large disk")
+CONFIG, DROP_INS = ETC / "disque.conf", Path("/etc/systemd/system/disque.service.d")
+PROGRAMS = Path("/run/programs")
+SAMPLE = (ROOT / "disque.conf").read_text()
+#: The unit's command before 0.7.0.
+EARLIER_COMMAND = ["disque-server", CONFIG, "--dir", DATA]
+
+
+def run(*words):
+    return subprocess.run([str(word) for word in words], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+
+
+def isolate(programs):
+    """Replace the directories that the tests change, and make the programs reachable for the user disque."""
+    run("ip", "link", "set", "lo", "up")
+    for directory in ("/run", "/var/log", "/dev/shm"):
+        run("mount", "-t", "tmpfs", "tmpfs", directory)
+    PROGRAMS.mkdir()
+    run("mount", "--bind", programs, PROGRAMS)
+    run("cp", "--archive", "/etc", "/run/etc")
+    run("mount", "--bind", "/run/etc", "/etc")
+    Path("/etc/systemd/system/disque.service").unlink(missing_ok=True)
+    # The checkout may be below /var/lib.
+    run("cp", "--recursive", ROOT / "utils/packaging", ROOT / "tests/tls", "/run")
+    run("chmod", "--recursive", "a+rX", "/run/packaging")
+    run("mount", "-t", "tmpfs", "tmpfs", "/var/lib")
+    os.environ["PATH"] = f"{PROGRAMS}:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+def script(name, *arguments):
+    """Run a maintainer script, and return its messages."""
+    command = ["sh", f"/run/packaging/debian/{name}", *arguments]
+    return subprocess.run(command, stderr=subprocess.PIPE, text=True, check=True).stderr
+
+
+@contextlib.contextmanager
+def server(command, directory="/", stdin=b""):
+    """Run a server as the user disque, and yield what it has printed while starting."""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    with subprocess.Popen(command, cwd=directory, user="disque", group="disque", extra_groups=[], **pipes) as process:
+        try:
+            process.stdin.write(stdin)
+            process.stdin.close()
+            log = ""
+            while "ready to accept connections" not in log:
+                line = process.stdout.readline().decode()
+                assert line, f"the server did not start:\n{log}"
+                log += line
+            yield log
+        finally:
+            process.terminate()
+            process.stdout.read()
+
+
+def unit():
+    """Run the server with the command, variables and directory that systemd takes from the unit and its drop-ins."""
+    files = [Path("/run/packaging/systemd/disque.service"), *sorted(DROP_INS.glob("*.conf"))]
+    lines = re.findall(r"^(\w+)=(.*)$", "\n".join(file.read_text() for file in files), re.M)
+    variables = dict(pair.split("=", 1) for key, value in lines if key == "Environment" for pair in shlex.split(value))
+    _, *arguments = re.sub(r"\$(\w+)", lambda match: variables[match[1]], dict(lines)["ExecStart"]).split()
+    return server(["disque-server", *arguments], dict(lines).get("WorkingDirectory", "/"))
+
+
+def container(*arguments, stdin=b""):
+    return server(["sh", "/run/packaging/docker/entrypoint", *arguments], DATA, stdin)
+
+
+def setting(name):
+    return run("disque", "--raw", "CONFIG", "GET", name).partition("\n")[2]
+
+
+def add_job():
+    run("disque", "ADDJOB", "mail", "hello", 0)
+
+
+def jobs():
+    return run("disque", "--raw", "JSCAN", "BUSYLOOP", "QUEUE", "mail").count("D-")
+
+
+def permissions():
+    return {path: (path.owner(), path.group(), path.stat().st_mode) for path in [ETC, *ETC.rglob("*")]}
+
+
+class Installed(unittest.TestCase):
+    def setUp(self):
+        assert PROGRAMS.exists() and os.getpid() == 1, "run this file as a program, so that it has its own directories"
+        for directory in (ETC, DATA, DISK, DROP_INS):
+            shutil.rmtree(directory, ignore_errors=True)
+        ETC.mkdir()
+        CONFIG.write_text(SAMPLE)
+        script("postinst", "configure", "")
+        run("install", "--directory", "--owner", "disque", "--group", "disque", DATA, DISK)
+
+    def configure(self, *lines):
+        CONFIG.write_text("\n".join([SAMPLE, "appendonly yes", *lines, ""]))
+
+    def included(self, *lines):
+        (ETC / "local.conf").write_text("\n".join(lines))
+        return f"include {ETC}/local.conf"
+
+
+class Package(Installed):
+    def write_secrets(self):
+        """Write each kind of secret file so that only the server's user can read it. Name it in the configuration."""
+        files = {
+            "cluster-secret-file": "0123456789abcdef" * 4,
+            "aclfile": "user default on nopass ~* +@all\n",
+            "tls-key-file": Path("/run/tls/server.key").read_text(),
+            "tls-cert-file": Path("/run/tls/server.crt").read_text(),
+        }
+        for name, text in files.items():
+            (ETC / name).write_text(text)
+            (ETC / name).chmod(0o400)
+            shutil.chown(ETC / name, "disque", "disque")
+        self.configure("tls-port 7712", "tls-auth-clients no", *(f"{name} {ETC / name}" for name in files))
+
+    def test_an_upgrade_changes_no_owner_or_mode(self):
+        self.write_secrets()
+        (ETC / "authority.key").touch(0o640)
+        CONFIG.chmod(0o640)
+        before = permissions()
+        for version in ("0.6.0-1", "0.7.0-1"):
+            script("postinst", "configure", version)
+            self.assertEqual(permissions(), before)
+        with unit():
+            self.assertEqual(setting("tls-port"), "7712")
+
+    def test_a_first_installation_leaves_existing_secrets_readable_and_the_configuration_writable(self):
+        self.write_secrets()
+        script("postinst", "configure", "")
+        with unit():
+            run("disque", "CONFIG", "SET", "maxclients", 77)
+            run("disque", "CONFIG", "REWRITE")
+        self.assertIn("maxclients 77", CONFIG.read_text())
+
+    def test_the_configuration_chooses_the_directory(self):
+        for text, directory in [(SAMPLE, DATA), ("", DATA), (f'dir "{DISK}"', DISK)]:
+            CONFIG.write_text(text)
+            with self.subTest(directory), unit():
+                self.assertEqual(setting("dir"), str(directory))
+                self.assertTrue((directory / "nodes.conf").exists())
+
+    def check_upgrade_keeps_jobs(self):
+        with server(EARLIER_COMMAND):
+            add_job()
+        message = script("postinst", "configure", "0.6.0-1")
+        with unit():
+            self.assertEqual(jobs(), 1)
+        return message
+
+    def test_an_upgrade_keeps_the_data_of_a_node_whose_dir_was_overridden(self):
+        for line in (f'dir "{DISK}"', "dir /missing", "dir relative", "include"):
+            with self.subTest(line):
+                self.setUp()
+                self.configure(self.included(f"DIR '{DISK}'") if line == "include" else line)
+                self.assertIn("the data stays in /var/lib/disque", self.check_upgrade_keeps_jobs())
+
+    def test_an_upgrade_overrides_nothing_if_the_data_is_where_the_configuration_says(self):
+        for line in ("", f"dir {DATA}/", "include"):
+            with self.subTest(line):
+                self.setUp()
+                self.configure(self.included("maxclients 77") if line == "include" else line)
+                self.assertEqual(self.check_upgrade_keeps_jobs(), "")
+                self.assertFalse(DROP_INS.exists())
+
+    def test_an_upgrade_leaves_a_unit_alone_whose_command_was_replaced(self):
+        self.configure(f'dir "{DISK}"')
+        (DATA / "nodes.conf").touch()
+        DROP_INS.mkdir(parents=True)
+        (DROP_INS / "override.conf").write_text(f"[Service]\nExecStart=\nExecStart=/usr/bin/disque-server {CONFIG}\n")
+        self.assertEqual(script("postinst", "configure", "0.6.0-1"), "")
+        self.assertEqual(os.listdir(DROP_INS), ["override.conf"])
+
+    def test_data_that_was_moved_stays_moved_although_a_copy_is_left(self):
+        self.configure(f'dir "{DISK}"')
+        self.check_upgrade_keeps_jobs()
+        run("cp", "--archive", f"{DATA}/.", DISK)
+        (DROP_INS / "keep-data-directory.conf").unlink()
+        script("postinst", "configure", "0.7.0-1")
+        with unit():
+            self.assertEqual((setting("dir"), jobs()), (str(DISK), 1))
+
+    def test_a_purge_removes_the_override(self):
+        self.configure(f'dir "{DISK}"')
+        self.check_upgrade_keeps_jobs()
+        script("postrm", "purge")
+        self.assertFalse(DROP_INS.exists())
+
+
+class EntryPoint(Installed):
+    LINES = (f'Dir "{DISK}"', "  protected-mode\tyes", "unixsocket /dev/shm/own.sock")
+
+    def check(self, *expected):
+        self.assertEqual([setting(name) for name in ("dir", "protected-mode", "unixsocket")], list(map(str, expected)))
+
+    def test_defaults_apply_where_the_configuration_is_silent(self):
+        CONFIG.write_text('unixsocket ""\n#protected-mode yes\n')
+        for arguments in ([], [CONFIG]):
+            with self.subTest(arguments), container(*arguments):
+                self.check(DATA, "no", "/dev/shm/disque.sock")
+
+    def test_no_default_overrides_the_configuration(self):
+        text = "\r\n".join(self.LINES)
+        relative = f"dir {ETC}\ninclude 'local.conf'"
+        for main in (text.encode(), text.encode("utf-16"), self.included(*self.LINES).encode(), relative.encode()):
+            CONFIG.write_bytes(main)
+            with self.subTest(main), container(CONFIG):
+                self.check(DISK, "yes", "/dev/shm/own.sock")
+        with self.subTest("standard input"), container("-", stdin=text.encode()):
+            self.check(DISK, "yes", "/dev/shm/own.sock")
+
+    def test_a_node_whose_included_dir_was_overridden_keeps_its_data(self):
+        CONFIG.write_text("\n".join(["appendonly yes", self.included(*self.LINES)]))
+        with server(EARLIER_COMMAND):
+            add_job()
+        with container(CONFIG) as log:
+            self.assertEqual(jobs(), 1)
+            self.assertIn("holds a node, so the server stays there", log)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    if os.getpid() != 1:
+        namespaces = ["--mount", "--net", "--pid", "--mount-proc", "--kill-child"]
+        os.execvp("unshare", ["unshare", *namespaces, sys.executable, "-B", *sys.argv])
+    isolate(Path(sys.argv.pop(1)).resolve())
+    unittest.main()
