@@ -29,6 +29,9 @@ STICKY_AFTER = 16
 #: The search for a node through a seed ends after so many failed connections in a row.
 FAILED_PROBES = 3
 
+#: By PID, since a forked child needs a name of its own.
+_process_names: dict[int, str] = {}
+
 
 class Wire(Protocol):
     """The I/O of a client. A `Call` can also yield `open`, `exchange`, `submit`, `call` and `sleep`, which may wait."""
@@ -60,8 +63,10 @@ class Link:
 
 
 def process_name() -> str:
-    """`host:pid`, in the characters that CLIENT SETNAME takes."""
-    return re.sub("[^!-~]", "_", f"{socket.gethostname()}:{os.getpid()}")
+    """`host-random:pid`, in the characters that CLIENT SETNAME takes. Containers can share a host name and a PID."""
+    if (pid := os.getpid()) not in _process_names:
+        _process_names.setdefault(pid, re.sub("[^!-~]", "_", f"{socket.gethostname()}-{os.urandom(4).hex()}:{pid}"))
+    return _process_names[pid]
 
 
 class Pool:
