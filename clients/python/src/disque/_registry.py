@@ -45,7 +45,10 @@ class Functions(Generic[F]):
         max_tasks: int | None = None,
         max_memory: int | None = None,
         deploy_window: Duration = DEPLOY_WINDOW,
+        queue_prefix: str = "",
     ) -> None:
+        if not isinstance(queue_prefix, str):
+            raise TypeError("queue_prefix must be a string")
         _check_time_limit(time_limit)
         if any(limit is not None and limit < 1 for limit in (max_tasks, max_memory)):
             raise ValueError("max_tasks and max_memory must be at least 1")
@@ -54,6 +57,7 @@ class Functions(Generic[F]):
         self.max_tasks = max_tasks
         self.max_memory = max_memory
         self.deploy_window = seconds(deploy_window)
+        self._queue_prefix = queue_prefix
         self._time_limits: dict[str, float | None] = {}
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
@@ -111,7 +115,8 @@ class Functions(Generic[F]):
                 raise TypeError("a task must be a function; name its queue with queue=")
             _handlers.check(function)
             self._task_producer = self._task_producer or Producer(self._open)
-            task: Task[..., Any] = Task(function, queue or function.__name__, self._task_producer, options)  # type: ignore[arg-type]
+            name = self._queue_prefix + (queue or function.__name__)
+            task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
                 getattr(task, self._task_handler)
             )
@@ -161,7 +166,10 @@ class Functions(Generic[F]):
         _periodic.declare(self._schedules, Periodic(task.queue, body, options, **timing))
 
     def select(self, only: Collection[str] = (), *, exclude: Collection[str] = ()) -> None:
-        """Restricts the worker to some of its tasks and queues, by name."""
+        """Restricts the worker to some of its tasks and queues, by name. A task's name may omit `queue_prefix`."""
+        full_names = {queue.removeprefix(self._queue_prefix): queue for queue in self._tasks}
+        full_names |= {queue: queue for queue in self.by_queue}
+        only, exclude = ([full_names.get(name, name) for name in names] for names in (only, exclude))
         if unknown := {*only, *exclude} - self.by_queue.keys():
             raise ValueError(f"there is no task or queue {min(unknown)!r}, only {', '.join(self.by_queue)}")
         self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}

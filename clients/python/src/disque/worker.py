@@ -51,13 +51,15 @@ class Worker(Functions[Callable[[Job], Any]]):
         max_tasks: int | None = None,
         max_memory: int | None = None,
         deploy_window: Duration = DEPLOY_WINDOW,
+        queue_prefix: str = "",
     ) -> None:
         """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job.
 
         A process is replaced after `max_tasks` jobs, or once it uses `max_memory` bytes; without a supervisor, `run` returns then.
         `deploy_window`: how long a job whose task or arguments this worker does not know waits for a newer worker.
+        `queue_prefix`: begins the queue name of each task, but not those of handlers.
         """
-        super().__init__(time_limit, grace=grace, max_tasks=max_tasks, max_memory=max_memory, deploy_window=deploy_window)
+        super().__init__(time_limit, grace=grace, max_tasks=max_tasks, max_memory=max_memory, deploy_window=deploy_window, queue_prefix=queue_prefix)
         if client and tls:
             raise ValueError("give tls to the client that `client` makes")
         self.threads = threads
