@@ -269,7 +269,8 @@ class Delivery:
         reason = _describe(error, self.hung_at)
         # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
         is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
-        verdict = _rules.Verdict(is_final=isinstance(error, GiveUp) or is_only_attempt)
+        gives_up = isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(job, error))
+        verdict = _rules.Verdict(is_final=gives_up or is_only_attempt)
         if job.cancellation.reason in ("cancelled", "lease-lost"):
             # NACK would take the job from the worker that has it now.
             return Nack("dead", reason) if verdict.is_final else None

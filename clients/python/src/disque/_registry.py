@@ -11,6 +11,7 @@ from . import _handlers, _periodic, _tracing
 from ._options import Duration, seconds
 from ._periodic import Periodic, Timing
 from ._producer import Producer
+from ._retry_rule import ExceptionTypes, RetryRule
 from ._rules import TaskRules
 from ._task_options import TaskOptions
 from ._work import _current_job
@@ -98,17 +99,33 @@ class Functions(Generic[F]):
 
     @overload
     def task(
-        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[TaskOptions]
+        self,
+        *,
+        queue: str | None = None,
+        time_limit: Duration | None = None,
+        retry_on: ExceptionTypes | None = None,
+        give_up_on: ExceptionTypes | None = None,
+        **options: Unpack[TaskOptions],
     ) -> TaskDecorator: ...
 
     def task(  # type: ignore[misc]
-        self, function: Any = None, /, *, queue: str | None = None, time_limit: Duration | None = None, **options: Any
+        self,
+        function: Any = None,
+        /,
+        *,
+        queue: str | None = None,
+        time_limit: Duration | None = None,
+        retry_on: ExceptionTypes | None = None,
+        give_up_on: ExceptionTypes | None = None,
+        **options: Any,
     ) -> Any:
         """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
 
         `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result
-        is kept for an hour.
+        is kept for an hour. An exception dead-letters it at once if its type is in `give_up_on`, or if `retry_on` is
+        given and lacks it.
         """
+        retry_rule = RetryRule(retry_on, give_up_on)
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             if not callable(function):
@@ -121,7 +138,7 @@ class Functions(Generic[F]):
                 getattr(task, self._task_handler)
             )
             self._turns[task.queue] = 0
-            self._rules[task.queue] = TaskRules(task._declared)
+            self._rules[task.queue] = TaskRules(task._declared, retry_rule)
             self._tasks[task.queue] = task
             task._siblings = self._tasks
             return task

@@ -12,6 +12,7 @@ from . import _status
 from ._core import Core
 from ._options import JobOptions, parse_duration, seconds
 from ._protocol import Call, to_fields
+from ._retry_rule import RetryRule
 from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS
 from ._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
 from .errors import OUTAGES, AccessDenied, ProcessDied, Refused
@@ -36,8 +37,13 @@ class Verdict(NamedTuple):
 
 
 class TaskRules:
-    def __init__(self, declared: JobOptions) -> None:
+    def __init__(self, declared: JobOptions, retry_rule: RetryRule | None = None) -> None:
         self._declared = declared
+        self._retry_rule = retry_rule or RetryRule()
+
+    def gives_up(self, job: Job, error: BaseException) -> bool:
+        """Whether the type of the error rules out another attempt."""
+        return self._retry_rule.gives_up(error)
 
     def time_limit(self, job: Job) -> float | None:
         """A limit for this job that takes precedence over the queue's and the worker's."""

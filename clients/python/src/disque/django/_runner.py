@@ -29,7 +29,7 @@ from ..cancellation import Cancellation
 from ..errors import DisqueError
 from ..jobs import Job
 from . import _arguments, _records
-from ._settings import Options, own_options
+from ._settings import Options, own_options, retry_rule_of
 
 #: Deliveries beyond `attempts`, for workers that die during a task.
 SPARE_DELIVERIES = 4
@@ -99,6 +99,10 @@ class Runner(TaskRules):
             limit = own_options(_records.find_task(_records.fields_of(job.body)["task"])).get("time_limit")
             return None if limit is None else seconds(limit)
         return None
+
+    def gives_up(self, job: Job, error: BaseException) -> bool:
+        result = self._attempt(job).result
+        return result is not None and retry_rule_of(result.task).gives_up(error)
 
     def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
         self._attempt(job).expired_leases = _rules.expired_leases(shown)

@@ -11,6 +11,7 @@ from django.tasks import Task
 
 from .._nodes import Tls
 from .._options import Duration, option_words, seconds
+from .._retry_rule import ExceptionTypes, RetryRule
 from .._task_options import DEFAULT_LEASE, warn_of_retry
 
 F = TypeVar("F")
@@ -67,8 +68,13 @@ def options(
     time_limit: Duration | None = None,
     lease: Duration | None = None,
     result_ttl: Duration | None = None,
+    retry_on: ExceptionTypes | None = None,
+    give_up_on: ExceptionTypes | None = None,
 ) -> Callable[[F], F]:
-    """A decorator that overrides the backend's `OPTIONS` for one task. Put it above or below `@task`."""
+    """A decorator that overrides the backend's `OPTIONS` for one task. Put it above or below `@task`.
+
+    `retry_on` and `give_up_on` are as for `Worker.task`.
+    """
     named = {
         "attempts": attempts,
         "backoff": backoff,
@@ -78,12 +84,17 @@ def options(
     }
     given: dict[str, Any] = {name: value for name, value in named.items() if value is not None}
     Options(**given)
+    retry_rule = RetryRule(retry_on, give_up_on)
 
     def decorate(task: F) -> F:
-        vars(getattr(task, "func", task))["_disque_options"] = given
+        vars(getattr(task, "func", task)).update(_disque_options=given, _disque_retry_rule=retry_rule)
         return task
 
     return decorate
+
+
+def retry_rule_of(task: Task) -> RetryRule:
+    return getattr(task.func, "_disque_retry_rule", None) or RetryRule()
 
 
 def own_options(task: Task) -> Mapping[str, Any]:
