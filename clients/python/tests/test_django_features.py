@@ -58,6 +58,12 @@ def fail():
 
 
 @task
+@disque.django.options(attempts=2, backoff=0.01, retry_on=LookupError, give_up_on=IndexError)
+def choose(error):
+    raise {"key": KeyError, "index": IndexError, "value": ValueError}[error]
+
+
+@task
 def summarize():
     return [each.status for each in disque.django.current_batch()]
 
@@ -94,6 +100,12 @@ class Backend(WorkerTest):
             self.assertEqual(len(finished(fail.enqueue()).errors), 2)
             eventually(lambda: self.disque.length("shop.default.dead"), "it is dead-lettered")
             self.disque.cancel(self.disque.dead_letters("shop.default")[0].id)
+
+    def test_the_type_of_an_exception_decides_about_a_retry(self):
+        self.start()
+        results = [finished(choose.enqueue(error)) for error in ("key", "index", "value")]
+        self.assertEqual([len(result.errors) for result in results], [2, 1, 1])
+        self.assertIs(results[1].errors[0].exception_class, IndexError)
 
     def test_a_result_may_be_larger_than_an_outcome(self):
         self.start()

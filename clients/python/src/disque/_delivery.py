@@ -66,6 +66,8 @@ class Nack(NamedTuple):
     kind: Literal["failure", "uncounted", "dead"]
     reason: str | None
     delay: float | None = None
+    #: The server dead-letters the job, since this failure reaches its limit.
+    is_last: bool = False
 
 
 class Delivery:
@@ -251,12 +253,15 @@ class Delivery:
         if (nack := self._nack) is None:
             return
         if nack.kind == "dead":
-            return (yield from self._dead_letter(core, nack.reason or ""))
-        if nack.kind == "uncounted":
+            yield from self._dead_letter(core, nack.reason or "")
+        elif nack.kind == "uncounted":
             yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
         else:
             yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
-        if "NACK" in core.lacking:
+        if nack.kind == "dead" or nack.is_last:
+            summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
+            log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
+        elif "NACK" in core.lacking:
             yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
 
     def _judge(self, core: Core, error: BaseException) -> Call[Nack | None]:
@@ -283,7 +288,8 @@ class Delivery:
         delay = _delay(job, error) if isinstance(error, TryAgain) else None
         text = _one_line(str(error)) or None if isinstance(error, TryAgain) else reason
         if _rules.is_counted(error):
-            return Nack("failure", text, verdict.delay if delay is None else delay)
+            is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
+            return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
         return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay)
 
     def _dead_letter(self, core: Core, reason: str) -> Call[None]:
@@ -296,13 +302,11 @@ class Delivery:
 
 
 def _log_failure(job: Job, error: BaseException) -> None:
-    if isinstance(error, GiveUp):
-        log.error("job %s of %s is dead-lettered: %s", job.id, job.queue, error)
-    elif isinstance(error, JobAborted):
+    if isinstance(error, JobAborted):
         log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
     elif isinstance(error, ProcessDied):
         log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
-    elif not isinstance(error, TryAgain):
+    elif not isinstance(error, (TryAgain, GiveUp)):
         log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
 
 

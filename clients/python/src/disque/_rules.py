@@ -15,7 +15,7 @@ from ._protocol import Call, to_fields
 from ._retry_rule import RetryRule
 from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS
 from ._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
-from .errors import OUTAGES, AccessDenied, ProcessDied, Refused
+from .errors import OUTAGES, AccessDenied, DisqueError, ProcessDied, Refused
 from .jobs import Job
 
 #: The fields of SHOW. Empty if the job could not be shown.
@@ -34,6 +34,8 @@ class Verdict(NamedTuple):
     is_final: bool
     #: Seconds until the next attempt. `None` leaves them to the server.
     delay: float | None = None
+    #: The failure reaches the server's limit, so a plain NACK dead-letters the job.
+    is_last: bool = False
 
 
 class TaskRules:
@@ -68,9 +70,8 @@ class TaskRules:
         left = yield from self.attempts_left(core, job, shown)
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
-            policy = yield from core.policies.of(job.queue)
-            on_server = int(shown.get("max-deliveries", policy.get("max-deliveries", 0)))
-            return Verdict(is_final=not 0 < on_server <= job.nacks + expired_leases(shown) + 1)
+            is_last = yield from _reaches_server_limit(core, job, shown)
+            return Verdict(is_final=not is_last, is_last=is_last)
         has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
         return Verdict(False, None if has_backoff else self._backoff(job.nacks))
 
@@ -106,6 +107,23 @@ class TaskRules:
             parse_duration(each) if isinstance(each, str) else seconds(each) for each in (spans[0], spans[-1])
         )
         return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
+
+
+def is_last_delivery(core: Core, job: Job) -> Call[bool]:
+    """Whether the server dead-letters a handler's job at its next counted failure, as far as this user may know."""
+    if "SHOW" in core.lacking:
+        return False
+    try:
+        shown = yield from core.command(["SHOW", job.id], repeatable=True)
+        return bool(shown) and (yield from _reaches_server_limit(core, job, to_fields(shown)))
+    except DisqueError:
+        return False
+
+
+def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:
+    policy = yield from core.policies.of(job.queue)
+    failures = job.nacks + expired_leases(shown) if "history" in shown else job.failures
+    return 0 < int(shown.get("max-deliveries", policy.get("max-deliveries", 0))) <= failures + 1
 
 
 def is_counted(error: BaseException) -> bool:
