@@ -33,6 +33,11 @@ def summarize():
     return [each.return_value for each in disque.django.current_batch()]
 
 
+@task
+def fail():
+    raise KeyError("k")
+
+
 def with_database(function):
     return functools.wraps(function)(lambda *args, **kwargs: function(*args, database="db", **kwargs))
 
@@ -145,3 +150,15 @@ class Results(BackendTest):
         self.start()
         for result in (look_up.enqueue(uuid.UUID(int=7)), look_up.enqueue(id=uuid.UUID(int=7))):
             self.assertEqual(finished(result).return_value, [7, "db"])
+
+
+class Policies(BackendTest):
+    def test_options_win_over_the_policy_and_that_over_the_defaults(self):
+        self.disque.set_policy("default", max_deliveries=7, backoff="1ms..1ms", retry=9, ttl="2d")
+        for options, attempts, lease, days in (({}, 7, 9, 2), ({"attempts": 1, "lease": 60, "ttl": 86_400}, 1, 60, 1)):
+            self.configure(**options)
+            job = self.disque.show((result := fail.enqueue()).id)
+            self.assertEqual((job["retry"], round(job["ttl"] / 86_400)), (lease, days))
+            stop = self.start()
+            self.assertEqual(len(finished(result).errors), attempts)
+            stop()

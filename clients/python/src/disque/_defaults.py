@@ -14,11 +14,15 @@ from .errors import Refused, ReplyLost
 Options = TypeVar("Options", bound=Mapping[str, Any])
 
 #: Seconds for which a queue's policy is cached.
-POLICY_CACHE = 60.0
+POLICY_CACHE = 10.0
 
 
 class Fallback(float):
     """The value of a job option that is sent only if the queue's policy does not set the field of the same name."""
+
+
+class Default(int):
+    """Like `Fallback`, for a default that users see among a task's options."""
 
 
 class QueuePolicies:
@@ -46,15 +50,11 @@ class QueuePolicies:
         return fields
 
     def apply(self, queue: str, options: Options) -> Call[Options]:
-        """Remove each `Fallback` for which the queue has a value of its own."""
-        if not (fallbacks := {name for name, value in options.items() if isinstance(value, Fallback)}):
+        """Remove each `Fallback` and `Default` for which the queue has a value of its own."""
+        if not (fallbacks := {name for name, value in options.items() if isinstance(value, Fallback | Default)}):
             return options
         policy = yield from self.of(queue)
-        overridden = fallbacks & policy.keys()
-        if (
-            "ttl" in overridden
-            and "retry" in fallbacks
-            and parse_duration(policy["ttl"]) < 10 * options.get("retry", 0)
-        ):
-            overridden = fallbacks  # The server's lease, a tenth of the TTL, leaves time for another attempt.
+        overridden = {name for name in fallbacks if name.replace("_", "-") in policy}
+        if "ttl" in overridden and "retry" in fallbacks and parse_duration(policy["ttl"]) < 10 * options["retry"]:
+            overridden.add("retry")  # The server's lease, a tenth of the TTL, leaves time for another attempt.
         return cast(Options, {name: value for name, value in options.items() if name not in overridden})

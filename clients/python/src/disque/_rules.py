@@ -181,7 +181,8 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
     waited = (now - since).total_seconds()
     # A job that no task has enqueued comes from no newer version of that task.
-    if waited >= window or not ("max-deliveries" in shown or shown["ttl"] > 86_400):
+    has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
+    if waited >= window or not (has_limit or shown["ttl"] > 86_400):
         return GiveUp(str(error))
     if not match:
         log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)

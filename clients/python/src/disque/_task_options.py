@@ -7,14 +7,14 @@ import logging
 from collections.abc import Mapping
 from typing import Any, cast
 
-from ._defaults import Fallback
+from ._defaults import Default, Fallback
 from ._options import Duration, JobOptions, add_timeout, check_options, seconds
 
 log = logging.getLogger("disque")
 
 #: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
 DEFAULT_ATTEMPTS = 5
-DEFAULTS: JobOptions = {"max_deliveries": DEFAULT_ATTEMPTS, "keep": 3600}
+DEFAULTS: JobOptions = {"max_deliveries": Default(DEFAULT_ATTEMPTS), "keep": Default(3600)}
 #: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
 DEFAULT_TTL = 30 * 86_400
 #: Seconds until the job of a dead worker goes to another, unless the task or the queue's policy sets `retry`.

@@ -21,6 +21,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from .. import _batches, _capture, _ids, _status
 from .._batches import Member
+from .._defaults import Default
 from .._nodes import Tls
 from .._options import seconds
 from .._periodic import Periodic
@@ -156,6 +157,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def _job_options(self, task: Task) -> dict[str, Any]:
         settings = self._settings.of(task)
+        deliveries = settings.attempts + SPARE_DELIVERIES
         return {
             "at": task.run_after and task.run_after.astimezone(),
             "priority": int(task.priority) or None,
@@ -164,7 +166,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             "ttl": settings.ttl,
             "keep": settings.result_ttl,
             "backoff": settings.backoff,
-            "max_deliveries": settings.attempts + SPARE_DELIVERIES,
+            "max_deliveries": Default(deliveries) if isinstance(settings.attempts, Default) else deliveries,
         }
 
     def _look(self, id: str) -> Snapshot:

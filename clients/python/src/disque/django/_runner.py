@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -46,6 +46,8 @@ class Attempt:
     has_record: bool = False
     #: Failures that the server has counted, and whose record could not be stored.
     unrecorded: int = 0
+    #: The fields of the queue's policy, once the attempt has failed.
+    policy: Mapping[str, str] = field(default_factory=dict)
 
 
 #: A job is not hashable, so its cancellation signal stands for it.
@@ -109,6 +111,7 @@ class Runner(TaskRules):
         return super().attempts_left(core, job, shown)
 
     def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
+        self._attempt(job).policy = yield from core.policies.of(job.queue)
         return Verdict((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
 
     def may_succeed(self, core: Core, job: Job) -> Call[bool]:
@@ -153,7 +156,8 @@ class Runner(TaskRules):
                 self._begin(result, UNKNOWN_WORKER)
         if is_final or (_rules.is_counted(error) and not isinstance(error, TryAgain)):
             result.errors.append(task_error(error))
-            is_final |= len(result.errors) + attempt.unrecorded >= self._settings.of(result.task).attempts
+            limit = self._settings.of(result.task).attempt_limit(attempt.policy)
+            is_final |= len(result.errors) + attempt.unrecorded >= limit
         status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
         _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
         self.store(result, is_legacy=_is_legacy(job))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -9,10 +10,11 @@ from typing import Any, TypeVar
 
 from django.tasks import Task
 
+from .._defaults import Default
 from .._nodes import Tls
 from .._options import Duration, option_words, seconds
 from .._retry_rule import ExceptionTypes, RetryRule
-from .._task_options import DEFAULT_LEASE, warn_of_retry
+from .._task_options import DEFAULT_LEASE, DEFAULT_TTL, warn_of_retry
 
 F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
@@ -20,19 +22,19 @@ Backoff = tuple[Duration, Duration] | Duration | str
 
 @dataclass(frozen=True)
 class Options:
-    """The backend's `OPTIONS`."""
+    """The backend's `OPTIONS`. A `Default` gives way to the queue's policy."""
 
     url: str = "localhost:7711"
     tls: Tls | None = None
     queue_prefix: str = ""
     #: How often a task may raise, or pass its time limit, before it has failed.
-    attempts: int = 1
+    attempts: int = Default(1)
     backoff: Backoff | None = None
     time_limit: Duration | None = None
     #: After this time, the tasks of a dead worker go to another. `retry` is its older name.
-    lease: Duration = DEFAULT_LEASE
-    ttl: Duration = timedelta(days=30)
-    result_ttl: Duration = timedelta(days=1)
+    lease: Duration = Default(DEFAULT_LEASE)
+    ttl: Duration = Default(DEFAULT_TTL)
+    result_ttl: Duration = Default(86_400)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
     deploy_window: Duration = timedelta(hours=1)
     #: Whether a task that is enqueued in a transaction waits for its commit. `None` is false, with a warning.
@@ -56,6 +58,11 @@ class Options:
             warn_of_retry(f"backend {alias!r}", given["retry"], "attempts")
             given["lease"] = given.pop("retry")
         return cls(**given)
+
+    def attempt_limit(self, policy: Mapping[str, str]) -> float:
+        if isinstance(self.attempts, Default) and "max-deliveries" in policy:
+            return int(policy["max-deliveries"]) or math.inf
+        return self.attempts
 
     def of(self, task: Task) -> Options:
         return replace(self, **own) if (own := own_options(task)) else self
