@@ -34,6 +34,12 @@ class Threads(WorkerTest):
         self.start()
         eventually(lambda: self.has_logged("for a newer worker"), "it is left")
 
+    def test_a_task_is_prepared_until_its_commit(self):
+        handle = self.worker.task(queue="q", prepared=600)(lambda: None).enqueue()
+        self.assertEqual((handle.status().state, handle.status().is_finished), ("prepared", False))
+        self.disque.enqueue(handle.id)
+        self.assertEqual(handle.status().state, "waiting")
+
 
 class Asyncio(Threads):
     package = aio

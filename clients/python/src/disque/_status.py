@@ -119,6 +119,8 @@ def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
     state: State = "waiting"
     if fields.get("in-flight"):
         state = "running"
+    elif "prepared" in fields:
+        state = "prepared"
     elif fields["nacks"]:
         state = "retrying"
     elif fields["state"] == b"active" and fields["delay"] and not earlier:
