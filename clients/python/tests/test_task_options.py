@@ -40,6 +40,21 @@ class Threads(WorkerTest):
         self.disque.enqueue(handle.id)
         self.assertEqual(handle.status().state, "waiting")
 
+    def test_a_barrier_that_is_a_successor_waits_for_its_group(self):
+        release, seen = threading.Event(), []
+        self.disque.set_policy("member", group_in_flight=0)
+        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: seen.append(release.is_set()))
+        self.worker.task(queue="member")(lambda is_slow: release.wait() if is_slow else finish.successor())
+        # Another producer, so that the worker's own knows nothing of the group.
+        member = disque.Worker(self.node.address).task(queue="member", group="run-7")(lambda is_slow: None)
+        member.enqueue(True), member.enqueue(False)
+        self.start()
+        self.addCleanup(release.set)
+        eventually(lambda: seen or (self.disque.queue("finish") or {}).get("jobs-out", 0) > 1, "it is put off")
+        release.set()
+        eventually(lambda: seen, "it has run")
+        self.assertEqual(seen, [True])
+
 
 class Asyncio(Threads):
     package = aio

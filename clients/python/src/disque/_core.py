@@ -164,6 +164,8 @@ class Core:
 
     def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
         """ACKJOB THEN. The server adds one successor however often it is sent."""
+        if then._prepare:
+            then.body, then._prepare = (yield from then._prepare(self)), None
         words: list[Word] = ["ACKJOB", id, *_fence(token)]
         words += ["RESULT", result] if result is not None else []
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:

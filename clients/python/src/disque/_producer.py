@@ -54,14 +54,19 @@ class Producer:
         blocking = self.blocking()
         return blocking._run(_features.commit(blocking._core, id))
 
-    def other_queues_of_group(self, queue: str, options: Mapping[str, Any]) -> list[str]:
-        """Note the group of a job. For a barrier, return the other queues in which its group has been used."""
+    def other_queues_of_group(self, queue: str, options: Mapping[str, Any], predecessor: str | None = None) -> list[str]:
+        """Note the group of a job. For a barrier, return the other queues in which its group has been used.
+
+        `predecessor` is the queue of the grouped job that returns this one. Another process may have enqueued that.
+        """
         if (group := options.get("group")) is None or _capture.active:
             return []
         queues = self._queues_of_group(group)
         if not options.get("barrier"):
             queues.add(queue)
             return []
+        if predecessor:
+            queues.add(predecessor)
         if not queues:
             warn(queue, "a barrier does not wait for other tasks that another process has enqueued. Use after()")
         return sorted(queues - {queue})

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _tracing
 from ._options import AddOptions, Duration, add_timeout, check_options
+from ._protocol import Call
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -22,6 +23,8 @@ class Then:
 
     #: The task, if `Task.successor` has made this.
     _task: Any = None
+    #: Adds the jobs that the successor must wait for, and returns its final body.
+    _prepare: Callable[[Any], Call[str]] | None = None
 
     def __init__(
         self,

@@ -8,18 +8,20 @@ import functools
 import inspect
 import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 from weakref import WeakKeyDictionary
 
 from . import _batches, _task_options
 from ._batches import Member
 from ._conversion import Conversion, signature
-from ._options import JobOptions
+from ._core import Core
+from ._options import ADD_TIMEOUT, AddOptions, JobOptions
 from ._producer import Producer
+from ._protocol import Call
 from ._results import Then, exact_json
 from ._task_options import DEFAULTS, TaskOptions
 from ._threads import threads
-from ._work import GiveUp, NeedsNewerWorker, current_job, is_at_most_once, log
+from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
 from .cancellation import Cancellation
 from .handles import TaskHandle
 from .jobs import Job
@@ -94,8 +96,11 @@ class Task(Generic[P, R_co]):
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        then = Then(self.queue, self._wrap(self._body(args, kwargs)), **self._add_options())
+        body, options = self._body(args, kwargs), self._add_options()
+        then = Then(self.queue, self._wrap(body), **options)
         then._task = self
+        if queues := self._producer.other_queues_of_group(self.queue, options, _queue_of_running_member()):
+            then._prepare = functools.partial(self._wait_for_barriers, queues, body)
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
@@ -116,6 +121,13 @@ class Task(Generic[P, R_co]):
 
     def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
         return _batches.wrap([*(self._batch or ()), *barriers] if barriers else self._batch, body)
+
+    def _wait_for_barriers(self, queues: Sequence[str], body: str, core: Core) -> Call[str]:
+        """Add a barrier to each of these queues, and return a body that waits for them."""
+        barriers, options = [], cast(AddOptions, self._barrier_options())
+        for queue in queues:
+            barriers.append(Member(queue, (yield from core.add(queue, _batches.BARRIER, ADD_TIMEOUT, options))))
+        return self._wrap(body, barriers)
 
     def _barrier_options(self) -> dict[str, Any]:
         """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
@@ -197,6 +209,12 @@ class Task(Generic[P, R_co]):
         then = copy.copy(returned)
         then.result = result
         return then
+
+
+def _queue_of_running_member() -> str | None:
+    """The queue of the typed task that runs in this context, if its job has a group. Only there is a token so large."""
+    job = _current_job.get(None)
+    return job.queue if job and job.cancellation in _running_tasks and job.token > job._turn else None
 
 
 def current_batch() -> list[TaskHandle[Any]]:
