@@ -1,11 +1,15 @@
 """Typed tasks: precedence of options, bulk enqueues, prepared tasks and barriers."""
 
+import asyncio
 import collections
 import threading
+import uuid
 
 import disque
 from disque import asyncio as aio
+from disque.testing import capture
 from servers import PATIENCE, eventually
+from support import statistic
 from workers import WorkerTest
 
 
@@ -54,6 +58,26 @@ class Threads(WorkerTest):
         release.set()
         eventually(lambda: seen, "it has run")
         self.assertEqual(seen, [True])
+
+    def test_many_tasks_are_enqueued_at_once_or_not_at_all(self):
+        @self.worker.task(priority=3)
+        def scale(id: uuid.UUID, factor: int = 2) -> int:
+            return id.int * factor
+
+        one, two = uuid.UUID(int=1), uuid.UUID(int=2)
+        self.disque.set_policy("scale", retry=9)
+        self.assertRaisesRegex(TypeError, "'id' does not fit", scale.enqueue_many, [(one,), ("two",)])
+        self.assertRaisesRegex(TypeError, "tuple or a dict", scale.enqueue_many, [one])
+        self.assertRaisesRegex(ValueError, "no key", scale.using(key="k").enqueue_many, [(one,)])
+        self.assertEqual((scale.enqueue_many([]), self.disque.length("scale")), ([], 0))
+        handles = scale.enqueue_many([(one,), {"id": two, "factor": 3}]) + asyncio.run(scale.aenqueue_many([(two, 5)]))
+        self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_addjobs"), 2)
+        job = self.disque.show(handles[0].id)
+        self.assertEqual((job["priority"], job["retry"], job["max-deliveries"]), (3, 9, 5))
+        self.start()
+        self.assertEqual([handle.result(PATIENCE) for handle in handles], [2, 6, 10])
+        with capture(eager=True):
+            self.assertEqual([handle.result() for handle in scale.enqueue_many([(one,), (two,)])], [2, 4])
 
 
 class Asyncio(Threads):

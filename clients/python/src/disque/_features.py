@@ -30,7 +30,7 @@ def add_many(
         return []
     timeout = add_timeout(timeout)
     with _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies)) as sending:
-        options = {**options, "attributes": sending.attributes}
+        options = {**(yield from core.policies.apply(queue, options)), "attributes": sending.attributes}
         words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
         return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from . import _async_client as aio
@@ -47,6 +47,18 @@ class Producer:
             return id
         return await self.asyncio().add(queue, body, **options)
 
+    def add_many(self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]) -> list[str]:
+        if _capture.active:
+            return [self.add(task, queue, body, options) for body in bodies]
+        return self.blocking().add_many(queue, bodies, **options)
+
+    async def aadd_many(
+        self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]
+    ) -> list[str]:
+        if _capture.active:
+            return [await self.aadd(task, queue, body, options) for body in bodies]
+        return await self.asyncio().add_many(queue, bodies, **options)
+
     def commit(self, id: str) -> None:
         """Queue a prepared job."""
         if capture := _capture.active:
@@ -54,7 +66,9 @@ class Producer:
         blocking = self.blocking()
         return blocking._run(_features.commit(blocking._core, id))
 
-    def other_queues_of_group(self, queue: str, options: Mapping[str, Any], predecessor: str | None = None) -> list[str]:
+    def other_queues_of_group(
+        self, queue: str, options: Mapping[str, Any], predecessor: str | None = None
+    ) -> list[str]:
         """Note the group of a job. For a barrier, return the other queues in which its group has been used.
 
         `predecessor` is the queue of the grouped job that returns this one. Another process may have enqueued that.

@@ -34,6 +34,8 @@ __all__ = ["Task", "TaskHandle", "current_batch"]
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
+#: The arguments of one call, by position or by name.
+Arguments = tuple[Any, ...] | Mapping[str, Any]
 
 #: The task that runs each job. A job is not hashable, so its cancellation signal stands for it.
 _running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDictionary()
@@ -80,19 +82,29 @@ class Task(Generic[P, R_co]):
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body, options = self._body(args, kwargs), self._add_options()
-        barriers = [
-            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._producer.other_queues_of_group(self.queue, options)
-        ]
+        barriers = self._add_barriers(options)
         return self.handle(self._producer.add(self, self.queue, self._wrap(body, barriers), options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body, options = self._body(args, kwargs), self._add_options()
-        barriers = [
-            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._producer.other_queues_of_group(self.queue, options)
-        ]
+        barriers = await self._aadd_barriers(options)
         return self.handle(await self._producer.aadd(self, self.queue, self._wrap(body, barriers), options))
+
+    def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+        """Enqueue up to 10,000 jobs in one command, all or none. Each call is a tuple of arguments, or a dict of them.
+
+        The jobs have no key, so they are not sent again after `ReplyLost`.
+        """
+        bodies, options = self._bodies(calls), self._add_options()
+        barriers = self._add_barriers(options) if bodies else []
+        ids = self._producer.add_many(self, self.queue, [self._wrap(body, barriers) for body in bodies], options)
+        return [self.handle(id) for id in ids]
+
+    async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+        bodies, options = self._bodies(calls), self._add_options()
+        barriers = await self._aadd_barriers(options) if bodies else []
+        ids = await self._producer.aadd_many(self, self.queue, [self._wrap(body, barriers) for body in bodies], options)
+        return [self.handle(id) for id in ids]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
@@ -119,8 +131,30 @@ class Task(Generic[P, R_co]):
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
 
+    def _bodies(self, calls: Iterable[Arguments]) -> list[str]:
+        if self.options.get("key") is not None:
+            raise ValueError("enqueue_many takes no key, since all its jobs would share it")
+        bodies = []
+        for call in calls:
+            if not isinstance(call, (tuple, Mapping)):
+                raise TypeError(f"each call must be a tuple or a dict of arguments, not a {type(call).__name__}")
+            bodies.append(self._body(call, {}) if isinstance(call, tuple) else self._body((), dict(call)))
+        return bodies
+
     def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
         return _batches.wrap([*(self._batch or ()), *barriers] if barriers else self._batch, body)
+
+    def _add_barriers(self, options: Mapping[str, Any]) -> list[Member]:
+        return [
+            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+
+    async def _aadd_barriers(self, options: Mapping[str, Any]) -> list[Member]:
+        return [
+            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
 
     def _wait_for_barriers(self, queues: Sequence[str], body: str, core: Core) -> Call[str]:
         """Add a barrier to each of these queues, and return a body that waits for them."""
