@@ -63,12 +63,12 @@ def read_reply(file):
 
 
 class Node:
-    def __init__(self, directory, port, seeds, tls, is_hidden):
+    def __init__(self, directory, port, seeds, tls=False, is_hidden=False, options=()):
         self.port, self.tls = port, tls
         self.url = f"{'disques' if tls else 'disque'}://127.0.0.1:{port}"
         self.directory = directory / str(port)
         self.directory.mkdir()
-        self.options = ["--bind", "127.0.0.1", "--dir", self.directory, "--appendonly", "yes"]
+        self.options = ["--bind", "127.0.0.1", "--dir", self.directory, "--appendonly", "yes", *options]
         if is_hidden:
             self.options += hidden(port, free_port())
         if len(seeds) > 1:
@@ -107,8 +107,8 @@ class Node:
         except OSError:
             return False
 
-    def blocked_clients(self):
-        fields = self.ask("QSTAT", "first") or []
+    def blocked_clients(self, queue="first"):
+        fields = self.ask("QSTAT", queue) or []
         return dict(zip(fields[::2], fields[1::2], strict=True)).get(b"blocked", 0)
 
     def renewals(self):
@@ -117,6 +117,16 @@ class Node:
 
     def unfinished(self, queue):
         return self.ask("JSCAN", "BUSYLOOP", "QUEUE", queue, "STATE", "queued", "STATE", "active")[1]
+
+
+def start_cluster(cleanup, directory, count, **options):
+    """Return nodes that see each other. `cleanup` is the `ExitStack` that kills them."""
+    ports, nodes = [free_port() for _ in range(count)], []
+    for port in ports:
+        nodes.append(Node(directory, port, ports, **options))
+        cleanup.callback(nodes[-1].kill)
+    wait_until(lambda: all(node.sees(count - 1) for node in nodes), "the cluster is up")
+    return nodes
 
 
 class Program:
@@ -166,12 +176,8 @@ class Cell(contextlib.ExitStack):
         self.count = 0
 
     def start(self, nodes, *, tls=False, retry=RETRY, balanced=False, role="work"):
-        ports = [free_port() for _ in range(nodes)]
-        self.nodes = []
-        for port in ports:
-            self.nodes.append(Node(self.directory, port, ports, tls, balanced))
-            self.callback(self.nodes[-1].kill)
-        wait_until(lambda: all(node.sees(nodes - 1) for node in self.nodes), "the cluster is up")
+        self.nodes = start_cluster(self, self.directory, nodes, tls=tls, is_hidden=balanced)
+        ports = [node.port for node in self.nodes]
         self.url = f"disque://{self.enter_context(Balancer(ports)).address}" if balanced else self.nodes[0].url
         self.producer = self.program("add", retry)
         self.worker = self.program(role, retry)

@@ -1,0 +1,46 @@
+"""The kinds of workers: how to start each one's programs, and what it has. README.md has their contract."""
+
+import os
+import pathlib
+from typing import NamedTuple
+
+HERE = pathlib.Path(__file__).resolve().parent
+PROGRAMS = HERE / "programs"
+# `tests/clients/run --only packages --install` installs today's packages here.
+INSTALLED = HERE.parents[1] / ".venv"
+PYTHON = os.environ.get("DISQUE_PYTHON", INSTALLED / "disque-client/bin/python")
+DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "django/bin/python")
+NODE_PACKAGE = pathlib.Path(os.environ.get("DISQUE_NODE_PACKAGE", INSTALLED / "kept/node")).resolve()
+
+
+class Kind(NamedTuple):
+    """The commands run in PROGRAMS."""
+
+    producer: list
+    worker: list
+    features: set
+    environment: dict
+
+
+def python(worker_class, *features):
+    worker = [PYTHON, "-m", "disque", "python_app:worker"]
+    return Kind([PYTHON, "python_app.py"], worker, {*SUPERVISED, *features}, {"SCENARIO_WORKER": worker_class})
+
+
+SUPERVISED = ("supervisor", "schedules")
+KINDS = {
+    "threads": python("threads", "prepared"),
+    "asyncio": python("asyncio", "prepared", "gil"),
+    "django": Kind(
+        [DJANGO, "-m", "django_app"],
+        [DJANGO, "django_worker.py"],
+        {*SUPERVISED},
+        {"DJANGO_SETTINGS_MODULE": "django_app.settings"},
+    ),
+    "node": Kind(
+        ["node", "node_app.mjs", "produce"],
+        ["node", NODE_PACKAGE / "src/processes/cli.js", "node_app.mjs"],
+        {*SUPERVISED, "prepared"},
+        {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)},
+    ),
+}

@@ -1,0 +1,12 @@
+import importlib
+
+import django
+import steps
+from django.tasks import default_task_backend
+
+django.setup()
+tasks = importlib.import_module("django_app.tasks").tasks
+steps.produce(
+    enqueue=lambda task, *words: tasks[task].enqueue(steps.order(*words)).id,
+    status=lambda _task, id: default_task_backend.status(id).state,
+)

@@ -1,0 +1,80 @@
+// The application of the kind `node`. With the argument `produce`, it is its producer.
+
+import { createInterface } from 'node:readline';
+
+import { Permanent, Transient, perform, report } from './steps.mjs';
+
+const { Worker } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mjs`);
+const app = JSON.parse(process.env.SCENARIO_APP);
+
+const milliseconds = (seconds) => 1000 * seconds;
+const errors = (name) => [{ Permanent, Transient }[name]];
+/** For each option of the contract, its name here and the conversion of its value. */
+const OPTIONS = {
+  backoff: ['backoff', (seconds) => [seconds, seconds].map(milliseconds)],
+  concurrency: ['concurrency', Number],
+  enqueue_timeout: ['enqueueTimeout', milliseconds],
+  give_up_on: ['giveUpOn', errors],
+  grace: ['grace', milliseconds],
+  lease: ['lease', milliseconds],
+  max_attempts: ['maxAttempts', Number],
+  queue_prefix: ['queuePrefix', String],
+  retry_on: ['retryOn', errors],
+  slots: ['concurrency', Number],
+  time_limit: ['timeLimit', milliseconds],
+};
+
+function convert(options) {
+  const given = Object.entries(options).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(given.map(([name, value]) => [OPTIONS[name][0], OPTIONS[name][1](value)]));
+}
+
+const order = (name, steps) => ({ name, steps, ...(app.has_new_field && { added: 'new' }) });
+// Like an object schema of Zod or Valibot, this one drops the fields that it does not know.
+const validate = ({ name, steps, added }) => ({ value: { name, steps, ...(app.has_new_field && { added }) } });
+const schema = { '~standard': { version: 1, vendor: 'scenarios', validate } };
+
+async function run({ name, steps, added }, job) {
+  report('started', name, job.id);
+  await perform(name, steps);
+  report('done', name, added);
+}
+
+export const worker = new Worker(app.url, convert({ slots: app.slots, grace: app.grace, queue_prefix: app.queue_prefix }));
+const tasks = {};
+for (const [name, options] of Object.entries(app.tasks)) tasks[name] = worker.task(name, run, { ...convert(options), schema });
+for (const { task, name, every, steps } of app.schedules ?? []) {
+  worker.schedule(tasks[task], { name, every: milliseconds(every), data: order(name, steps) });
+}
+worker.onStart(async () => {
+  report('starting', 'worker');
+  await perform('worker', app.on_start ?? 'ok');
+  report('ready', 'worker');
+});
+worker.around(async (job, next) => {
+  try {
+    return await next();
+  } catch (error) {
+    report('error', job.id, error.constructor.name);
+    throw error;
+  }
+});
+
+const COMMANDS = {
+  ping: () => 'pong',
+  enqueue: async (task, ...words) => (await tasks[task].enqueue(order(...words))).id,
+  prepare: async (task, ...words) => (await tasks[task].enqueue(order(...words), { prepared: 600_000 })).id,
+  status: async (task, id) => (await tasks[task].handle(id).status()).state,
+};
+
+if (process.argv[2] === 'produce') {
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [command, ...words] = line.split(' ');
+    try {
+      console.log('ok', await COMMANDS[command](...words));
+    } catch (error) {
+      console.log('error', JSON.stringify(String(error)));
+    }
+  }
+  worker.disque.close();
+}

@@ -1,0 +1,53 @@
+"""The application of the kinds `threads` and `asyncio`. As a program, it is their producer."""
+
+import asyncio
+import contextlib
+import os
+
+import disque
+import disque.asyncio
+import steps
+from steps import APP
+
+IS_ASYNC = os.environ["SCENARIO_WORKER"] == "asyncio"
+settings = steps.given("grace", "queue_prefix")
+if IS_ASYNC:
+    worker = disque.asyncio.Worker(APP["url"], tasks=APP["slots"], **settings)
+else:
+    worker = disque.Worker(APP["url"], threads=APP["slots"], **settings)
+
+function = steps.run_async if IS_ASYNC else steps.run
+tasks = {name: worker.task(queue=name, **steps.task_options(own))(function) for name, own in APP["tasks"].items()}
+for each in APP.get("schedules", []):
+    order = steps.order(each["name"], each["steps"])
+    worker.schedule(tasks[each["task"]], name=each["name"], every=each["every"], args=[order])
+worker.on_start(steps.on_start)
+
+
+@worker.around
+@contextlib.contextmanager
+def report_errors(job):
+    try:
+        yield
+    except Exception as error:
+        steps.report("error", job.id, type(error).__name__)
+        raise
+
+
+def produce():
+    loop = asyncio.new_event_loop()
+
+    def call(owner, method, *arguments):
+        if IS_ASYNC:
+            return loop.run_until_complete(getattr(owner, f"a{method}")(*arguments))
+        return getattr(owner, method)(*arguments)
+
+    steps.produce(
+        enqueue=lambda task, *words: call(tasks[task], "enqueue", steps.order(*words)).id,
+        prepare=lambda task, *words: call(tasks[task].using(prepared=600), "enqueue", steps.order(*words)).id,
+        status=lambda task, id: call(tasks[task].handle(id), "status").state,
+    )
+
+
+if __name__ == "__main__":
+    produce()

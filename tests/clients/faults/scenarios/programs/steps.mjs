@@ -1,0 +1,42 @@
+// The steps of README.md for Node.js.
+
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { appendFileSync, existsSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const directory = process.env.SCENARIO_DIR;
+
+export class Transient extends Error {}
+export class Permanent extends Error {}
+
+export function report(word, name, detail = '-') {
+  appendFileSync(`${directory}/events.log`, `${word} ${name} ${process.pid} ${detail}\n`);
+}
+
+const STEPS = {
+  ok: () => {},
+  sleep: (seconds) => sleep(1000 * seconds),
+  async hold(_, name) {
+    while (!existsSync(`${directory}/${name}`)) await sleep(50);
+  },
+  release: (name) => writeFileSync(`${directory}/${name}`, ''),
+  hang: () => sleep(2 ** 30),
+  block: (seconds) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * seconds),
+  fail: () => Promise.reject(new Transient('this may pass')),
+  reject: () => Promise.reject(new Permanent('this will not pass')),
+  crash: () => process.kill(process.pid, 'SIGKILL'),
+  async spawn(seconds, name) {
+    const child = spawn('sleep', [seconds]);
+    report('spawned', name, child.pid);
+    const [status, signal] = await once(child, 'exit');
+    if (status !== 0) throw new Error(`the subprocess has ended with ${status ?? signal}`);
+  },
+  orphan: () => spawnSync('sh', ['-c', 'true & exec true']),
+  listen: (port) => once(createServer().listen(Number(port), '127.0.0.1'), 'listening'),
+};
+
+export async function perform(name, steps) {
+  for (const [step, value] of steps.split(',').map((text) => text.split(':'))) await STEPS[step](value, name);
+}

@@ -1,0 +1,92 @@
+"""Scenarios for the options and arguments of tasks."""
+
+from processes import wait_until
+from stage import fields, scenario
+
+
+@scenario(short=True)
+def policy_beats_default_attempts(stage):
+    """A task without options gets the attempts of its queue's policy. A task that states its own keeps them."""
+    stage.start({"plain": {}, "stated": {"max_attempts": 2}})
+    for queue in ("plain", "stated"):
+        stage.nodes[0].ask("QCONF", "SET", queue, "max-deliveries", 7, "backoff", "10ms..10ms")
+    stage.worker()
+    plain, stated = stage.enqueue("plain", "fail"), stage.enqueue("stated", "fail")
+    stage.check_end(plain, "failed", starts=7)
+    stage.check_end(stated, "failed", starts=2)
+
+
+@scenario()
+def policy_beats_default_backoff(stage):
+    """A task without a backoff waits as long as its queue's policy says. A task that states its own does not."""
+    stage.start({"plain": {"max_attempts": 3}, "stated": {"max_attempts": 3, "backoff": 0.1}})
+    for queue in ("plain", "stated"):
+        stage.nodes[0].ask("QCONF", "SET", queue, "backoff", "1h..1h")
+    stage.worker()
+    plain, stated = stage.begin("plain", "fail"), stage.enqueue("stated", "fail")
+    stage.check_end(stated, "failed", starts=3)
+
+    def check_still_waits():
+        assert len(stage.events("started", plain)) == 1, "the job was retried before the policy's delay"
+
+    stage.observe(2, check_still_waits)
+
+
+@scenario()
+def concurrency(stage):
+    """Videos take only their share of the slots, so a mail overtakes them. None of them uses up an attempt."""
+    stage.start({"video": {"concurrency": 2, "max_attempts": 1}, "mail": {}}, slots=3)
+    videos = [stage.enqueue("video", "hold") for _ in range(6)]
+    stage.worker()
+    wait_until(lambda: len(stage.events("started")) >= 2, "two videos run")
+    stage.finish_once(stage.enqueue("mail"))
+    assert stage.nodes[0].ask("QLEN", "video") == 4, "the other videos are not left for other workers"
+    stage.finish_once(*videos)
+    running = 0
+    for event in stage.events():
+        running += {"started": 1, "done": -1}.get(event.word, 0) if event.name.startswith("video") else 0
+        assert running <= 2, "three videos ran at once"
+
+
+@scenario()
+def retry_by_error_type(stage):
+    """An error that `retry_on` lacks or `give_up_on` names ends a job at once. Other errors are retried."""
+    thrice = {"max_attempts": 3, "backoff": 0.1}
+    stage.start({"listing": {**thrice, "retry_on": "Transient"}, "excluding": {**thrice, "give_up_on": "Permanent"}})
+    stage.worker()
+    for task in ("listing", "excluding"):
+        permanent, transient = stage.enqueue(task, "reject"), stage.enqueue(task, "fail")
+        stage.check_end(permanent, "failed", starts=1)
+        stage.check_end(transient, "failed", starts=3)
+
+
+@scenario()
+def queue_prefix(stage):
+    """Two applications with the same tasks and different prefixes do not run each other's jobs."""
+    stage.start({"mail": {}})
+    stage.worker(queue_prefix="staging.")
+    stage.new_producer(queue_prefix="production.")
+    foreign = stage.enqueue("mail")
+    stage.new_producer(queue_prefix="staging.")
+    stage.finish_once(stage.enqueue("mail"))
+    assert fields(stage.nodes[0].ask("SHOW", foreign.id))["queue"] == b"production.mail"
+    assert not stage.events("started", foreign)
+    stage.worker(queue_prefix="production.")
+    stage.wait("done", foreign)
+
+
+@scenario()
+def unknown_field(stage):
+    """An old worker leaves a job with a new field to a newer worker, and keeps running the jobs that it understands."""
+    stage.start({"mail": {"max_attempts": 1}})
+    old = stage.worker()
+    stage.new_producer(has_new_field=True)
+    newer = stage.enqueue("mail")
+    wait_until(lambda: stage.state(newer) != "waiting", "the old worker has seen the job")
+    stage.new_producer()
+    stage.finish_once(stage.enqueue("mail"))
+    stage.stop(old)
+    assert not stage.events("started", newer), "the old worker has run the job without its new field"
+    stage.worker(has_new_field=True)
+    stage.finish_once(newer)
+    assert stage.wait("done", newer).detail == "new"
