@@ -104,3 +104,6 @@ module.exports = {
   TimedOut,
   CommitUnconfirmed,
 };
+
+// A minifier renames the classes, and their names are stored in the errors of jobs.
+for (const [name, type] of Object.entries(module.exports)) Object.defineProperty(type, 'name', { value: name });

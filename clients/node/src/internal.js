@@ -19,9 +19,6 @@ const SUPERVISOR = Symbol('supervisor');
 /** A method of `Worker` that returns a function to run a job without a server. */
 const RUN_HERE = Symbol('runHere');
 
-/** Set while `disque-worker` loads the application, which must not run a worker itself. */
-const SUPERVISED = { isLoading: false };
-
 /**
  * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
  * @property {(queue: string, bodies: string[], options: Record<string, any>) => Promise<string[]>} add
@@ -32,4 +29,4 @@ const SUPERVISED = { isLoading: false };
 /** @type {{ current?: TaskRecorder }} */
 const CAPTURE = {};
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, SUPERVISED, CAPTURE };
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, CAPTURE };

@@ -37,6 +37,8 @@ class JobTable {
 }
 
 class LeaseKeeper {
+  /** @type {string | undefined} The thread's program, if the supervisor provides it. */
+  threadFile;
   #connection;
   #cluster;
   #table = new JobTable();
@@ -110,7 +112,7 @@ class LeaseKeeper {
       const workerData = { connection: this.#connection, known: knownNodes(this.#cluster), memory: this.#table.memory };
       // The application's loaders and instrumentation are not for this thread.
       const options = { workerData, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
-      const thread = new Thread(`${__dirname}/lease-keeper-thread.js`, options).on('error', warn);
+      const thread = new Thread(this.threadFile ?? `${__dirname}/lease-keeper-thread.js`, options).on('error', warn);
       thread.unref();
       const timer = setInterval(() => Atomics.add(this.#table.beats, 0, 1), BEAT).unref();
       return () => {

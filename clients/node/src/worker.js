@@ -13,12 +13,14 @@ const { DisqueError, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISED, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { connectionName } = require('./leased-jobs.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
 const { portableConnection } = require('./portable.js');
+const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
+const { serve } = require('./processes/serve.js');
 const { isOutage } = require('./replies.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { screen } = require('./tasks/limits.js');
@@ -129,6 +131,10 @@ class Worker extends EventEmitter {
     return this;
   }
 
+  get [SERVE]() {
+    return { protocol: PROTOCOL, serve: (settings) => serve(this, settings) };
+  }
+
   [RUN_HERE](queue) {
     const task = this.#tasks.get(queue);
     return task && ((job) => this.#call(() => task.handleInTest(job), job));
@@ -143,7 +149,7 @@ class Worker extends EventEmitter {
 
   async run(options) {
     const { signal, only, exclude, [SUPERVISOR]: supervisor } = checked(options, ['signal', 'only', 'exclude']);
-    if (SUPERVISED.isLoading) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
+    if (globalThis[IS_LOADING]) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
     this.#isChosen = chooseQueues([...this.#handlers.keys()], only, exclude);
     const stop = () => this.stop();
@@ -162,6 +168,7 @@ class Worker extends EventEmitter {
     let onEnd;
     this.#ended = new Promise((resolve) => (onEnd = resolve));
     this.#supervisor = this.#context.supervisor = supervisor;
+    this.#context.keeper.threadFile = supervisor?.threadFile;
     try {
       for (const hook of this.#startHooks) await this.#callers.run(hook);
       supervisor?.send({ type: 'ready', connection: this.#connection, grace: this.grace });

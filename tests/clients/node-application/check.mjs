@@ -1,7 +1,8 @@
 // The installed package, as applications load it.
 
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { copyFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
@@ -12,6 +13,7 @@ import { promisify } from 'node:util';
 
 import * as library from 'disque-client';
 import { startServer } from 'disque-client/testing';
+import { build } from 'esbuild';
 
 import roundTrip from './round-trip.js';
 
@@ -44,6 +46,31 @@ describe('the installed package', { concurrency: true }, () => {
     const env = { ...process.env, npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
     assert.match((await promisify(execFile)('sh', ['-c', script], { cwd: project, env })).stdout, /Usage: disque-worker/);
   });
+
+  for (const [format, file] of [['cjs', 'bundle.cjs'], ['esm', 'bundle.mjs']]) {
+    test(`disque-worker runs a minified ${format} bundle`, async (t) => {
+      const [server, directory] = [await startServer(), mkdtempSync(join(tmpdir(), 'disque-bundle-'))];
+      const contents = `
+        import { Worker } from 'disque-client';
+        export const worker = new Worker('${server.address}');
+        worker.task('blocks', () => { for (;;); }, { timeLimit: 50 });
+        worker.task('hangs', () => new Promise(() => {}), { timeLimit: 50 });`;
+      const banner = { js: format === 'esm' ? "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);" : '' };
+      const [stdin, outfile] = [{ contents, resolveDir: fileURLToPath(cwd) }, join(directory, file)];
+      await build({ stdin, outfile, format, banner, bundle: true, minify: true, platform: 'node' });
+      const command = spawn(process.execPath, ['node_modules/.bin/disque-worker', outfile], { cwd, stdio: 'ignore' });
+      const disque = new library.Disque(server.address);
+      t.after(async () => {
+        if (command.kill()) await once(command, 'exit');
+        disque.close();
+        await server.stop();
+        rmSync(directory, { recursive: true });
+      });
+      for (const [queue, error] of [['hangs', /dead: JobAborted/], ['blocks', /blocked beyond the time limit/]]) {
+        await assert.rejects((await disque.task(queue).enqueue(null, { maxAttempts: 1 })).result({ timeout: 60_000 }), error);
+      }
+    });
+  }
 
   test('works in Jest', () => node('node_modules/jest/bin/jest.js', '--no-cache', '--runInBand'));
 

@@ -11,6 +11,7 @@ const { CLUSTER, STATE } = require('../internal.js');
 const { knownNodes } = require('../portable.js');
 const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
 const { atMost } = require('../timing.js');
+const { sendReport } = require('./protocol.js');
 
 /** While all isolators are busy, the pause of a suspect grows by the first time with each delivery, up to the second. */
 const ISOLATION_PAUSES = [200, 5000];
@@ -51,8 +52,9 @@ class SupervisorLink {
   #suspects = [];
   #onSuspect = () => {};
 
-  /** @param {{ maxTasks?: number, maxMemory?: number, appliesSchedules: boolean, isIsolator: boolean }} settings */
-  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules, isIsolator }) {
+  /** @param {import('./worker-process.js').ProcessSettings} settings */
+  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules, isIsolator, threadFile }) {
+    this.threadFile = threadFile;
     this.quota = this.#maxTasks = maxTasks;
     this.#maxMemory = maxMemory;
     this.appliesSchedules = appliesSchedules;
@@ -102,15 +104,7 @@ class SupervisorLink {
     });
   }
 
-  /**
-   * Resolves when the report has left the process, or the supervisor has gone.
-   *
-   * @param {Report} report
-   * @returns {Promise<unknown>}
-   */
-  send(report) {
-    return new Promise((resolve) => process.send?.({ disque: report }, resolve));
-  }
+  send = sendReport;
 
   /** @param {import('../cluster.js').Cluster} cluster */
   shareNodes(cluster) {

@@ -11,6 +11,8 @@ const { WorkerProcess, log } = require('./worker-process.js');
 const RESTART_PAUSE = 1000;
 /** How long processes may take to end after a second Ctrl-C. */
 const HURRY = 3000;
+/** A bundle lacks the file of the lease keeper's thread. */
+const THREAD_FILE = require.resolve('../lease-keeper-thread.js');
 
 class Supervisor {
   #settings;
@@ -88,7 +90,7 @@ class Supervisor {
   /** @param {'fetcher' | 'isolator'} role */
   #spawn(role) {
     const isIsolator = role === 'isolator';
-    const settings = { ...this.#settings, appliesSchedules: !this.#hasScheduled && !isIsolator, isIsolator, known: this.#known };
+    const settings = { ...this.#settings, appliesSchedules: !this.#hasScheduled && !isIsolator, isIsolator, threadFile: THREAD_FILE, known: this.#known };
     /** @type {WorkerProcess} */
     const child = new WorkerProcess(settings, (report) => this.#onReport(child, report));
     this.#processes.add(child);

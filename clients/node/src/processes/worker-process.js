@@ -15,7 +15,7 @@ const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
 const { atMost, startTimer } = require('../timing.js');
 
 /**
- * @typedef {import('./cli.js').Settings & { appliesSchedules: boolean, isIsolator: boolean, known: import('../portable.js').KnownNode[] }} ProcessSettings
+ * @typedef {import('./cli.js').Settings & { appliesSchedules: boolean, isIsolator: boolean, threadFile: string, known: import('../portable.js').KnownNode[] }} ProcessSettings
  * @typedef {import('./link.js').Report} Report
  * @typedef {import('./link.js').HeldJob & { isAlone?: boolean, isStuck?: boolean, isLikelyCause?: boolean, timer?: NodeJS.Timeout }} HeldJob
  */
