@@ -38,7 +38,7 @@ class Job {
     const told = new Map();
     for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
     this.#disque = disque;
-    this.#state = { node, isGrouped: false, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
+    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
     this.id = String(id);
     this.queue = String(queue);
     this.body = body;

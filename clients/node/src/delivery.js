@@ -22,6 +22,7 @@ const { textOrBytes } = require('./words.js');
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
  * @property {boolean} isGrouped
+ * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
  * @property {AbortController} [controller]
  * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself, or another process will.
  * @property {() => void} [onRelease]
@@ -364,7 +365,8 @@ class Delivery {
     const wasAborted = signal?.aborted && isAbort(thrown);
     const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
     if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit')) this.report(error);
-    const dead = error instanceof GiveUp || this.#isLastAttempt;
+    const isHopeless = this.#state.isHopeless && !(error instanceof TryAgain || error instanceof JobAborted);
+    const dead = error instanceof GiveUp || this.#isLastAttempt || isHopeless;
     // After a lost lease, NACK would queue a job that another worker is running.
     if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !dead)) return;
     const { disque } = this.#context;

@@ -377,6 +377,18 @@ export interface HandlerOptions {
   timeLimit?: number | ((job: Job) => number | undefined);
 }
 
+export type ErrorClass = abstract new (...args: any[]) => unknown;
+
+/** How a worker runs the jobs of one task. `retryOn` and `giveUpOn` do not apply to `TryAgain`, a time limit, a shutdown or a crash. */
+export interface RunOptions {
+  /** How many of its jobs run at a time in each process. The others stay in the queue. */
+  concurrency?: number;
+  /** Only errors of these classes are retried. Any other dead-letters the job at once. */
+  retryOn?: ErrorClass | readonly ErrorClass[];
+  /** Errors of these classes dead-letter the job at once, also if `retryOn` includes them. */
+  giveUpOn?: ErrorClass | readonly ErrorClass[];
+}
+
 export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   /** The longest time between lease renewals, which also detect a cancellation; 5 seconds by default. */
   renewInterval?: number;
@@ -386,6 +398,8 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   grace?: number;
   /** How long a job whose data the schema rejects waits for a newer worker before it is dead-lettered; an hour by default. */
   deployWindow?: number;
+  /** Goes before the queue of each task, such as `shop:`. The queues of `handle` stay as they are written. */
+  queuePrefix?: string;
 }
 
 /**
@@ -403,13 +417,13 @@ export class Worker extends EventEmitter {
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
-    options: TaskOptions & HandlerOptions & { schema: Schema<Input, Data> },
+    options: TaskOptions & HandlerOptions & RunOptions & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
-    options?: TaskOptions & HandlerOptions,
+    options?: TaskOptions & HandlerOptions & RunOptions,
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;

@@ -6,6 +6,7 @@ const { EventEmitter, setMaxListeners } = require('node:events');
 
 const { deliveryNumber } = require('./attempts.js');
 const { Callers } = require('./callers.js');
+const { Capacity } = require('./capacity.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { CLEANUP, Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
@@ -41,15 +42,17 @@ const SPIN_WINDOW = 500;
 const LONGEST_SUSPECT_WAIT = 300_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
-const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', ...CLIENT_OPTIONS];
+const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', 'queuePrefix', ...CLIENT_OPTIONS];
 
 class Worker extends EventEmitter {
   #handlers = new Map();
   /** The `TaskRunner` for each queue of a task. */
   #tasks = new Map();
   #fetcher = new Fetcher();
-  /** The fetch that is under way, or was the last. */
-  #fetching;
+  #capacity = new Capacity();
+  /** The promises of the fetches that are under way. */
+  #fetches = new Set();
+  #fetchFailures = 0;
   #isolation = new Isolation();
   #periodic = new PeriodicTasks();
   #around = [];
@@ -60,11 +63,13 @@ class Worker extends EventEmitter {
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
   #deliveriesById = new Map();
-  #onFreeSlot = () => {};
+  /** Makes the fetch loop check whether it can ask for more jobs. */
+  #wake = () => {};
   #recent = { since: -Infinity, ids: new Set() };
   #stopping = new AbortController();
   #closing = new AbortController();
   #timeLimit;
+  #queuePrefix;
   #context;
   #connection;
   /** The `SupervisorLink`, in a process of `disque-worker`. */
@@ -84,6 +89,8 @@ class Worker extends EventEmitter {
     this.#connection = portableConnection(nodes, options);
     this.disque[CLUSTER].setName(connectionName(process.pid));
     this.#timeLimit = checkTimeLimit(timeLimit);
+    this.#queuePrefix = given(all).queuePrefix ?? '';
+    if (typeof this.#queuePrefix !== 'string') throw new TypeError(`queuePrefix must be text, not ${typeof this.#queuePrefix}`);
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
     if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
@@ -102,10 +109,16 @@ class Worker extends EventEmitter {
     return this;
   }
 
-  task(queue, run, options) {
+  task(name, run, options) {
+    const queue = this.#queuePrefix ? this.#queuePrefix + queueName(name) : name;
     const task = new Task(this.disque, queue, options, 'worker');
-    const runner = new TaskRunner(run, task[DECLARATION], this.#context);
-    this.handle(queue, (job) => runner.handle(job), { timeLimit: given(options).timeLimit });
+    const { timeLimit, concurrency, retryOn, giveUpOn } = given(options);
+    if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency > 0)) {
+      throw new TypeError(`the concurrency of a task must be a positive whole number, not ${concurrency}`);
+    }
+    const runner = new TaskRunner(run, { ...task[DECLARATION], retryOn, giveUpOn }, this.#context);
+    this.handle(queue, (job) => runner.handle(job), { timeLimit });
+    if (concurrency !== undefined) this.#capacity.limit(queue, concurrency);
     this.#tasks.set(queue, runner);
     return task;
   }
@@ -142,7 +155,7 @@ class Worker extends EventEmitter {
 
   stop() {
     this.#stopping.abort();
-    this.#onFreeSlot();
+    this.#wake();
     // A handler or hook that waited for the end would wait for itself.
     return this.#callers.isAwaited() ? Promise.resolve() : this.#ended;
   }
@@ -151,7 +164,7 @@ class Worker extends EventEmitter {
     const { signal, only, exclude, [SUPERVISOR]: supervisor } = checked(options, ['signal', 'only', 'exclude']);
     if (globalThis[IS_LOADING]) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
-    this.#isChosen = chooseQueues([...this.#handlers.keys()], only, exclude);
+    this.#isChosen = chooseQueues([...this.#handlers.keys()], this.#withPrefix(only), this.#withPrefix(exclude));
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
@@ -186,6 +199,12 @@ class Worker extends EventEmitter {
       onEnd();
     }
     if (this.#failure) throw this.#failure;
+  }
+
+  /** A task may be named without the prefix of its queue. */
+  #withPrefix(names) {
+    const isBare = (name) => !this.#handlers.has(name) && this.#tasks.has(this.#queuePrefix + name);
+    return names === undefined ? undefined : [names].flat().map((name) => (isBare(name) ? this.#queuePrefix + name : name));
   }
 
   async #serve(hurry) {
@@ -241,31 +260,44 @@ class Worker extends EventEmitter {
   async #loop(signal) {
     setMaxListeners(Infinity, signal);
     const stopping = this.#stopping.signal;
-    let failures = 0;
     while (!stopping.aborted) {
       const quota = this.#supervisor?.quota ?? Infinity;
-      if (quota === 0 && this.#slots.size === 0) return this.stop();
+      if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       const free = Math.min(BATCH, quota, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
-      if (free <= 0) {
-        await new Promise((resolve) => (this.#onFreeSlot = resolve));
+      const reservation = this.#capacity.reserve(this.#served(), free);
+      if (!reservation) {
+        await new Promise((resolve) => (this.#wake = resolve));
         continue;
       }
-      try {
-        this.#fetching = this.#fetcher.next(this.#queues(), free, (queues, count, mode) => this.#fetch(queues, count, mode, signal));
-        await this.#fetching.finally(() => this.#isolation.screened());
-        failures = 0;
-      } catch (error) {
-        if (signal.aborted) return;
-        // Waiting does not mend this.
-        if (isAuthenticationError(error)) return this.#fail(error);
-        this.#tell(error);
-        await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** failures++), stopping);
-      }
+      const fetching = this.#fetchReserved(reservation, signal, stopping).then(() => {
+        this.#capacity.release(reservation);
+        this.#fetches.delete(fetching);
+        this.#wake();
+      });
+      this.#fetches.add(fetching);
+    }
+    await Promise.all(this.#fetches);
+  }
+
+  /** Never rejects. After an error it pauses, and keeps the reservation meanwhile. */
+  async #fetchReserved({ queues, count }, signal, stopping) {
+    try {
+      await this.#fetcher.next(this.#queues([...queues]), count, (...request) => this.#fetch(...request, signal)).finally(() => this.#isolation.screened());
+      this.#fetchFailures = 0;
+    } catch (error) {
+      if (signal.aborted) return;
+      // Waiting does not mend this.
+      if (isAuthenticationError(error)) return this.#fail(error);
+      this.#tell(error);
+      await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** this.#fetchFailures++), stopping);
     }
   }
 
-  #queues() {
-    const queues = [...this.#handlers.keys()].filter(this.#isChosen);
+  #served() {
+    return [...this.#handlers.keys()].filter(this.#isChosen);
+  }
+
+  #queues(queues = this.#served()) {
     return { handlers: queues.filter((queue) => !this.#tasks.has(queue)), tasks: queues.filter((queue) => this.#tasks.has(queue)) };
   }
 
@@ -288,6 +320,7 @@ class Worker extends EventEmitter {
     if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
     const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
     this.#deliveriesById.set(job.id, delivery);
+    this.#capacity.countRunning(job.queue, 1);
     this.#slots.set(delivery, this.#work(job, delivery));
   }
 
@@ -298,8 +331,9 @@ class Worker extends EventEmitter {
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
     this.#slots.delete(delivery);
+    this.#capacity.countRunning(job.queue, -1);
     this.#isolation.release(job);
-    this.#onFreeSlot();
+    this.#wake();
   }
 
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
@@ -329,7 +363,7 @@ class Worker extends EventEmitter {
 
   /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
-    await this.#fetching.catch(() => {});
+    await Promise.all(this.#fetches);
     const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
     await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
     return this.#slots.size === 1;
@@ -360,8 +394,7 @@ class Worker extends EventEmitter {
 }
 
 /** Returns a function that tells whether a queue is served. */
-function chooseQueues(known, only, exclude) {
-  const [included, excluded] = [only, exclude].map((names) => (names === undefined ? undefined : [names].flat()));
+function chooseQueues(known, included, excluded) {
   const unknown = [...(included ?? []), ...(excluded ?? [])].find((queue) => !known.includes(queue));
   if (unknown !== undefined) throw new TypeError(`there is no task or handler for '${unknown}'; the queues are ${known.join(', ')}`);
   const isChosen = (queue) => (included?.includes(queue) ?? true) && !excluded?.includes(queue);

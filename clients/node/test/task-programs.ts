@@ -38,6 +38,10 @@ export const time: number = await (await remind.enqueue({ at: new Date() })).res
 await remind.enqueue({ at: 'today' });
 await new Disque().task('remind', { schema }).enqueue({ at: new Date() });
 
+worker.task('limited', () => {}, { concurrency: 2, retryOn: [RangeError, TypeError], giveUpOn: SyntaxError });
+// @ts-expect-error Only the task has that option.
+await remind.enqueue({ at: new Date() }, { concurrency: 2 });
+
 const report = worker.task('report', (_: void, job) => job.batch.length);
 await report.enqueue(undefined, { after: await remind.enqueueMany([{ at: new Date() }]) });
 export const progress: string | null = (await remind.handle('id').status()).progress;

@@ -35,18 +35,22 @@ class TaskRunner {
   #run;
   #schema;
   #context;
+  #retryOn;
+  #giveUpOn;
 
   /**
    * @param {(data: any, job: Job) => unknown} run
-   * @param {import('./task.js').Declaration} declaration
+   * @param {import('./task.js').Declaration & { retryOn?: unknown, giveUpOn?: unknown }} declaration
    * @param {Context} context
    */
-  constructor(run, { options, schema }, context) {
+  constructor(run, { options, schema, retryOn, giveUpOn }, context) {
     if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
     this.options = options;
     this.#run = run;
     this.#schema = schema;
     this.#context = context;
+    this.#retryOn = errorClasses('retryOn', retryOn);
+    this.#giveUpOn = errorClasses('giveUpOn', giveUpOn);
   }
 
   /**
@@ -89,6 +93,7 @@ class TaskRunner {
       const run = this.#run;
       returned = refuseGenerator(await run(data, job));
     } catch (error) {
+      job[STATE].isHopeless = this.#isHopeless(error);
       // A job with retry 0 never runs again. Its failure ends it.
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
       throw new GiveUp(headline(error), { cause: error });
@@ -104,6 +109,12 @@ class TaskRunner {
     const prepare = /** @type {any} */ (returned)[PREPARE];
     const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job.queue) } : {};
     return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
+  }
+
+  /** Whether the task's options rule out a retry after its function has thrown this. @param {unknown} error */
+  #isHopeless(error) {
+    const matches = (/** @type {Function} */ type) => error instanceof type;
+    return Boolean(this.#giveUpOn?.some(matches)) || this.#retryOn?.some(matches) === false;
   }
 
   /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */
@@ -161,6 +172,18 @@ class TaskRunner {
     const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
     return new Snooze(reason, { delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE });
   }
+}
+
+/**
+ * @param {string} name
+ * @param {unknown} option
+ * @returns {Function[] | undefined}
+ */
+function errorClasses(name, option) {
+  if (option === undefined) return undefined;
+  const types = /** @type {any[]} */ ([option].flat());
+  if (!types.every((type) => typeof type === 'function' && type.prototype)) throw new TypeError(`${name} must be an error class or a list of them`);
+  return types;
 }
 
 /** Whether a job has the options that a task gives it. One that cannot be shown is assumed to. @param {import('./handle.js').Shown | null} shown */

@@ -25,6 +25,9 @@ const { applySchema, checkSchema } = require('./schema.js');
  * @typedef {{ jsons: string[], changes: Change[][], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
  */
 
+/** The options that only a worker's task has, since they say how its jobs run. */
+const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn'];
+
 /** @type {WeakMap<Disque, GroupQueues>} */
 const groupsByClient = new WeakMap();
 
@@ -44,7 +47,7 @@ class Task {
   constructor(disque, queue, options, origin = 'producer') {
     this.#disque = disque;
     this.queue = queueName(queue);
-    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', 'timeLimit'] : ['schema']);
+    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', ...RUN_OPTIONS] : ['schema']);
     this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
     this.#origin = origin;

@@ -1,0 +1,60 @@
+// Decides how many jobs of which queues a worker may ask for, so that it leases no job that cannot start.
+//
+// An open GETJOB reserves its count in the worker, and in each queue that it names. A queue without a free place is left out.
+// When a place frees up there, another GETJOB is opened beside the first, which cannot be changed or safely aborted.
+
+'use strict';
+
+/** @typedef {{ queues: Set<string>, count: number }} Reservation */
+
+class Capacity {
+  /** @type {Map<string, { limit: number, running: number }>} For the queues of tasks with a `concurrency`. */
+  #places = new Map();
+  /** @type {Set<Reservation>} */
+  #reservations = new Set();
+
+  /**
+   * @param {string} queue
+   * @param {number} limit
+   */
+  limit(queue, limit) {
+    this.#places.set(queue, { limit, running: 0 });
+  }
+
+  /**
+   * @param {string} queue
+   * @param {1 | -1} change
+   */
+  countRunning(queue, change) {
+    const places = this.#places.get(queue);
+    if (places) places.running += change;
+  }
+
+  /**
+   * Returns a reservation for a fetch, or nothing if the open ones name all queues that have a free place.
+   *
+   * @param {string[]} served
+   * @param {number} free How many more jobs the worker can start, including those that are reserved.
+   */
+  reserve(served, free) {
+    const open = [...this.#reservations];
+    const reserved = (/** @type {Reservation[]} */ some) => some.reduce((sum, { count }) => sum + count, 0);
+    const reservation = { queues: new Set(served), count: free - reserved(open) };
+    for (const [queue, { limit, running }] of this.#places) {
+      const places = limit - running - reserved(open.filter(({ queues }) => queues.has(queue)));
+      if (places <= 0) reservation.queues.delete(queue);
+      else if (reservation.queues.has(queue)) reservation.count = Math.min(reservation.count, places);
+    }
+    const isNeeded = served.some((queue) => reservation.queues.has(queue) && !open.some(({ queues }) => queues.has(queue)));
+    if (reservation.count <= 0 || !isNeeded) return undefined;
+    this.#reservations.add(reservation);
+    return reservation;
+  }
+
+  /** @param {Reservation} reservation */
+  release(reservation) {
+    this.#reservations.delete(reservation);
+  }
+}
+
+module.exports = { Capacity };
