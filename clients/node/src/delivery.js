@@ -11,14 +11,18 @@ const { dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
 const { warnOnce } = require('./options.js');
 const { isOutage, isUnknownForm } = require('./replies.js');
+const { afterFailure, logDeadLetter } = require('./tasks/limits.js');
 const { Then } = require('./then.js');
+const { TimeLimit } = require('./time-limit.js');
 const { sleep, startTimer } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
 
 /**
  * @typedef {import('./client.js').Job} Job
- * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown, isStuck?: boolean }} Outcome
- * @typedef {{ handler: () => Promise<unknown>, timeLimit?: number, isAlone?: boolean }} Attempt
+ * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
+ * @typedef {(handler: () => unknown) => unknown} Guard Surrounds the handler, inside the hooks.
+ * @typedef {{ handler: (guard?: Guard) => Promise<unknown>, timeLimit?: number, isAlone?: boolean }} Attempt
+ * @typedef {'succeeded' | 'failed' | 'dead_lettered' | 'returned'} Ending `returned` is a job that was given back without a failure.
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
  * @property {boolean} isGrouped
@@ -30,14 +34,13 @@ const { textOrBytes } = require('./words.js');
  * @typedef {object} Context
  * @property {import('./client.js').Disque} disque
  * @property {(error: unknown, job: Job) => void} report
+ * @property {(error: Error, job: Job) => void} showToHooks Enters the hooks again, around a handler that throws the error.
  * @property {AbortSignal} closing Ends the attempts to acknowledge or give back.
  * @property {number} renewInterval
  * @property {import('./lease-keeper.js').LeaseKeeper} keeper
  * @property {import('./processes/link.js').SupervisorLink} [supervisor]
  */
 
-/** How long a handler has to react to its signal. */
-const CLEANUP = 1000;
 /** The limit of ACKJOB RESULT. */
 const MAX_RESULT_BYTES = 64 * 1024;
 /** The wait before an acknowledgement is sent again. */
@@ -88,9 +91,14 @@ class Delivery {
   #context;
   #lease;
   #task;
-  /** @type {NodeJS.Timeout | undefined} For the time limit, or the warning that there is none. */
+  /** @type {NodeJS.Timeout | undefined} For the warning that there is no time limit. */
   #timer;
-  #hasReportedBegin = false;
+  /** @type {Ending | undefined} */
+  #ending;
+  /** Whether its code has not stopped at the time limit, under a supervisor. */
+  #isHung = false;
+  /** @type {(hasSucceeded: boolean) => void} */
+  #freeSlot = () => {};
   /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
   #isLastAttempt;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
@@ -116,7 +124,7 @@ class Delivery {
     this.#job = job;
     this.#state = job[STATE];
     this.#context = context;
-    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval, task && context.keeper);
+    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval, task || context.supervisor ? context.keeper : undefined);
     this.#state.onRelease = () => this.#lease.stop();
     this.#state.onProgress = (text) => this.#lease.report(text);
   }
@@ -133,9 +141,17 @@ class Delivery {
    * Runs the handler, then acknowledges the job or gives it back. Never rejects.
    *
    * @param {() => Promise<Attempt>} prepare May take long, or throw as a handler does.
-   * @returns {Promise<boolean>} Whether the handler succeeded.
+   * @returns {Promise<boolean>} Whether the handler succeeded. It resolves early for a hung job, which needs no slot.
    */
-  async run(prepare) {
+  run(prepare) {
+    return new Promise((resolve) => {
+      this.#freeSlot = resolve;
+      this.#deliver(prepare).then(resolve);
+    });
+  }
+
+  /** @param {() => Promise<Attempt>} prepare */
+  async #deliver(prepare) {
     /** @type {Outcome} */
     const outcome = await new Promise((finish) => {
       this.#finish = finish;
@@ -146,45 +162,49 @@ class Delivery {
     });
     clearTimeout(this.#timer);
     this.#outcome = outcome;
-    const { supervisor } = this.#context;
-    if (outcome.failed && outcome.isStuck) {
-      // The lease is kept until the process has ended, so that the next attempt cannot run beside this one.
-      this.report(outcome.error);
-      supervisor?.stuck(this);
-      return false;
-    }
-    if (this.#hasReportedBegin) supervisor?.send({ type: 'end', id: this.id });
+    const { supervisor, keeper } = this.#context;
     this.#lease.stop();
+    keeper.drop(this);
     try {
       await (outcome.failed ? this.#giveBack(outcome.error) : this.#succeed(outcome.result));
     } catch (error) {
       this.report(error);
     }
-    supervisor?.release(this);
+    supervisor?.release(this, this.#ending);
     return !outcome.failed;
   }
 
   /** @param {() => Promise<Attempt>} prepare */
   async #attempt(prepare) {
-    const { handler, timeLimit, isAlone = false } = await prepare();
-    const { supervisor } = this.#context;
-    this.#hasReportedBegin = supervisor !== undefined && (timeLimit !== undefined || isAlone);
-    if (this.#hasReportedBegin) await supervisor?.send({ type: 'begin', id: this.id, timeLimit, isAlone });
+    const { handler, timeLimit, isAlone } = await prepare();
+    const { supervisor, keeper } = this.#context;
+    if (isAlone) await supervisor?.send({ type: 'alone', id: this.id });
     // A job that was cancelled, lost or given back in the meantime must not begin.
     this.#state.controller?.signal.throwIfAborted();
     if (timeLimit === undefined) {
       if (this.#task) this.#timer = startTimer(() => this.#warnOfLongRun(), LONG_RUN).unref();
-      return handler();
+      return keeper.run(this, timeLimit, handler);
     }
-    this.#context.keeper.limit(this, timeLimit);
-    let isOverdue = false;
-    this.#timer = startTimer(() => {
-      isOverdue = true;
-      this.#endAtTimeLimit();
-    }, timeLimit);
-    return handler().finally(() => {
-      if (isOverdue) throw new JobAborted('time-limit');
+    const limit = new TimeLimit(timeLimit, {
+      extraTime: () => keeper.extraTime(this),
+      // Only the end of its process stops a handler that ignores the signal, and that needs a supervisor.
+      onOverdue: () => (supervisor ? this.abort('time-limit') : this.abandon('time-limit')),
+      onHung: () => this.#onHung(),
+      ownsSubprocesses: supervisor !== undefined,
     });
+    return keeper.run(this, timeLimit, () => handler((inner) => limit.guard(inner))).finally(() => limit.end());
+  }
+
+  /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */
+  #onHung() {
+    const { supervisor, showToHooks } = this.#context;
+    const error = new JobAborted('time-limit');
+    showToHooks(error, this.#job);
+    if (!supervisor || this.#outcome) return;
+    this.#isHung = true;
+    this.report(error);
+    supervisor.send({ type: 'hung', id: this.id });
+    this.#freeSlot(false);
   }
 
   /** Tasks that hang would otherwise use up the worker without a word. */
@@ -192,13 +212,6 @@ class Delivery {
     const { id, queue } = this.#job;
     const text = `job ${id} of ${queue} has run for ${LONG_RUN / 1000} s. If it hangs, it keeps its slot for good: give the task a timeLimit`;
     warnOnce('DISQUE_NO_TIME_LIMIT', text, `time limit ${queue}`);
-  }
-
-  /** Only the end of its process stops a handler that ignores the signal, and that needs a supervisor. */
-  #endAtTimeLimit() {
-    if (!this.#context.supervisor) return this.abandon('time-limit');
-    this.#timer = startTimer(() => this.#finish({ failed: true, error: new JobAborted('time-limit'), isStuck: true }), CLEANUP);
-    this.abort('time-limit');
   }
 
   /**
@@ -329,8 +342,9 @@ class Delivery {
   }
 
   /** @param {(token: number) => Promise<any>} send An acknowledgement. */
-  #settle(send) {
-    return this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped), isOutage);
+  async #settle(send) {
+    await this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped), isOutage);
+    this.#ending = 'succeeded';
   }
 
   /**
@@ -342,7 +356,7 @@ class Delivery {
   async #persist(send, isRepeatable) {
     for (let attempt = 1; ; attempt++) {
       try {
-        return void (await send());
+        return await send();
       } catch (error) {
         if (!isRepeatable(error) || this.#context.closing.aborted) throw error;
         if (attempt === 1) this.report(error);
@@ -364,7 +378,7 @@ class Delivery {
     const signal = this.#state.controller?.signal;
     const wasAborted = signal?.aborted && isAbort(thrown);
     const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
-    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit')) this.report(error);
+    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit') && !this.#isHung) this.report(error);
     const isHopeless = this.#state.isHopeless && !(error instanceof TryAgain || error instanceof JobAborted);
     const dead = error instanceof GiveUp || this.#isLastAttempt || isHopeless;
     // After a lost lease, NACK would queue a job that another worker is running.
@@ -376,18 +390,22 @@ class Delivery {
     if (error instanceof Snooze && !dead) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
-    const ofTask = dead || failure.count === false ? {} : await this.#task?.afterFailure(this.#job);
-    Object.assign(failure, ofTask?.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? ofTask?.delay });
+    const next = dead || failure.count === false ? {} : await afterFailure(disque, this.#job, this.#task?.options);
+    Object.assign(failure, next.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? next.delay });
+    const isDead = Boolean(failure.dead || next.isLast);
     try {
       const nack = () => disque.nack(this.id, { ...this.#options(), ...failure });
       // Without a token, a second NACK could take the job from its next worker.
-      await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)));
+      if (!(await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost))))) return;
     } catch (refusal) {
       if (!(refusal instanceof Unsupported)) throw refusal;
       await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });
       await this.#complete(undefined);
     }
+    if (isDead) logDeadLetter(this.#job, failure.reason);
+    if (isDead) this.#ending = 'dead_lettered';
+    else this.#ending = failure.count === false ? 'returned' : 'failed';
   }
 }
 
-module.exports = { CLEANUP, Delivery, NoAttemptLeft, putBack };
+module.exports = { Delivery, NoAttemptLeft, putBack };

@@ -66,6 +66,14 @@ class JobAborted extends DisqueError {
   }
 }
 
+/** Shown to hooks and listeners for a job whose process has died. `isCounted` is false if the job is not known to be the cause. */
+class ProcessDied extends DisqueError {
+  constructor(message, isCounted) {
+    super(message);
+    this.isCounted = isCounted;
+  }
+}
+
 /** The server could not store what a handler returned. The job was acknowledged without a result. */
 class ResultDiscarded extends DisqueError {}
 
@@ -98,6 +106,7 @@ module.exports = {
   GiveUp,
   JobFailed,
   JobAborted,
+  ProcessDied,
   ResultDiscarded,
   NoResult,
   ResultExpired,

@@ -474,6 +474,11 @@ export type AbortReason = 'cancelled' | 'lease-lost' | 'time-limit' | 'shutdown'
 export class JobAborted extends DisqueError {
   readonly reason: AbortReason;
 }
+/** What `around` hooks and `error` listeners get, in another process of `disque-worker`, for a job whose process has died. */
+export class ProcessDied extends DisqueError {
+  /** Whether the job is known to be the cause, so that the crash counts as its failure. */
+  readonly isCounted: boolean;
+}
 /** The server could not store what a handler returned. The job was acknowledged without a result. */
 export class ResultDiscarded extends DisqueError {}
 /** A task has succeeded, but its result was too large, was not JSON, or was evicted. */

@@ -1,4 +1,5 @@
-// Lets a suspect run alone in a worker without a supervisor: the worker stops fetching, and the job begins when all others have ended.
+// Lets a suspect run alone in the worker that has fetched it, where no extra process can take it. The worker stops fetching,
+// and the job begins when all others have ended.
 
 'use strict';
 
@@ -28,16 +29,20 @@ class Isolation {
    */
   admit(job, screening) {
     const admission = screening.then((verdict) => {
-      if (!verdict.isSuspect) return verdict;
-      // If a second suspect waited here, a crash of the first would cost it an attempt. The reason keeps it a suspect.
-      if (this.#suspect) throw new Snooze(`${PROCESS_DIED} ${RUN_ALONE}`, { delay: 0 });
-      this.#suspect = job;
+      if (verdict.isSuspect) this.reserve(job);
       return verdict;
     });
     /** @type {Promise<unknown>} */
     const ended = admission.catch(() => {}).then(() => this.#screenings.delete(ended));
     this.#screenings.add(ended);
     return admission;
+  }
+
+  /** Reserves the worker for a suspect, or throws `Snooze` if it has one. @param {object} job */
+  reserve(job) {
+    // If a second suspect waited here, a crash of the first would cost it an attempt. The reason keeps it a suspect.
+    if (this.#suspect) throw new Snooze(`${PROCESS_DIED} ${RUN_ALONE}`, { delay: 0 });
+    this.#suspect = job;
   }
 
   /** Resolves when the jobs of the last fetch are screened. */

@@ -1,4 +1,4 @@
-// The thread of the lease keeper. It connects to the cluster only when the main thread's event loop is blocked.
+// The thread of the lease keeper. It acts, and connects to the cluster, only while the main thread's event loop is blocked.
 
 'use strict';
 
@@ -6,63 +6,134 @@ const { writeSync } = require('node:fs');
 const { workerData } = require('node:worker_threads');
 
 const { CLUSTER } = require('./internal.js');
-const { BEAT, JobTable } = require('./lease-keeper.js');
-const { connectionName, findLeasedJobs } = require('./leased-jobs.js');
+const { JobTable, sharedNow } = require('./job-table.js');
+const { BEAT } = require('./lease-keeper.js');
+const { findLeasedJobs } = require('./leased-jobs.js');
 const { connect } = require('./portable.js');
+const { killOwnGroup } = require('./processes/descendants.js');
+const { KEEPER_FD } = require('./processes/protocol.js');
 const { sleep } = require('./timing.js');
 
-/** The event loop counts as blocked after this time without a beat. It is also the time between renewals. */
-const BLOCKED = 1000;
-/** A job without a time limit is kept for this long. An endless loop must not hold jobs forever. */
+/** The event loop counts as blocked after this time without a beat. */
+const BLOCKED = 2 * BEAT;
+/** The longest time between renewals. */
+const RENEWAL = 1000;
+/** A job without a time limit may block for this long. An endless loop must not hold jobs forever. */
 const LONGEST_BLOCK = 300_000;
+/** The supervisor kills a process that has been blocked for this long, and is so far beyond the time limit. */
+const OVERDUE = 3000;
 /** After this time the keeper searches once for jobs that were delivered to the process and not read. */
 const SEARCH_AFTER = 5000;
 
 const table = new JobTable(workerData.memory);
 
+/** One period in which the event loop is blocked. */
+class Block {
+  #beat;
+  #since;
+  /** Whether the job that blocks may still do so. Leases are renewed only then. */
+  #isAllowed = true;
+  /** @type {number | undefined} When the supervisor was found to be gone. */
+  #orphanedAt;
+
+  /**
+   * @param {number} beat The last one.
+   * @param {number} since
+   */
+  constructor(beat, since) {
+    this.#beat = beat;
+    this.#since = since;
+  }
+
+  get #lasts() {
+    return Atomics.load(table.beats, 0) === this.#beat;
+  }
+
+  get #duration() {
+    return sharedNow() - this.#since;
+  }
+
+  /** Resolves when the event loop runs again. */
+  async watch() {
+    Atomics.add(table.blocks, 0, 1);
+    if (workerData.connection) this.#keepLeases();
+    // The block may have begun a beat before it was noticed, and may end a beat after the last check.
+    for (let credited = -2 * BEAT; this.#lasts; await sleep(BEAT)) {
+      const [rows, duration] = [table.rows(), this.#duration];
+      const blocker = rows.find((row) => table.serials[row] === Atomics.load(table.running, 0));
+      if (blocker !== undefined) for (const row of rows) if (row !== blocker) table.credits[row] += duration - credited;
+      credited = duration;
+      this.#judge(blocker === undefined ? rows : [blocker]);
+    }
+  }
+
+  /** @param {number[]} candidates The rows of the jobs that may be the cause. */
+  #judge(candidates) {
+    const timesLeft = candidates.map((row) => table.timeLeft(row));
+    const isWithinLimit = timesLeft.some((left) => left !== Infinity && left > -OVERDUE);
+    const isAllowed = isWithinLimit || this.#duration < (timesLeft.includes(Infinity) ? LONGEST_BLOCK : OVERDUE) || candidates.length === 0;
+    // The console of a thread writes through the main thread.
+    if (this.#isAllowed && !isAllowed) writeSync(2, `disque-client: a task blocks the event loop of process ${process.pid} for too long\n`);
+    this.#isAllowed = isAllowed;
+    if (!workerData.supervision) return;
+    const isOverdue = !isAllowed && !timesLeft.includes(Infinity);
+    this.#report(isOverdue ? { type: 'overdue', ids: candidates.map((row) => table.id(row)) } : { type: 'blocked', isWithinLimit });
+  }
+
+  /** Without its supervisor, a blocked process could never be stopped. @param {import('./processes/link.js').Report} report */
+  #report(report) {
+    try {
+      writeSync(KEEPER_FD, `${JSON.stringify(report)}\n`);
+    } catch (error) {
+      if (/** @type {NodeJS.ErrnoException} */ (error).code === 'EAGAIN') return;
+      this.#orphanedAt ??= sharedNow();
+      if (!this.#isAllowed || sharedNow() - this.#orphanedAt > workerData.supervision.grace) killOwnGroup();
+    }
+  }
+
+  /** The main thread reports a lost lease or an outage when it runs again. */
+  async #keepLeases() {
+    const disque = connect(workerData.connection, workerData.known);
+    disque[CLUSTER].setName(workerData.name);
+    /** @type {string[]} */
+    let unread = [];
+    let search;
+    // It connects before it looks at the jobs, since a WORKING that followed a job's NACK would take the job out of its queue.
+    while (await disque.command('HELLO').catch(() => {}).then(() => this.#lasts)) {
+      const rows = table.rows();
+      // A supervisor gives the jobs back when it ends the process. Without one, the jobs that are within their limits go on later.
+      const isKept = (/** @type {number} */ row) => this.#isAllowed || (table.timeLeft(row) > 0 && this.#duration < LONGEST_BLOCK);
+      const kept = rows.filter((row) => table.tokens[row] !== 0 && isKept(row));
+      if (this.#duration > SEARCH_AFTER && kept.length > 0) {
+        const known = new Set(rows.map((row) => table.id(row)));
+        search ??= findLeasedJobs(disque[CLUSTER], workerData.name).then((ids) => (unread = ids.filter((id) => !known.has(id))));
+      }
+      const renewals = [...kept.map((row) => renew(disque, row)), ...(kept.length > 0 ? unread : []).map((id) => disque.working(id))];
+      const leases = await Promise.all(renewals.map((renewal) => renewal.catch(() => 0)));
+      await sleep(Math.min(RENEWAL, ...leases.map((lease) => lease / 3 || RENEWAL)));
+    }
+    disque.close();
+  }
+}
+
 /**
+ * Resolves to the length of the lease.
+ *
  * @param {import('./client.js').Disque} disque
  * @param {number} row
  */
 async function renew(disque, row) {
-  const [id, token, sentAt] = [table.id(row), table.tokens[row], Date.now()];
+  const [id, token, sentAt] = [table.id(row), table.tokens[row], sharedNow()];
   const lease = await disque.working(id, { token });
   if (table.id(row) === id) table.leaseEnds[row] = sentAt + lease;
-}
-
-/** Renews leases until the next beat. The main thread reports a lost lease or an outage when it runs again. @param {number} beat */
-async function keepLeases(beat) {
-  const disque = connect(workerData.connection, workerData.known);
-  disque[CLUSTER].setName(connectionName(process.pid));
-  const since = Date.now();
-  /** @type {string[]} */
-  let unread = [];
-  let search;
-  let hasWarned = false;
-  // It connects before it looks at the jobs, since a WORKING that followed a job's NACK would take the job out of its queue.
-  while (await disque.command('HELLO').catch(() => {}).then(() => Atomics.load(table.beats, 0) === beat)) {
-    const held = [...table.tokens.keys()].filter((row) => table.tokens[row] !== 0);
-    const kept = held.filter((row) => Date.now() < (table.deadlines[row] || since + LONGEST_BLOCK));
-    if (kept.length < held.length && !hasWarned) {
-      hasWarned = true;
-      // The console of a thread writes through the main thread.
-      writeSync(2, `disque-client: a task blocks the event loop of process ${process.pid} for too long\n`);
-    }
-    if (Date.now() - since > SEARCH_AFTER && kept.length > 0) {
-      const known = new Set(held.map((row) => table.id(row)));
-      search ??= findLeasedJobs(disque[CLUSTER], process.pid).then((ids) => (unread = ids.filter((id) => !known.has(id))));
-    }
-    const renewals = [...kept.map((row) => renew(disque, row)), ...(kept.length > 0 ? unread : []).map((id) => disque.working(id))];
-    await Promise.allSettled([...renewals, sleep(BLOCKED)]);
-  }
-  disque.close();
+  return lease;
 }
 
 async function main() {
   for (let beat, since = 0; ; await sleep(BEAT)) {
     const latest = Atomics.load(table.beats, 0);
-    if (latest !== beat) [beat, since] = [latest, performance.now()];
-    else if (performance.now() - since >= BLOCKED) await keepLeases(beat);
+    if (latest !== beat) [beat, since] = [latest, sharedNow()];
+    else if (sharedNow() - since >= BLOCKED) await new Block(beat, since).watch();
   }
 }
 

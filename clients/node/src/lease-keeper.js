@@ -1,52 +1,34 @@
-// Renews the leases of tasks from a thread while the event loop is blocked, as it is during a long computation.
-//
-// The jobs are listed in shared memory, which costs less per job than a message. See lease-keeper-thread.js for the other side.
+// Looks after a worker's jobs from a thread while the event loop is blocked, as it is during a long computation. The thread renews
+// their leases, and judges the block by the time limit of the job that causes it. See lease-keeper-thread.js for that side.
 
 'use strict';
 
+const { promiseHooks } = require('node:v8');
 const { Worker: Thread } = require('node:worker_threads');
 
+const { JobTable, ROWS, sharedNow } = require('./job-table.js');
+const { CONNECTION_NAME } = require('./leased-jobs.js');
 const { warnOnce } = require('./options.js');
 const { knownNodes } = require('./portable.js');
 
 /** How often the main thread shows that its event loop runs, and the keeper checks. */
 const BEAT = 250;
-/** Jobs beyond this number at a time are not kept. */
-const ROWS = 1024;
-const ID_BYTES = 40;
-
-/** The shared memory. A row is in use while its `token` is not 0. Times are those of `Date.now()`. */
-class JobTable {
-  /** @param {SharedArrayBuffer} [memory] */
-  constructor(memory = new SharedArrayBuffer(8 + ROWS * (3 * 8 + ID_BYTES))) {
-    const column = (/** @type {number} */ index) => new Float64Array(memory, 8 + index * 8 * ROWS, ROWS);
-    this.memory = memory;
-    this.beats = new Int32Array(memory, 0, 1);
-    this.tokens = column(0);
-    /** The end of each job's time limit, or 0. */
-    this.deadlines = column(1);
-    /** The end of the lease that the keeper has obtained, or 0. */
-    this.leaseEnds = column(2);
-    this.ids = Buffer.from(memory, 8 + 3 * 8 * ROWS);
-  }
-
-  /** @param {number} row */
-  id(row) {
-    return this.ids.toString('latin1', row * ID_BYTES, (row + 1) * ID_BYTES);
-  }
-}
+const MAX_SERIAL = 2 ** 31 - 1;
 
 class LeaseKeeper {
-  /** @type {string | undefined} The thread's program, if the supervisor provides it. */
-  threadFile;
   #connection;
   #cluster;
   #table = new JobTable();
   #freeRows = Array.from({ length: ROWS }, (_, row) => row);
   /** @type {Map<object, number>} */
   #rows = new Map();
+  #serial = 0;
+  /** @type {{ threadFile: string, grace: number } | undefined} */
+  #supervision;
   /** @type {(() => void) | undefined} */
-  #stop;
+  #stopThread;
+  /** @type {Function | undefined} */
+  #stopTracking;
 
   /**
    * @param {import('./portable.js').Connection | undefined} connection
@@ -57,62 +39,112 @@ class LeaseKeeper {
     this.#cluster = cluster;
   }
 
+  /** How often the event loop has been found blocked. */
+  get blocks() {
+    return Atomics.load(this.#table.blocks, 0);
+  }
+
+  /** Makes the thread report to the supervisor, which also provides its program. @param {{ threadFile: string, grace: number }} supervision */
+  supervise(supervision) {
+    this.#supervision = supervision;
+  }
+
+  /**
+   * Keeps track of which job's code runs, also after an `await`: each promise is marked with the job that has made it. Code in
+   * the callback of a timer or an event stays unknown. These hooks cost a quarter of what AsyncLocalStorage does in Node.js 20.
+   */
+  trackJobs() {
+    const { running } = this.#table;
+    const mark = Symbol('job');
+    this.#stopTracking ??= promiseHooks.createHook({
+      init: (/** @type {any} */ promise) => running[0] !== 0 && (promise[mark] = running[0]),
+      before: (/** @type {any} */ promise) => (running[0] = promise[mark] ?? 0),
+      after: () => (running[0] = 0),
+    });
+  }
+
   /**
    * Adds a job, or updates its token.
    *
    * @param {{ id: string, token: number }} job
    */
   keep(job) {
-    this.#stop ??= this.#start();
-    const isNew = !this.#rows.has(job);
-    const row = this.#rows.get(job) ?? this.#freeRows.pop();
+    this.#stopThread ??= this.#start();
+    const known = this.#rows.get(job);
+    const row = known ?? this.#freeRows.pop();
     if (row === undefined) return;
     this.#rows.set(job, row);
-    if (isNew) this.#table.deadlines[row] = this.#table.leaseEnds[row] = 0;
-    this.#table.ids.write(job.id, row * ID_BYTES, ID_BYTES, 'latin1');
+    if (known === undefined) this.#table.fill(row, job.id, (this.#serial = (this.#serial % MAX_SERIAL) + 1));
     this.#table.tokens[row] = job.token;
   }
 
-  /**
-   * @param {object} job
-   * @param {number} timeLimit
-   */
-  limit(job, timeLimit) {
+  /** Ends the renewals of a job whose code may still run. @param {object} job */
+  stopRenewing(job) {
     const row = this.#rows.get(job);
-    if (row !== undefined) this.#table.deadlines[row] = Date.now() + timeLimit;
+    if (row !== undefined) this.#table.tokens[row] = 0;
+  }
+
+  /**
+   * Calls the code of a job, and starts its time limit.
+   *
+   * @template T
+   * @param {object} job
+   * @param {number | undefined} timeLimit
+   * @param {() => T} call
+   */
+  run(job, timeLimit, call) {
+    const row = this.#rows.get(job);
+    if (row === undefined) return call();
+    const { deadlines, credits, running, serials } = this.#table;
+    credits[row] = 0;
+    if (timeLimit !== undefined) deadlines[row] = sharedNow() + timeLimit;
+    running[0] = serials[row];
+    try {
+      return call();
+    } finally {
+      running[0] = 0;
+    }
+  }
+
+  /** Returns the milliseconds that a job has beyond its time limit, because other jobs have blocked the event loop. @param {object} job */
+  extraTime(job) {
+    const row = this.#rows.get(job);
+    return row === undefined || this.#table.credits[row] === 0 ? 0 : this.#table.timeLeft(row);
   }
 
   /** Returns the milliseconds that are left of the lease that the thread has obtained. @param {object} job */
   leaseLeft(job) {
     const row = this.#rows.get(job);
-    return row === undefined ? 0 : this.#table.leaseEnds[row] - Date.now();
+    return row === undefined ? 0 : this.#table.leaseEnds[row] - sharedNow();
   }
 
   /** @param {object} job */
   drop(job) {
     const row = this.#rows.get(job);
     if (row === undefined) return;
-    this.#table.tokens[row] = 0;
+    this.#table.serials[row] = this.#table.tokens[row] = 0;
     this.#rows.delete(job);
     this.#freeRows.push(row);
   }
 
-  /** Ends the thread. The next job starts another. */
+  /** Ends the thread and the tracking. The next job starts another thread. */
   close() {
-    this.#stop?.();
-    this.#stop = undefined;
+    this.#stopThread?.();
+    this.#stopTracking?.();
+    this.#stopThread = this.#stopTracking = undefined;
   }
 
   /** Returns a function that ends the thread. A worker is useful without it, as in a bundle that lacks the thread's file. */
   #start() {
     /** @param {unknown} why */
     const warn = (why) => warnOnce('DISQUE_NO_LEASE_KEEPER', `a task that blocks the event loop for longer than its lease will run again: ${why}`);
+    if (!this.#connection) warn('the tls options contain a function or a secure context');
     try {
-      if (!this.#connection) throw new Error('the tls options contain a function or a secure context');
-      const workerData = { connection: this.#connection, known: knownNodes(this.#cluster), memory: this.#table.memory };
+      const [connection, supervision, { memory }] = [this.#connection, this.#supervision, this.#table];
+      const workerData = { connection, supervision, memory, name: CONNECTION_NAME, known: knownNodes(this.#cluster) };
       // The application's loaders and instrumentation are not for this thread.
       const options = { workerData, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
-      const thread = new Thread(this.threadFile ?? `${__dirname}/lease-keeper-thread.js`, options).on('error', warn);
+      const thread = new Thread(supervision?.threadFile ?? `${__dirname}/lease-keeper-thread.js`, options).on('error', warn);
       thread.unref();
       const timer = setInterval(() => Atomics.add(this.#table.beats, 0, 1), BEAT).unref();
       return () => {
@@ -126,4 +158,4 @@ class LeaseKeeper {
   }
 }
 
-module.exports = { BEAT, JobTable, LeaseKeeper };
+module.exports = { BEAT, LeaseKeeper };

@@ -96,7 +96,7 @@ class Lease {
   /** No WORKING is sent after this. One that followed a NACK would take the job out of its queue. */
   stop() {
     this.#isStopped = true;
-    this.#keeper?.drop(this.#holder);
+    this.#keeper?.stopRenewing(this.#holder);
     this.#stopping?.abort();
     clearTimeout(this.#next);
     clearTimeout(this.#expiry);

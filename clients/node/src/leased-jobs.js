@@ -5,21 +5,21 @@
 
 'use strict';
 
+const { randomBytes } = require('node:crypto');
 const { hostname } = require('node:os');
 
 const { fields } = require('./replies.js');
 
-/** The name that the workers of a process on this machine give to their connections. @param {number | undefined} pid */
-const connectionName = (pid) => `${hostname()}:${pid}`.replace(/[^!-~]/g, '_');
+/** The name that this process's workers give to their connections. Containers can have equal host names and process IDs. */
+const CONNECTION_NAME = `${hostname()}-${randomBytes(4).toString('hex')}:${process.pid}`.replace(/[^!-~]/g, '_');
 
 /**
  * Resolves to the IDs of the jobs. It leaves out nodes that fail or refuse, and never rejects.
  *
  * @param {import('./cluster.js').Cluster} cluster
- * @param {number | undefined} pid The process, whose connections must still be open.
+ * @param {string} name That of the process's connections, which must still be open.
  */
-async function findLeasedJobs(cluster, pid) {
-  const name = connectionName(pid);
+async function findLeasedJobs(cluster, name) {
   /** @type {string[]} */
   const found = [];
   /** @param {import('./connection.js').Address} node */
@@ -37,4 +37,4 @@ async function findLeasedJobs(cluster, pid) {
   return found;
 }
 
-module.exports = { connectionName, findLeasedJobs };
+module.exports = { CONNECTION_NAME, findLeasedJobs };

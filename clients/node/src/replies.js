@@ -88,4 +88,4 @@ function deadLetter(reply) {
   };
 }
 
-module.exports = { isUnknownForm, isOutage, fields, end, schedule, deadLetter };
+module.exports = { isUnknownForm, isOutage, pairs, fields, end, schedule, deadLetter };

@@ -9,15 +9,15 @@ const { Callers } = require('./callers.js');
 const { Capacity } = require('./capacity.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { CLEANUP, Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
-const { DisqueError, Unreachable } = require('./errors.js');
+const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
+const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
-const { connectionName } = require('./leased-jobs.js');
+const { CONNECTION_NAME } = require('./leased-jobs.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
@@ -28,6 +28,7 @@ const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
+const { CLEANUP } = require('./time-limit.js');
 const { abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
@@ -40,6 +41,8 @@ const LONGEST_PAUSE = 1000;
 const SPIN_WINDOW = 500;
 /** Without a supervisor, a suspect waits this long. Then it runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
 const LONGEST_SUSPECT_WAIT = 300_000;
+/** How long the start hooks may go on after a stop. */
+const START_AFTER_STOP = 3000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', 'queuePrefix', ...CLIENT_OPTIONS];
@@ -87,7 +90,7 @@ class Worker extends EventEmitter {
     this.grace = grace;
     this.disque = new Disque(nodes, options);
     this.#connection = portableConnection(nodes, options);
-    this.disque[CLUSTER].setName(connectionName(process.pid));
+    this.disque[CLUSTER].setName(CONNECTION_NAME);
     this.#timeLimit = checkTimeLimit(timeLimit);
     this.#queuePrefix = given(all).queuePrefix ?? '';
     if (typeof this.#queuePrefix !== 'string') throw new TypeError(`queuePrefix must be text, not ${typeof this.#queuePrefix}`);
@@ -95,7 +98,8 @@ class Worker extends EventEmitter {
     const closing = this.#closing.signal;
     if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
     const keeper = new LeaseKeeper(this.#connection, this.disque[CLUSTER]);
-    this.#context = { disque: this.disque, report, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
+    const showToHooks = (error, job) => void this.#showToHooks(error, job);
+    this.#context = { disque: this.disque, report, showToHooks, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
 
@@ -181,10 +185,11 @@ class Worker extends EventEmitter {
     let onEnd;
     this.#ended = new Promise((resolve) => (onEnd = resolve));
     this.#supervisor = this.#context.supervisor = supervisor;
-    this.#context.keeper.threadFile = supervisor?.threadFile;
+    supervisor?.attach({ wake: () => this.#wake(), hurry: () => hurry.abort(), onLoss: (error, job) => this.#onLoss(error, job) });
     try {
-      for (const hook of this.#startHooks) await this.#callers.run(hook);
-      supervisor?.send({ type: 'ready', connection: this.#connection, grace: this.grace });
+      if (!(await this.#runStartHooks(hurry.signal))) return;
+      this.#startKeeper();
+      supervisor?.send({ type: 'ready', connection: this.#connection, name: CONNECTION_NAME, grace: this.grace, queues: this.#served() });
       await this.#serve(hurry.signal);
       for (const hook of this.#stopHooks) await this.#callers.run(hook).catch((error) => this.#tell(error));
     } finally {
@@ -199,6 +204,24 @@ class Worker extends EventEmitter {
       onEnd();
     }
     if (this.#failure) throw this.#failure;
+  }
+
+  /** Resolves to false if a hook still runs some seconds after a stop. */
+  async #runStartHooks(hurry) {
+    let areDone = false;
+    const hooks = (async () => {
+      for (const hook of this.#startHooks) await this.#callers.run(hook);
+      areDone = true;
+    })();
+    await abortable(hooks, this.#stopping.signal).catch(() => atMost(hooks, START_AFTER_STOP, hurry));
+    return areDone;
+  }
+
+  #startKeeper() {
+    const { keeper } = this.#context;
+    if (this.#supervisor) keeper.supervise({ threadFile: this.#supervisor.threadFile, grace: this.grace });
+    const hasLimits = this.#served().some((queue) => this.#handlers.get(queue).timeLimit !== undefined);
+    if (hasLimits && (this.#supervisor || this.#tasks.size > 0)) keeper.trackJobs();
   }
 
   /** A task may be named without the prefix of its queue. */
@@ -288,6 +311,7 @@ class Worker extends EventEmitter {
       if (signal.aborted) return;
       // Waiting does not mend this.
       if (isAuthenticationError(error)) return this.#fail(error);
+      this.#supervisor?.reportFetch(!isOutage(error));
       this.#tell(error);
       await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** this.#fetchFailures++), stopping);
     }
@@ -304,16 +328,25 @@ class Worker extends EventEmitter {
   /** Fetches and starts up to `count` jobs, and resolves to them. */
   async #fetch(queues, count, mode, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
-    const jobs = await (this.#supervisor?.isIsolator
-      ? this.#supervisor.takeSuspects(this.disque, WAIT)
+    const { keeper } = this.#context;
+    const { blocks } = keeper;
+    let jobs = await (this.#supervisor?.isIsolator
+      ? this.#supervisor.takeSuspects(WAIT)
       : this.#callers.run(() => this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal })));
+    if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
-    this.#supervisor?.shareNodes(this.disque[CLUSTER]);
     if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
     await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
+  }
+
+  /** A job that arrived while the event loop was blocked may be with another worker by now. */
+  async #stillLeased(jobs) {
+    const isLost = (error) => error instanceof Refused && ['STALE', 'ACKED', 'CANCELLED', 'NOJOB'].includes(error.code);
+    const areKept = await Promise.all(jobs.map((job) => !isAtLeastOnce(job.id) || job.working().then(() => true, (error) => !isLost(error))));
+    return jobs.filter((_, at) => areKept[at]);
   }
 
   #start(job) {
@@ -344,14 +377,17 @@ class Worker extends EventEmitter {
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     if (isSuspect && this.#supervisor) {
-      await this.#supervisor.isolate(job, body);
-      delivery.handOver();
-      return { handler: async () => {} };
+      if (await this.#supervisor.isolate(job, body)) {
+        delivery.handOver();
+        return { handler: async () => {} };
+      }
+      this.#isolation.reserve(job);
     }
     const isAlone = this.#supervisor?.isIsolator || (isSuspect === true && (await this.#waitForOthers(delivery)));
     const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
-    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone };
+    const run = (guard) => tracing.tracer.process(job, () => this.#call(guard ? () => guard(() => handler(job)) : handler, job));
+    return { handler: run, timeLimit, isAlone };
   }
 
   /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */
@@ -380,6 +416,18 @@ class Worker extends EventEmitter {
     const innermost = async () => (result = refuseGenerator(await handler(job)));
     await this.#callers.run(this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost));
     return result;
+  }
+
+  /** Lets the hooks see an error that no running hook can: that of a hung job, or of one whose process has died. */
+  async #showToHooks(error, job) {
+    await this.#call(() => Promise.reject(error), job).catch((thrown) => thrown !== error && thrown?.cause !== error && this.#tell(thrown, job));
+  }
+
+  /** Reports a job of a process that has died. */
+  #onLoss(error, job) {
+    this.#tasks.get(job.queue)?.unpack(job);
+    if (this.listenerCount('error') > 0) this.#tell(error, job);
+    this.#showToHooks(error, job);
   }
 
   /** An 'error' event without a listener would end the process. */

@@ -1,10 +1,12 @@
 // What workers and handles say about jobs: errors, dead letters and states.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { test } from 'node:test';
 
 import { Worker } from '../src/index.js';
-import { single } from './setup.js';
+import { eventually } from './servers.js';
+import { latch, single } from './setup.js';
 import { serve } from './workers.js';
 
 test('a thrown object and an AggregateError keep their contents', async (t) => {
@@ -28,4 +30,33 @@ test('a task is prepared until it is committed', async (t) => {
   assert.equal((await handle.status()).state, 'prepared');
   await disque.enqueue(handle.id);
   assert.equal((await handle.status()).state, 'waiting');
+});
+
+test('a worker logs each job that it dead-letters, and no other failure', async (t) => {
+  const { address, disque } = await single(t);
+  const log = t.mock.method(console, 'error', () => {});
+  const fail = () => Promise.reject(new RangeError('no'));
+  const worker = new Worker(address).handle('raw', fail);
+  const { id } = await worker.task('q', fail, { maxAttempts: 2, backoff: 1 }).enqueue();
+  const raw = await disque.add('raw', 'x', { maxDeliveries: 3, backoff: 1 });
+  const errors = serve(t, worker);
+  await eventually(() => errors.length === 5, 'all attempts have failed');
+  await worker.stop();
+  const expected = [`${id} of q`, `${raw} of raw`].map((job) => `disque-client: job ${job} is dead-lettered: RangeError: no`);
+  assert.deepEqual(log.mock.calls.map((call) => call.arguments[0]).sort(), expected.sort());
+});
+
+test('hooks see a time limit once, whether or not the task stops', async (t) => {
+  const worker = new Worker((await single(t)).address);
+  const seen = [];
+  const release = latch();
+  worker.around((job, next) => next().catch((error) => seen.push([job.queue, error.reason])));
+  const options = { timeLimit: 10, maxAttempts: 1 };
+  const handles = [await worker.task('obeys', (_, job) => once(job.signal, 'abort'), options).enqueue(), await worker.task('hangs', () => release, options).enqueue()];
+  serve(t, worker);
+  for (const handle of handles) await assert.rejects(handle.result(), /time limit/);
+  await eventually(() => seen.length === 2, 'the hooks have seen both');
+  release.resolve();
+  await worker.stop();
+  assert.deepEqual(seen, [['obeys', 'time-limit'], ['hangs', 'time-limit']]);
 });

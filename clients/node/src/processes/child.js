@@ -5,6 +5,7 @@
 const { resolve } = require('node:path');
 const { pathToFileURL } = require('node:url');
 
+const { endSubprocesses, killOwnGroup } = require('./descendants.js');
 const { IS_LOADING, PROTOCOL, SERVE, onOrder, sendReport } = require('./protocol.js');
 
 /** How often the process shows its supervisor that its event loop runs. */
@@ -38,7 +39,11 @@ function endUnlessLoaded() {
 }
 
 async function main() {
-  process.on('disconnect', endUnlessLoaded);
+  process.on('disconnect', () => {
+    // No supervisor is left to end the group. This listener comes after those of the application.
+    process.on('exit', killOwnGroup);
+    endUnlessLoaded();
+  });
   onOrder(({ type }) => type === 'stop' && endUnlessLoaded());
   setInterval(() => sendReport({ type: 'heartbeat' }), HEARTBEAT).unref();
   let hasSucceeded = false;
@@ -50,7 +55,9 @@ async function main() {
     console.error('disque-worker:', error instanceof LoadError ? error.message : error);
   }
   // This waits for the earlier reports too.
-  await sendReport(hasSucceeded ? { type: 'retire', why: 'its worker has stopped' } : { type: 'fail' });
+  await sendReport(hasSucceeded ? { type: 'stopped' } : { type: 'fail' });
+  // The supervisor kills the group anyway, but as process 1 it could not reap what it kills.
+  if (process.ppid === 1) await endSubprocesses();
   // Only this ends a handler that ignores its signal.
   process.exit(hasSucceeded ? 0 : 1);
 }

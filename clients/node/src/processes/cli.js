@@ -6,6 +6,8 @@
 const { existsSync } = require('node:fs');
 const { parseArgs } = require('node:util');
 
+const { leaveProcessOneToShell } = require('./descendants.js');
+const { serveHealth } = require('./health.js');
 const { Supervisor } = require('./supervisor.js');
 const { watchSources } = require('./watch.js');
 
@@ -19,6 +21,9 @@ Runs the Worker that FILE exports in child processes, and replaces those that di
   --exclude A,B      serve all but these
   --max-tasks N      replace a process after N jobs
   --max-memory SIZE  replace a process whose resident memory exceeds SIZE after a job, such as 500mb
+  --grace SECONDS    how long jobs may go on after SIGTERM, instead of the worker's option
+  --health-port [HOST:]PORT
+                     serve /health/live, /health/ready and /metrics; on all interfaces by default
   --reload           restart when a source file below the current directory changes; for development
   --import MODULE    load MODULE first, such as tsx for TypeScript`;
 
@@ -35,6 +40,8 @@ const UNITS = { kb: 2 ** 10, mb: 2 ** 20, gb: 2 ** 30 };
  * @property {string[]} [exclude]
  * @property {number} [maxTasks]
  * @property {number} [maxMemory] In bytes.
+ * @property {number} [grace] In milliseconds.
+ * @property {{ host?: string, port: number }} [health]
  * @property {boolean} reload
  * @property {string[]} imports
  */
@@ -53,6 +60,8 @@ function readArguments() {
       exclude: list,
       'max-tasks': text,
       'max-memory': text,
+      grace: text,
+      'health-port': text,
       reload: flag,
       import: list,
       help: { ...flag, short: 'h' },
@@ -71,6 +80,8 @@ function readArguments() {
     exclude: values.exclude?.flatMap((names) => names.split(',')),
     maxTasks: count('max-tasks', values['max-tasks']),
     maxMemory: bytes(values['max-memory']),
+    grace: grace(values.grace),
+    health: address(values['health-port']),
     reload: values.reload ?? false,
     imports: values.import ?? [],
   };
@@ -94,6 +105,21 @@ function bytes(text) {
   return Number(number) * UNITS[unit];
 }
 
+/** @param {string} [text] */
+function grace(text) {
+  if (text === undefined) return undefined;
+  if (!/^\d*\.?\d+$/.test(text)) throw new Error(`--grace must be a number of seconds, not '${text}'`);
+  return 1000 * Number(text);
+}
+
+/** @param {string} [text] */
+function address(text) {
+  if (text === undefined) return undefined;
+  const [, ipv6, host, port] = /^(?:\[(.+)\]:|([^:]*):)?(\d+)$/.exec(text) ?? [];
+  if (!(Number(port) <= 65_535)) throw new Error(`--health-port must be PORT or HOST:PORT, not '${text}'`);
+  return { host: ipv6 ?? (host || undefined), port: Number(port) };
+}
+
 async function main() {
   let settings;
   try {
@@ -106,7 +132,9 @@ async function main() {
     console.log(USAGE);
     return 0;
   }
+  leaveProcessOneToShell();
   const supervisor = new Supervisor(settings);
+  if (settings.health && !(await serveHealth(settings.health, supervisor))) return 1;
   if (settings.reload) watchSources('.', (file) => supervisor.reload(file));
   return supervisor.run();
 }

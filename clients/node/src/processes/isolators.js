@@ -15,7 +15,7 @@ const FEWEST = 2;
 const IDLE = 10_000;
 
 /** @param {Request} request */
-const refuse = ({ asker, suspect }) => asker.order({ type: 'isolation', id: suspect.id, isTaken: false });
+const refuse = ({ asker, suspect }) => asker.order({ type: 'isolation', id: suspect.id, place: 'nowhere' });
 
 class Isolators {
   #limit;
@@ -51,7 +51,7 @@ class Isolators {
     if (request && isolator.isRetiring) refuse(request);
     else request?.asker.handOver(request.suspect, isolator);
     if (isolator.isBusy) state.idleTimer = void clearTimeout(state.idleTimer);
-    else state.idleTimer ??= setTimeout(() => isolator.stop(), IDLE);
+    else state.idleTimer ??= setTimeout(() => isolator.retire(), IDLE);
   }
 
   /** @param {WorkerProcess} isolator One that has ended. */

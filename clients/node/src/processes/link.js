@@ -6,7 +6,7 @@
 
 const { deliveryNumber } = require('../attempts.js');
 const { Job } = require('../client.js');
-const { Snooze } = require('../errors.js');
+const { JobAborted, ProcessDied, Snooze } = require('../errors.js');
 const { CLUSTER, STATE } = require('../internal.js');
 const { knownNodes } = require('../portable.js');
 const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
@@ -15,63 +15,121 @@ const { sendReport } = require('./protocol.js');
 
 /** While all isolators are busy, the pause of a suspect grows by the first time with each delivery, up to the second. */
 const ISOLATION_PAUSES = [200, 5000];
+/** The end of a job waits this long for a report that it can be sent with. */
+const RELEASE_DELAY = 20;
 
 /**
  * @typedef {{ id: string, queue: string, token: number, isTask: boolean }} HeldJob
- * @typedef {{ id: string, token: number, row: [string, string, Buffer, ...unknown[]], host: string, port: number }} Suspect `row` is the job as GETJOB returns it.
- * @typedef {{ type: 'stop' } | { type: 'isolation', id: string, isTaken: boolean } | { type: 'suspect', suspect: Suspect }} Order
+ * @typedef {{ id: string, token: number, ending?: import('../delivery.js').Ending }} ReleasedJob
+ * @typedef {[queue: string, id: string, body: string, ...details: unknown[]]} Row A job as GETJOB returns it, with its body in base64.
+ * @typedef {{ id: string, token: number, row: Row, host: string, port: number }} Suspect
+ * @typedef {{ row: Row, message: string, isCounted: boolean, isOverdue: boolean }} Loss A job whose process has died.
  * @typedef {(
- *   | { type: 'ready', connection?: import('../portable.js').Connection, grace: number }
+ *   | { type: 'stop', isHurried: boolean }
+ *   | { type: 'retire' }
+ *   | { type: 'resume' }
+ *   | { type: 'isolation', id: string, place: 'isolator' | 'here' | 'nowhere' }
+ *   | { type: 'suspect', suspect: Suspect }
+ *   | { type: 'loss', loss: Loss }
+ * )} Order
+ *   After `stop` the jobs have the grace period, and after `retire` as long as they need. `resume` refuses a `worn` report for now.
+ * @typedef {(
+ *   | { type: 'ready', connection?: import('../portable.js').Connection, name: string, grace: number, queues: string[] }
  *   | { type: 'scheduled' }
  *   | { type: 'heartbeat' }
+ *   | { type: 'fetch', isAnswered: boolean }
  *   | { type: 'nodes', known: import('../portable.js').KnownNode[] }
- *   | { type: 'hold', jobs: HeldJob[] }
- *   | { type: 'begin', id: string, timeLimit?: number, isAlone: boolean }
- *   | { type: 'end', id: string }
- *   | { type: 'stuck', id: string }
+ *   | { type: 'jobs', released: ReleasedJob[], held: HeldJob[] }
+ *   | { type: 'alone', id: string }
+ *   | { type: 'hung', id: string }
+ *   | { type: 'blocked', isWithinLimit: boolean }
+ *   | { type: 'overdue', ids: string[] }
  *   | { type: 'isolate', suspect: Suspect }
- *   | { type: 'release', id: string, token: number }
- *   | { type: 'retire', why: string }
+ *   | { type: 'worn', why: string }
+ *   | { type: 'stopped' }
  *   | { type: 'fail' }
  * )} Report
- *   `hold` and `release` enclose the lease of a job. `begin` and `end` enclose a handler that has a time limit or runs alone.
- *   `stuck` replaces `end` if the handler ignores its time limit. After `retire` the process fetches no more jobs.
- *   `isolate` asks for an isolator, and the order `isolation` answers it.
+ *   `alone` precedes a job that runs without others. `isolate` asks where a suspect is to run, and the order `isolation` answers it.
+ *   `worn` asks for a replacement. The lease keeper's thread sends `blocked`, and `overdue` with the jobs that may be the cause.
+ * @typedef {{ wake: () => void, hurry: () => void, onLoss: (error: Error, job: Job) => void }} WorkerControls
  */
 
 class SupervisorLink {
   /** How many more jobs this process may fetch. */
   quota;
+  /** Whether the start hooks have run. */
+  hasStarted = false;
+  #disque;
   #maxTasks;
   #maxMemory;
+  #isWorn = false;
+  /** @type {WorkerControls | undefined} */
+  #worker;
   /** @type {unknown} The list of members that was last reported. The client replaces it whenever it asks the cluster. */
   #members;
-  /** @type {Map<string, (isTaken: boolean) => void>} By the ID of each suspect for which the supervisor's answer is due. */
+  /** @type {boolean | undefined} */
+  #isAnswered;
+  /** @type {ReleasedJob[]} */
+  #released = [];
+  #releaseTimer = setTimeout(() => this.flush(), RELEASE_DELAY);
+  /** @type {Map<string, (place: string) => void>} By the ID of each suspect for which the supervisor's answer is due. */
   #onAnswer = new Map();
   /** @type {Suspect[]} */
   #suspects = [];
   #onSuspect = () => {};
 
-  /** @param {import('./worker-process.js').ProcessSettings} settings */
-  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules, isIsolator, threadFile }) {
-    this.threadFile = threadFile;
+  /**
+   * @param {import('./worker-process.js').ProcessSettings} settings
+   * @param {import('../client.js').Disque} disque
+   */
+  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules, isIsolator, threadFile }, disque) {
     this.quota = this.#maxTasks = maxTasks;
     this.#maxMemory = maxMemory;
+    this.#disque = disque;
+    this.threadFile = threadFile;
     this.appliesSchedules = appliesSchedules;
     /** An isolator fetches nothing. It runs the suspects that the supervisor hands over, one at a time. */
     this.isIsolator = isIsolator;
   }
 
+  /** @param {WorkerControls} worker */
+  attach(worker) {
+    this.#worker = worker;
+  }
+
   /** @param {Order} order */
   receive(order) {
-    if (order.type === 'isolation') this.#onAnswer.get(order.id)?.(order.isTaken);
-    if (order.type !== 'suspect') return;
-    this.#suspects.push(order.suspect);
-    this.#onSuspect();
+    switch (order.type) {
+      case 'stop':
+        return order.isHurried && this.#worker?.hurry();
+      case 'retire':
+      case 'resume':
+        this.quota = order.type === 'retire' ? 0 : Infinity;
+        this.#isWorn = true;
+        return this.#worker?.wake();
+      case 'isolation':
+        return this.#onAnswer.get(order.id)?.(order.place);
+      case 'suspect':
+        this.#suspects.push(order.suspect);
+        return this.#onSuspect();
+      case 'loss': {
+        const { row, message, isCounted, isOverdue } = order.loss;
+        return this.#worker?.onLoss(isOverdue ? new JobAborted('time-limit') : new ProcessDied(message, isCounted), this.#job(row, undefined));
+      }
+    }
   }
 
   /**
-   * Resolves when an isolator has taken a suspect. If all are busy, throws `Snooze`: the job waits in the server, not in a slot.
+   * @param {Row} row
+   * @param {import('../connection.js').Address | undefined} node
+   */
+  #job([queue, id, body, ...details], node) {
+    return new Job(this.#disque, [queue, id, Buffer.from(body, 'base64'), ...details], node);
+  }
+
+  /**
+   * Resolves to true when an isolator has taken a suspect, and to false if it is to run alone in this process. If all isolators are
+   * busy, throws `Snooze`: the job waits in the server, not in a slot.
    *
    * @param {Job} job
    * @param {Buffer} body As it was fetched.
@@ -82,61 +140,72 @@ class SupervisorLink {
     const attributes = Object.entries(job.attributes).flat();
     const details = { token, nacks, 'additional-deliveries': additionalDeliveries, attributes, attempt: job.failures + 1 };
     const answer = new Promise((resolve) => this.#onAnswer.set(id, resolve));
-    this.send({ type: 'isolate', suspect: { id, token, row: [queue, id, body, ...Object.entries(details).flat()], host, port } });
-    if (await answer.finally(() => this.#onAnswer.delete(id))) return;
+    this.send({ type: 'isolate', suspect: { id, token, row: [queue, id, body.toString('base64'), ...Object.entries(details).flat()], host, port } });
+    const place = await answer.finally(() => this.#onAnswer.delete(id));
+    if (place !== 'nowhere') return place === 'isolator';
     // The random delay keeps the suspects of one crash from asking at the same moment again.
     const delay = Math.min(ISOLATION_PAUSES[0] * deliveryNumber(job), ISOLATION_PAUSES[1]) * (0.2 + 0.8 * Math.random());
     throw new Snooze(`${PROCESS_DIED} ${RUN_ALONE}`, { delay });
   }
 
-  /**
-   * Takes the place of a fetch in an isolator.
-   *
-   * @param {import('../client.js').Disque} disque
-   * @param {number} timeout
-   */
-  async takeSuspects(disque, timeout) {
+  /** Takes the place of a fetch in an isolator. @param {number} timeout */
+  async takeSuspects(timeout) {
     if (this.#suspects.length === 0) await atMost(new Promise((resolve) => (this.#onSuspect = () => resolve(undefined))), timeout);
     if (this.#suspects.length === 0) return [];
-    const nodes = await disque[CLUSTER].discover();
-    return this.#suspects.splice(0).map(({ row, host, port }) => {
-      return new Job(disque, row, nodes.find((node) => node.host === host && node.port === port) ?? nodes[0]);
-    });
+    const nodes = await this.#disque[CLUSTER].discover();
+    return this.#suspects.splice(0).map(({ row, host, port }) => this.#job(row, nodes.find((node) => node.host === host && node.port === port) ?? nodes[0]));
   }
 
-  send = sendReport;
+  /** Resolves when the report has left the process, after those about jobs that have ended. @param {Report} report */
+  send(report) {
+    this.hasStarted ||= report.type === 'ready';
+    this.flush();
+    return sendReport(report);
+  }
 
-  /** @param {import('../cluster.js').Cluster} cluster */
-  shareNodes(cluster) {
+  /** @param {HeldJob[]} [held] */
+  flush(held = []) {
+    if (held.length > 0 || this.#released.length > 0) return sendReport({ type: 'jobs', released: this.#released.splice(0), held });
+  }
+
+  /** Reports whether a node has answered the latest fetch, if that has changed. @param {boolean} isAnswered */
+  reportFetch(isAnswered) {
+    if (isAnswered !== this.#isAnswered) this.send({ type: 'fetch', isAnswered });
+    this.#isAnswered = isAnswered;
+  }
+
+  /** Reports what a fetch has brought. @param {HeldJob[]} jobs */
+  hold(jobs) {
+    const cluster = this.#disque[CLUSTER];
     if (cluster.members !== this.#members) this.send({ type: 'nodes', known: knownNodes(cluster) });
     this.#members = cluster.members;
+    this.reportFetch(true);
+    if (jobs.length === 0) return undefined;
+    const sent = this.flush(jobs);
+    this.quota = Math.max(0, this.quota - jobs.length);
+    if (this.quota === 0) this.#wearOut(`it has fetched ${this.#maxTasks} jobs`);
+    return sent;
   }
 
-  /** @param {HeldJob[]} jobs */
-  async hold(jobs) {
-    if (jobs.length === 0) return;
-    if (jobs.length >= this.quota) this.retire(`it has fetched ${this.#maxTasks} jobs`);
-    else this.quota -= jobs.length;
-    await this.send({ type: 'hold', jobs });
-  }
-
-  /** @param {{ id: string, token: number }} job */
-  release({ id, token }) {
-    this.send({ type: 'release', id, token });
-    if (this.#maxMemory === undefined) return;
+  /**
+   * @param {{ id: string, token: number }} job
+   * @param {import('../delivery.js').Ending} [ending]
+   */
+  release({ id, token }, ending) {
+    const isFirst = this.#released.push({ id, token, ending }) === 1;
+    if (this.isIsolator) this.flush();
+    else if (isFirst) this.#releaseTimer.refresh();
+    if (this.#maxMemory === undefined || this.#isWorn) return;
     const used = process.memoryUsage.rss();
-    if (used > this.#maxMemory) this.retire(`it uses ${Math.round(used / 2 ** 20)} MB of memory`);
+    if (used > this.#maxMemory) this.#wearOut(`it uses ${Math.round(used / 2 ** 20)} MB of memory`);
   }
 
-  /** The supervisor stops the worker when a replacement is ready. @param {{ id: string }} job */
-  stuck({ id }) {
-    this.send({ type: 'stuck', id });
-  }
-
-  /** Asks for a replacement. The worker finishes its jobs, and then stops. @param {string} why */
-  retire(why) {
-    if (this.quota > 0) this.send({ type: 'retire', why });
+  /** Asks for a replacement, and fetches no more unless the supervisor says so. @param {string} why */
+  #wearOut(why) {
+    if (this.#isWorn) return;
+    this.#isWorn = true;
     this.quota = 0;
+    this.send({ type: 'worn', why });
   }
 }
 

@@ -11,6 +11,9 @@ const SERVE = Symbol.for('disque-client.serve');
 /** A global that is true while `disque-worker` loads the application, which must not run a worker itself. */
 const IS_LOADING = Symbol.for('disque-client.isLoading');
 
+/** The pipe on which the lease keeper's thread writes its reports, as lines of JSON. Only the main thread can send messages. */
+const KEEPER_FD = 4;
+
 /**
  * Resolves when the report has left the process, or the supervisor has gone.
  *
@@ -24,4 +27,4 @@ function onOrder(listener) {
   process.on('message', (/** @type {{ disque?: import('./link.js').Order } | null} */ message) => message?.disque && listener(message.disque));
 }
 
-module.exports = { PROTOCOL, SERVE, IS_LOADING, sendReport, onOrder };
+module.exports = { PROTOCOL, SERVE, IS_LOADING, KEEPER_FD, sendReport, onOrder };

@@ -14,17 +14,24 @@ const { onOrder } = require('./protocol.js');
  * @param {import('./worker-process.js').ProcessSettings} settings
  */
 async function serve(worker, settings) {
-  const link = new SupervisorLink(settings);
+  const link = new SupervisorLink(settings, worker.disque);
   process.on('disconnect', () => worker.stop());
-  onOrder((order) => (order.type === 'stop' ? worker.stop() : link.receive(order)));
+  onOrder((order) => {
+    if (order.type === 'stop') worker.stop();
+    link.receive(order);
+  });
+  worker.grace = settings.grace ?? worker.grace;
   worker.concurrency = settings.concurrency ?? worker.concurrency;
   worker.disque[CLUSTER].addSeeds(settings.known);
   try {
     await worker.run({ only: settings.only, exclude: settings.exclude, [SUPERVISOR]: link });
     return true;
   } catch (error) {
-    console.error('disque-worker:', error instanceof DisqueError ? error.message : error);
+    // An error of a start hook needs its stack trace, also if it comes from this package.
+    console.error('disque-worker:', error instanceof DisqueError && link.hasStarted ? error.message : error);
     return false;
+  } finally {
+    link.flush();
   }
 }
 

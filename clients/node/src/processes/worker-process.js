@@ -1,31 +1,36 @@
-// One worker process, as its supervisor sees it: which jobs it holds, whether it keeps their time limits, and what becomes
-// of them when it ends.
+// One worker process, as its supervisor sees it: which jobs it holds, whether it keeps their time limits, and how it ends.
 
 'use strict';
 
 const { fork } = require('node:child_process');
+const { createInterface } = require('node:readline');
 
-const { JobAborted } = require('../errors.js');
-const { isOutdated } = require('../fencing.js');
-const { isAtLeastOnce } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { findLeasedJobs } = require('../leased-jobs.js');
 const { connect } = require('../portable.js');
-const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
 const { atMost, startTimer } = require('../timing.js');
+const { HAS_GROUPS, killGroup } = require('./descendants.js');
+const { giveBack } = require('./leftovers.js');
+const { KEEPER_FD } = require('./protocol.js');
 
 /**
- * @typedef {import('./cli.js').Settings & { appliesSchedules: boolean, isIsolator: boolean, threadFile: string, known: import('../portable.js').KnownNode[] }} ProcessSettings
+ * @typedef {{ appliesSchedules: boolean, isIsolator: boolean, threadFile: string, known: import('../portable.js').KnownNode[] }} Role
+ * @typedef {import('./cli.js').Settings & Role} ProcessSettings
  * @typedef {import('./link.js').Report} Report
- * @typedef {import('./link.js').HeldJob & { isAlone?: boolean, isStuck?: boolean, isLikelyCause?: boolean, timer?: NodeJS.Timeout }} HeldJob
+ * @typedef {import('./leftovers.js').Leftover} Leftover
+ * @typedef {object} Listener
+ * @property {(report: Report) => void} onReport
+ * @property {(job: import('./leftovers.js').Returned) => void} onJobEnd
  */
 
-/** A process that says nothing about a job for this long after its time limit has a blocked event loop. */
-const BLOCKED = 3000;
 /** Without time limits, a process is killed after so long a silence. The lease keeper has then given up its jobs. */
 const SILENT = 310_000;
 /** How long a process may take to give its jobs back and run its hooks, after the grace period. */
 const EXIT = 15_000;
+/** How long a process that is not ready may take to stop. */
+const EXIT_BEFORE_READY = 5000;
+/** How long a process may take to end after a second Ctrl-C. */
+const HURRY = 3000;
 /** How long a kill waits for the search for jobs that the process has not read. */
 const SEARCH = 3000;
 
@@ -33,66 +38,97 @@ const SEARCH = 3000;
 const log = (text) => console.error(`disque-worker: ${text}`);
 
 class WorkerProcess {
-  /** Whether its worker has started. */
+  /** Whether its start hooks have run. */
   isReady = false;
-  /** Whether it fetches no more jobs, so that it needs a replacement. */
-  isRetiring = false;
-  /** Whether it has a job that only its end can stop. It keeps fetching until its replacement is ready. */
+  /** @type {boolean | undefined} Whether a node has answered its latest fetch. It is undefined until the first has ended. */
+  isAnswered;
+  /** Whether it needs a replacement, since it has a hung job or has reached a limit. */
+  isWorn = false;
+  /** Whether it has a job that only its end can stop. */
   hasHung = false;
+  /** Whether it is worn, and keeps fetching until its replacement is ready. */
+  awaitsReplacement = false;
+  /** Whether it fetches no more jobs, and will end. */
+  isRetiring = false;
   /** Whether its worker has ended with an error that a restart does not mend, such as a wrong password. */
   hasFailed = false;
   /** Whether it has ended while it held jobs. */
   hasLeftJobs = false;
-  /** @type {Promise<void>} Resolves when it has ended and its jobs are given back. */
+  /** @type {Promise<'retired' | 'crashed' | 'frozen' | 'start_failed'>} Resolves when it has ended and its jobs are given back. */
   ended;
 
   #child;
-  /** @type {Map<string, HeldJob>} */
+  #listener;
+  /** @type {Map<string, Leftover>} */
   #jobs = new Map();
-  /** @type {import('../portable.js').Connection | undefined} */
-  #connection;
+  /** @type {Extract<Report, { type: 'ready' }> | undefined} */
+  #worker;
   #known;
-  #grace = 0;
   /** @type {{ why: string, isForShutdown: boolean } | undefined} */
   #killed;
+  #hasStopped = false;
   #isClosed = false;
   /** @type {NodeJS.Timeout | undefined} */
   #silence;
 
   /**
    * @param {ProcessSettings} settings
-   * @param {(report: Report) => void} onReport
+   * @param {Listener} listener
    */
-  constructor(settings, onReport) {
+  constructor(settings, listener) {
     this.#known = settings.known;
+    this.#listener = listener;
     this.isIsolator = settings.isIsolator;
     const execArgv = [...process.execArgv, ...settings.imports.map((name) => `--import=${name}`)];
-    this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], { execArgv, serialization: 'advanced' });
-    this.#child.on('error', (error) => log(`process ${this.#child.pid}: ${error.message}`));
-    this.#child.on('message', (/** @type {{ disque?: Report } | null} */ message) => {
-      // The application may send messages of its own, for a process manager.
-      if (!message?.disque) return;
-      this.#receive(message.disque);
-      onReport(message.disque);
+    // In a session of its own, the process and its subprocesses do not get the terminal's Ctrl-C.
+    this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], { execArgv, detached: HAS_GROUPS, stdio: [0, 1, 2, 'ipc', 'pipe'] });
+    this.pid = this.#child.pid;
+    this.#child.on('error', (error) => log(`process ${this.pid}: ${error.message}`));
+    // The application may send messages of its own, for a process manager.
+    this.#child.on('message', (/** @type {{ disque?: Report } | null} */ message) => message?.disque && this.#receive(message.disque));
+    const keeper = /** @type {import('node:stream').Readable | undefined} */ (this.#child.stdio?.[KEEPER_FD]);
+    if (keeper) createInterface({ input: keeper }).on('line', (line) => this.#receive(JSON.parse(line))).on('error', () => {});
+    this.#child.on('exit', () => {
+      killGroup(this.pid);
+      keeper?.destroy();
     });
     this.ended = new Promise((resolve) => this.#child.on('close', (status, signal) => resolve(this.#onClose(status, signal))));
   }
 
-  /** Asks the process to finish its jobs and end. It is killed if that takes too long. @param {number} [timeout] */
-  stop(timeout = this.#grace + EXIT) {
-    this.isRetiring = true;
-    this.order({ type: 'stop' });
-    startTimer(() => this.#kill('it did not stop in time', true), timeout);
-  }
-
-  /** @param {import('./link.js').Order} order */
-  order(order) {
-    this.#child.send({ disque: order }, () => {});
+  /** The queue of each job that it holds. */
+  get queues() {
+    return this.#isClosed ? [] : [...this.#jobs.values()].map(({ queue }) => queue).filter(Boolean);
   }
 
   /** Whether it can take no suspect, since it has a job or has ended. */
   get isBusy() {
     return this.#jobs.size > 0 || this.#isClosed;
+  }
+
+  /** Whether its worker can take orders. */
+  get isRunning() {
+    return this.isReady && !this.#hasStopped && !this.#killed && !this.#isClosed;
+  }
+
+  /** Gives the process its grace period to finish its jobs and end. It is killed if that takes too long. @param {'hurry'} [mode] */
+  stop(mode) {
+    this.isRetiring = true;
+    this.order({ type: 'stop', isHurried: mode === 'hurry' });
+    const killIn = (/** @type {number} */ ms) => startTimer(() => this.#kill('it did not stop in time', true), ms);
+    if (mode === 'hurry') killIn(HURRY);
+    else if (this.#worker) killIn(this.#worker.grace + EXIT);
+    else startTimer(() => killIn(this.#worker ? this.#worker.grace + EXIT : 0), EXIT_BEFORE_READY);
+  }
+
+  /** Lets the process end when its healthy jobs have, however long they take. */
+  retire() {
+    this.isRetiring = true;
+    this.order({ type: 'retire' });
+  }
+
+  /** @param {import('./link.js').Order} order */
+  order(order) {
+    this.#child.send?.({ disque: order }, () => {});
   }
 
   /**
@@ -104,7 +140,7 @@ class WorkerProcess {
   handOver(suspect, isolator) {
     const job = this.#isClosed || this.#killed ? undefined : this.#jobs.get(suspect.id);
     const isTaken = job?.token === suspect.token;
-    this.order({ type: 'isolation', id: suspect.id, isTaken });
+    this.order({ type: 'isolation', id: suspect.id, place: isTaken ? 'isolator' : 'nowhere' });
     if (!isTaken) return;
     this.#jobs.delete(job.id);
     isolator.#jobs.set(job.id, job);
@@ -113,64 +149,73 @@ class WorkerProcess {
 
   /** @param {Report} report */
   #receive(report) {
-    const job = 'id' in report ? this.#jobs.get(report.id) : undefined;
-    // Any report about a job shows that the event loop runs.
-    if (job && (report.type !== 'release' || report.token === job.token)) job.timer = void clearTimeout(job.timer);
-    if (report.type === 'ready' || report.type === 'heartbeat') {
+    if (report.type === 'ready' || report.type === 'heartbeat' || (report.type === 'blocked' && report.isWithinLimit)) {
       clearTimeout(this.#silence);
       this.#silence = startTimer(() => this.#onSilence(), SILENT);
     }
+    this.#record(report);
+    this.#listener.onReport(report);
+  }
+
+  /** @param {Report} report */
+  #record(report) {
+    const job = 'id' in report ? this.#jobs.get(report.id) : undefined;
     switch (report.type) {
       case 'ready':
-        [this.isReady, this.#connection, this.#grace] = [true, report.connection, report.grace];
-        return log(`process ${this.#child.pid} has started${this.isIsolator ? ', to run jobs alone that were in a crash' : ''}`);
+        [this.isReady, this.#worker] = [true, report];
+        return log(`process ${this.pid} has started${this.isIsolator ? ', to run jobs alone that were in a crash' : ''}`);
+      case 'fetch':
+        return void (this.isAnswered = report.isAnswered);
       case 'nodes':
-        this.#known = report.known;
-        return;
-      case 'hold':
-        // A job that is fetched again while it runs gets a new token.
-        for (const held of report.jobs) this.#jobs.set(held.id, Object.assign(this.#jobs.get(held.id) ?? {}, held));
-        return;
-      case 'begin':
-        return job && this.#begin(job, report);
-      case 'stuck':
-        if (job) job.isStuck = true;
+        return void (this.#known = report.known);
+      case 'jobs':
+        return this.#updateJobs(report);
+      case 'alone':
+        return void Object.assign(job ?? {}, { isAlone: true });
+      case 'hung':
+        Object.assign(job ?? {}, { isHung: true });
         this.hasHung = true;
-        log(`process ${this.#child.pid} is to end, since job ${report.id} of ${job?.queue} ignores its time limit`);
-        return (this.isRetiring || this.isIsolator) && this.stop();
-      case 'release':
-        return job?.token === report.token && this.#jobs.delete(job.id);
-      case 'retire':
-        return this.#retire(report.why);
+        return this.#wearOut(`job ${report.id} of ${job?.queue} ignores its time limit`);
+      case 'overdue':
+        return this.#onOverdue(report.ids);
+      case 'worn':
+        return this.#wearOut(report.why);
+      case 'stopped':
+        return void (this.isRetiring = this.#hasStopped = true);
       case 'fail':
-        this.hasFailed = true;
+        this.hasFailed = this.#hasStopped = true;
     }
   }
 
-  /**
-   * @param {HeldJob} job
-   * @param {{ timeLimit?: number, isAlone: boolean }} attempt
-   */
-  #begin(job, { timeLimit, isAlone }) {
-    job.isAlone = isAlone;
-    const why = `its event loop was blocked beyond the time limit of job ${job.id} of ${job.queue}`;
-    if (timeLimit === undefined) return;
-    job.timer = startTimer(() => {
-      job.isLikelyCause = !this.#killed;
-      this.#kill(why, false);
-    }, timeLimit + BLOCKED);
-  }
-
-  /** A job with a time limit has its own timer, and a handler may block for as long as the `retry` of its job allows. */
-  #onSilence() {
-    if ([...this.#jobs.values()].some(({ timer, isTask }) => timer || !isTask)) return;
-    this.#kill('its event loop was blocked for five minutes; a task that needs longer must have a timeLimit', false);
+  /** @param {Extract<Report, { type: 'jobs' }>} report */
+  #updateJobs({ released, held }) {
+    for (const { id, token, ending } of released) {
+      const job = this.#jobs.get(id);
+      if (job && ending) this.#listener.onJobEnd({ queue: job.queue, ending });
+      if (job?.token === token) this.#jobs.delete(id);
+    }
+    // A job that is fetched again while it runs gets a new token.
+    for (const job of held) this.#jobs.set(job.id, Object.assign(this.#jobs.get(job.id) ?? {}, job));
   }
 
   /** @param {string} why */
-  #retire(why) {
-    if (!this.isRetiring) log(`process ${this.#child.pid} is ending, since ${why}`);
-    this.isRetiring = true;
+  #wearOut(why) {
+    log(`process ${this.pid} is to end, since ${why}`);
+    this.isWorn = true;
+  }
+
+  /** @param {string[]} ids The jobs that may be what blocks the event loop. All are beyond their time limits. */
+  #onOverdue(ids) {
+    if (this.#killed) return;
+    const jobs = ids.flatMap((id) => this.#jobs.get(id) ?? []);
+    for (const job of jobs) Object.assign(job, { isLikelyCause: true, isOverdue: ids.length === 1 });
+    this.#kill(`its event loop was blocked beyond the time limit of job ${ids[0]} of ${jobs[0]?.queue}`, false);
+  }
+
+  /** A handler without a time limit may block for as long as the `retry` of its job allows. */
+  #onSilence() {
+    if ([...this.#jobs.values()].some(({ isTask }) => !isTask)) return;
+    this.#kill('its event loop was blocked for five minutes; a task that needs longer must have a timeLimit', false);
   }
 
   /**
@@ -181,19 +226,23 @@ class WorkerProcess {
     if (this.#isClosed || this.#killed) return;
     this.#killed = { why, isForShutdown };
     // The process must not go on during the search, or a job that is found could be with another worker by the end of it.
-    if (this.#connection && process.platform !== 'win32' && this.#child.kill('SIGSTOP')) await atMost(this.#addUnreadJobs(this.#connection), SEARCH);
+    const { connection, name } = this.#worker ?? {};
+    if (connection && name && HAS_GROUPS && this.#child.kill('SIGSTOP')) await atMost(this.#addUnreadJobs(connection, name), SEARCH);
     this.#child.kill('SIGKILL');
   }
 
-  /** @param {import('../portable.js').Connection} connection */
-  async #addUnreadJobs(connection) {
+  /**
+   * @param {import('../portable.js').Connection} connection
+   * @param {string} name
+   */
+  async #addUnreadJobs(connection, name) {
     try {
       const disque = connect(connection, this.#known);
-      for (const id of await findLeasedJobs(disque[CLUSTER], this.#child.pid).finally(() => disque.close())) {
+      for (const id of await findLeasedJobs(disque[CLUSTER], name).finally(() => disque.close())) {
         if (!this.#jobs.has(id)) this.#jobs.set(id, { id, queue: '', token: 0, isTask: false });
       }
     } catch (error) {
-      log(`cannot search for the jobs of process ${this.#child.pid}: ${error}`);
+      log(`cannot search for the jobs of process ${this.pid}: ${error}`);
     }
   }
 
@@ -206,39 +255,34 @@ class WorkerProcess {
     clearTimeout(this.#silence);
     const jobs = [...this.#jobs.values()];
     this.hasLeftJobs = jobs.length > 0;
-    for (const { timer } of jobs) clearTimeout(timer);
     const how = this.#killed ? `was killed, since ${this.#killed.why}` : `ended with ${signal ?? `status ${status}`}`;
-    if (status !== 0 || !this.isRetiring) log(`process ${this.#child.pid} ${how}; unfinished jobs: ${jobs.length}`);
-    if (jobs.length === 0) return;
+    const isOrderly = status === 0 && (this.#hasStopped || (this.isRetiring && !this.isReady));
+    if (!isOrderly || jobs.length > 0) log(`process ${this.pid} ${how}; unfinished jobs: ${jobs.length}`);
+    const isForShutdown = isOrderly || Boolean(this.#killed?.isForShutdown);
     // Most crashes come soon after their job has begun, so the newest job is a suspect at once. Unread jobs have no queue.
     const newest = jobs.findLast(({ queue }) => queue !== '');
-    const isCrash = !this.#killed?.isForShutdown && !(this.isRetiring && status === 0);
-    if (newest && isCrash && !jobs.some(({ isLikelyCause }) => isLikelyCause)) newest.isLikelyCause = true;
-    try {
-      if (!this.#connection) throw new Error('the tls options contain a function or a secure context');
-      const disque = connect(this.#connection, this.#known);
-      const results = await Promise.allSettled(jobs.map((job) => this.#giveBack(disque, job, how)));
-      disque.close();
-      for (const result of results) if (result.status === 'rejected' && !isOutdated(result.reason)) throw result.reason;
-    } catch (error) {
-      log(`the jobs of process ${this.#child.pid} return when their leases expire, since they cannot be given back: ${error}`);
-    }
+    if (newest && !isForShutdown && !jobs.some(({ isLikelyCause }) => isLikelyCause)) newest.isLikelyCause = true;
+    if (jobs.length > 0) await this.#giveBack(jobs, { how, isForShutdown, isIsolator: this.isIsolator });
+    if (isForShutdown) return 'retired';
+    if (this.#killed) return 'frozen';
+    return this.isReady ? 'crashed' : 'start_failed';
   }
 
   /**
-   * A failure is counted only for a job that is known to be the cause.
-   *
-   * @param {import('../client.js').Disque} disque
-   * @param {HeldJob} job
-   * @param {string} how
+   * @param {Leftover[]} jobs
+   * @param {Parameters<typeof giveBack>[2]} end
    */
-  async #giveBack(disque, { id, token, isTask, isAlone, isStuck, isLikelyCause }, how) {
-    // A job with retry 0 never runs again. That of a task is dead-lettered, since a caller may wait for its end.
-    if (!isAtLeastOnce(id) && !isTask) return;
-    const mark = isLikelyCause && !isAlone && isAtLeastOnce(id) ? `; ${RUN_ALONE}` : '';
-    const reason = isStuck ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} the process ${how}${mark}`;
-    const isCause = Boolean(isStuck || (isAlone && !this.#killed?.isForShutdown));
-    await disque.nack(id, { token, reason, count: isCause, dead: !isAtLeastOnce(id) });
+  async #giveBack(jobs, end) {
+    try {
+      if (!this.#worker?.connection) throw new Error('the tls options contain a function or a secure context');
+      const disque = connect(this.#worker.connection, this.#known);
+      const results = await Promise.allSettled(jobs.map((job) => giveBack(disque, job, end)));
+      disque.close();
+      for (const result of results) if (result.status === 'fulfilled' && result.value) this.#listener.onJobEnd(result.value);
+      for (const result of results) if (result.status === 'rejected') throw result.reason;
+    } catch (error) {
+      log(`the jobs of process ${this.pid} return when their leases expire, since they cannot be given back: ${error}`);
+    }
   }
 }
 

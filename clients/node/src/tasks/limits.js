@@ -37,6 +37,15 @@ async function showJob(disque, job) {
 /** Whether the job's producer has chosen its options, even if they look like defaults. @param {Job} job */
 const hasOwnOptions = (job) => job.attributes[OWN_OPTIONS] === 'own';
 
+/** @type {(shown: Shown) => Record<string, any>[]} A dead letter has the history of its original, and is never dead-lettered again. */
+const historyOf = (shown) => (shown['dead-letter'] ? [] : shown.history.map(fields));
+
+/** @type {(shown: Shown) => number} */
+const countFailures = (shown) => shown.nacks + historyOf(shown).filter(({ cause }) => cause === 'timeout').length;
+
+/** @type {(shown: Shown, policy: import('../policies.js').SetFields) => number} The number of failures at which the server dead-letters the job. */
+const serverLimit = (shown, policy) => Number(shown['max-deliveries'] ?? policy['max-deliveries'] ?? 0) || Infinity;
+
 /**
  * Reads the failures of a job, and the limits that apply to it.
  *
@@ -48,15 +57,12 @@ async function readRecord(disque, job, task) {
   const shown = await showJob(disque, job);
   const policy = shown && (await disque[POLICIES].of(job.queue).catch(() => null));
   if (!shown || !policy || shown.state !== 'active') return undefined;
-  /** @type {Record<string, any>[]} A dead letter has the history of its original, and is never dead-lettered again. */
-  const history = shown['dead-letter'] ? [] : shown.history.map(fields);
-  const onServer = Number(shown['max-deliveries'] ?? policy['max-deliveries'] ?? 0) || Infinity;
   const applies = task && !hasOwnOptions(job) && !shown['dead-letter'];
   return {
     shown,
-    history,
-    failures: shown.nacks + history.filter(({ cause }) => cause === 'timeout').length,
-    serverLimit: onServer,
+    history: historyOf(shown),
+    failures: countFailures(shown),
+    serverLimit: serverLimit(shown, policy),
     workerLimit: (applies && workerLimit(task, shown['max-deliveries'], policy['max-deliveries'])) || Infinity,
     backoff: applies && shown.backoff === undefined ? task.backoff : undefined,
   };
@@ -77,16 +83,17 @@ function workerLimit(task, ofJob, ofQueue) {
 }
 
 /**
- * Resolves to the options for the NACK of an attempt that has failed.
+ * Resolves to the options for the NACK of an attempt that has failed, and to whether the server will dead-letter the job by itself.
  *
  * @param {Disque} disque
  * @param {Job} job
- * @param {Options} task
- * @returns {Promise<{ dead?: boolean, delay?: number }>}
+ * @param {Options | undefined} task
+ * @returns {Promise<{ dead?: boolean, delay?: number, isLast?: boolean }>}
  */
 async function afterFailure(disque, job, task) {
   const record = await readRecord(disque, job, task);
-  if (!record || record.failures + 1 >= record.serverLimit) return {};
+  if (!record) return {};
+  if (record.failures + 1 >= record.serverLimit) return { isLast: !record.shown['dead-letter'] };
   if (record.failures + 1 >= record.workerLimit) return { dead: true };
   if (record.backoff == null) return {};
   const bounds = typeof record.backoff === 'string' ? record.backoff.split('..').map(milliseconds) : [record.backoff].flat();
@@ -121,4 +128,12 @@ async function screen(disque, job, task, mode) {
   return { isSuspect: isAfterCrash || (hasTimedOut && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE)) };
 }
 
-module.exports = { PROCESS_DIED, RUN_ALONE, showJob, hasOwnOptions, afterFailure, screen };
+/**
+ * @param {{ id: string, queue: string }} job
+ * @param {string | undefined} reason
+ */
+function logDeadLetter({ id, queue }, reason) {
+  console.error(`disque-client: job ${id} of ${queue} is dead-lettered: ${(reason ?? 'no attempt is left').split('\n', 1)[0]}`);
+}
+
+module.exports = { PROCESS_DIED, RUN_ALONE, logDeadLetter, countFailures, serverLimit, showJob, hasOwnOptions, afterFailure, screen };

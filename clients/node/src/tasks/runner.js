@@ -13,7 +13,7 @@ const { Then } = require('../then.js');
 const { snoozeUntilEnded } = require('./batch.js');
 const { decodeBody } = require('./body.js');
 const { TaskHandle } = require('./handle.js');
-const { afterFailure, hasOwnOptions, showJob } = require('./limits.js');
+const { hasOwnOptions, showJob } = require('./limits.js');
 const { applySchema } = require('./schema.js');
 
 /**
@@ -61,11 +61,16 @@ class TaskRunner {
    * @returns {Promise<boolean>} Whether there is a function to run.
    */
   async open(job) {
-    const { members, isBarrier } = unwrap(job);
-    const { disque } = this.#context;
-    if (members.length > 0) await snoozeUntilEnded(disque, job, members.map(([, id]) => id));
-    Object.assign(job, { batch: members.map(([queue, id]) => new TaskHandle(disque, queue, id)) });
+    const { members, isBarrier } = this.unpack(job);
+    if (members.length > 0) await snoozeUntilEnded(this.#context.disque, job, members.map(([, id]) => id));
     return !isBarrier;
+  }
+
+  /** The part of `open` that does not wait. @param {Job} job */
+  unpack(job) {
+    const content = unwrap(job);
+    Object.assign(job, { batch: content.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)) });
+    return content;
   }
 
   /** The task's handler. @param {Job} job */
@@ -120,11 +125,6 @@ class TaskRunner {
   /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */
   leaseOf(job) {
     return hasOwnOptions(job) ? undefined : Number(this.options.retry) || undefined;
-  }
-
-  /** @param {Job} job */
-  afterFailure(job) {
-    return afterFailure(this.#context.disque, job, this.options);
   }
 
   /**

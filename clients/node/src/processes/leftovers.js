@@ -1,0 +1,70 @@
+// Gives back the jobs of a process that has ended. A failure is counted only for a job that is known to be the cause.
+
+'use strict';
+
+const { JobAborted } = require('../errors.js');
+const { isOutdated } = require('../fencing.js');
+const { isAtLeastOnce } = require('../ids.js');
+const { CLUSTER, POLICIES } = require('../internal.js');
+const { fields, pairs } = require('../replies.js');
+const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter, serverLimit } = require('../tasks/limits.js');
+
+/**
+ * @typedef {import('../client.js').Disque} Disque
+ * @typedef {object} Findings What the supervisor knows about a job's part in the end of its process.
+ * @property {boolean} [isAlone] It ran without other jobs.
+ * @property {boolean} [isHung] It ignored its time limit.
+ * @property {boolean} [isOverdue] It blocked the event loop beyond its time limit.
+ * @property {boolean} [isLikelyCause] It is to run alone next.
+ * @typedef {import('./link.js').HeldJob & Findings} Leftover Its queue is empty if the process has not read it.
+ * @typedef {{ queue: string, ending: import('../delivery.js').Ending, loss?: import('./link.js').Loss }} Returned
+ */
+
+/**
+ * Resolves to what has become of the job, or to nothing if it had already ended or moved on.
+ *
+ * @param {Disque} disque
+ * @param {Leftover} job
+ * @param {{ how: string, isForShutdown: boolean, isIsolator: boolean }} end How the process has ended.
+ * @returns {Promise<Returned | undefined>}
+ */
+async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
+  const { id, queue, token, isTask, isAlone, isHung, isOverdue = false, isLikelyCause } = job;
+  // A job with retry 0 never runs again. That of a task is dead-lettered, since a caller may wait for its end.
+  const dead = !isAtLeastOnce(id);
+  if (dead && !isTask) return undefined;
+  const isCounted = Boolean(isHung || isOverdue || (isAlone && !isForShutdown));
+  const message = `the process ${how}`;
+  const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
+  const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${message}${mark}`;
+  const shown = queue === '' ? undefined : await show(disque, job);
+  const count = await disque.nack(id, { token, reason, count: isCounted, dead }).catch((error) => (isOutdated(error) ? 0 : Promise.reject(error)));
+  if (count === 0 || !shown) return undefined;
+  const isDead = dead || (isCounted && shown.isLastAttempt);
+  if (isDead) logDeadLetter(job, reason);
+  // The hooks have already seen the error of a hung job, and an isolator may end before its job begins.
+  const loss = isHung || (isIsolator && !isAlone) ? undefined : { row: shown.row, message, isCounted: isCounted || dead, isOverdue };
+  return { queue, loss, ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned' };
+}
+
+/**
+ * Reads the job for the hooks of another process. If that is not permitted, they get it without its body.
+ *
+ * @param {Disque} disque
+ * @param {Leftover} job
+ * @returns {Promise<{ row: import('./link.js').Row, isLastAttempt: boolean }>}
+ */
+async function show(disque, { id, queue, token }) {
+  const reply = await disque[CLUSTER].send(['SHOW', id, 'HISTORY'], { repeatable: true }).catch(() => null);
+  const shown = fields(reply);
+  if (shown?.state !== 'active') return { row: [queue, id, '', 'token', token], isLastAttempt: false };
+  const failures = countFailures(shown);
+  const details = { token, nacks: shown.nacks, 'additional-deliveries': shown['additional-deliveries'], attributes: shown.attributes, attempt: failures + 1 };
+  const policy = await disque[POLICIES].of(queue).catch(() => ({}));
+  return {
+    row: [queue, id, Buffer.from(pairs(reply).body ?? '').toString('base64'), ...Object.entries(details).flat()],
+    isLastAttempt: !shown['dead-letter'] && failures + 1 >= serverLimit(shown, policy),
+  };
+}
+
+module.exports = { giveBack };
