@@ -84,7 +84,7 @@ own_python_package() {
     [ -x "$dir/bin/python" ] || python3 -m venv "$dir"
     cp -r ../../clients/python "$copy"
     "$dir/bin/pip" install --quiet --disable-pip-version-check \
-        --constraint requirements/disque-client.txt "$copy[celery,opentelemetry,reload]" opentelemetry-sdk pytest uvicorn >&2
+        --constraint requirements/disque-client.txt "$copy[celery,opentelemetry,reload]" gevent opentelemetry-sdk pytest uvicorn >&2
 }
 
 # django.tasks needs Python 3.12, which comes from conda-forge if the machine's is older.

@@ -39,6 +39,8 @@ def needs_fresh_processes() -> bool:
     """Whether worker processes should import the application themselves instead of being forked from this one."""
     if any(each.is_listening for each in _stream_sockets()):
         return False  # Only the first process could bind the port, as for a metrics server.
+    if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
+        return True  # The supervisor's threads would be greenlets, which run on in a forked process.
     close_django_connections()
     until = time.monotonic() + (POOL_STARTUP if threading.active_count() > 1 else 0)
     while not (connections() or any(map(_is_sqlite_file, _descriptors()))):

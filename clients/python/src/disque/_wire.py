@@ -53,7 +53,8 @@ class Waiter:
 class Senders:
     """The state of a pipeline in one process."""
 
-    lock: threading.Lock = field(default_factory=threading.Lock)
+    # The lambda looks the class up late, since gevent may replace it after this module is imported.
+    lock: threading.Lock = field(default_factory=lambda: threading.Lock())
     active: int = 0
     waiting: deque[Waiter] = field(default_factory=deque)
 
