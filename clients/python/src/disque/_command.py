@@ -12,7 +12,7 @@ import sys
 import threading
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, NoReturn
 
 from . import _child, _inherited, _starters
@@ -35,6 +35,13 @@ def add_arguments(parser: ArgumentParser) -> None:
     add("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
     add("--max-tasks", type=_positive, metavar="N", help="replace a process after so many jobs")
     add("--max-memory", type=_size, metavar="SIZE", help="replace a process that uses more, such as 500mb")
+    add("--grace", type=_seconds, metavar="SECONDS", help="how long running jobs may take after SIGTERM (30)")
+    add(
+        "--health-port",
+        type=_checked_health_port,
+        metavar="[HOST:]PORT",
+        help="serve /health/live, /health/ready and /metrics; by default on all interfaces",
+    )
     add("--reload", action="store_true", help="restart when a Python file changes; for development")
     add(
         "--start-method",
@@ -47,6 +54,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def configure(worker: Functions[Any], options: Mapping[str, Any]) -> None:
     worker.max_tasks = options["max_tasks"] or worker.max_tasks
     worker.max_memory = options["max_memory"] or worker.max_memory
+    worker.grace = worker.grace if options["grace"] is None else options["grace"]
 
 
 def always_spawns(options: Mapping[str, Any]) -> bool:
@@ -62,9 +70,11 @@ def should_spawn(options: Mapping[str, Any]) -> bool:
 
 def run(worker: Worker | aio.Worker, options: Mapping[str, Any]) -> None:
     """Run the worker in forked processes, or else in this one."""
-    if options["processes"] > 1 or options["start_method"] == "fork":
+    if options["processes"] > 1 or options["start_method"] == "fork" or options["health_port"] is not None:
         worker._check()
-        Supervisor(_starters.forking(worker._serve), max(1, options["processes"]), worker._poll).run()
+        _child.enable_loggers()
+        supervisor = Supervisor(_starters.forking(worker._serve), max(1, options["processes"]), worker._poll)
+        supervisor.run(_health_address(options))
     elif isinstance(worker, Worker):
         worker.run()
     else:
@@ -76,7 +86,7 @@ def become_supervisor(options: Mapping[str, Any], directory: str) -> NoReturn:
 
     Its worker processes run this process's command line again, in `directory`.
     """
-    wanted = {name: options.get(name) for name in ("processes", "log_level", "reload")}
+    wanted = {name: options.get(name) for name in ("processes", "log_level", "reload", "health_port")}
     settings = {"path": [os.path.abspath(entry) for entry in sys.path], **wanted}
     _child.run_exit_handlers()
     _inherited.disconnect()
@@ -89,12 +99,12 @@ def supervise(settings: Mapping[str, Any], arguments: Sequence[str]) -> None:
     """Supervise processes that run Python with these arguments. This process must not have imported the application."""
     logging.basicConfig(level=(settings["log_level"] or "info").upper(), format=LOG_FORMAT)
     supervisor = Supervisor(_starters.spawning([sys.executable, *arguments]), max(1, settings["processes"]))
-    for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
+    for number in (signal.SIGUSR1, signal.SIGUSR2):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, supervisor.forward)
     try:
         with _watching_code(supervisor) if settings["reload"] else nullcontext():
-            supervisor.run()
+            supervisor.run(_health_address(settings))
     except (DisqueError, ValueError, TypeError) as error:
         sys.exit(f"disque-worker: {error}")
 
@@ -120,6 +130,31 @@ def _watching_code(supervisor: Supervisor) -> Iterator[None]:
     finally:
         stop.set()
         thread.join()
+
+
+def _health_address(options: Mapping[str, Any]) -> tuple[str, int] | None:
+    """`call_command` passes the option on unparsed, also as a number."""
+    if options["health_port"] is None:
+        return None
+    host, _, port = str(options["health_port"]).rpartition(":")
+    if not (port.isascii() and port.isdigit() and int(port) < 65_536) or (":" in host and not host.startswith("[")):
+        raise ValueError(f"{options['health_port']!r} is not a port such as 9000, 127.0.0.1:9000 or [::1]:9000")
+    return host.strip("[]"), int(port)
+
+
+def _checked_health_port(text: str) -> str:
+    try:
+        _health_address({"health_port": text})
+    except ValueError as error:
+        raise ArgumentTypeError(error) from None
+    return text
+
+
+def _seconds(text: str) -> float:
+    with suppress(ValueError):
+        if float(text) >= 0:
+            return float(text)
+    raise ArgumentTypeError(f"{text!r} is not a number of seconds")
 
 
 def _positive(text: str) -> int:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import itertools
 import math
+import os
+import threading
 import time
 import traceback
 from collections.abc import Callable
@@ -12,14 +14,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
-from . import _batches, _results, _rules
+from . import _batches, _procfs, _results, _rules
 from ._core import Core
+from ._job_table import Key
 from ._lease import Lease
 from ._options import seconds
 from ._protocol import Call
 from ._registry import Functions
 from ._results import Then
-from ._work import POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
+from ._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from .cancellation import JobAborted
 from .errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
@@ -56,8 +59,8 @@ class Outcome:
 
     result: object = None
     error: BaseException | None = None
-    #: Another process runs the job, and settles it.
-    is_handed_over: bool = False
+    #: Another process has the job, and settles it.
+    is_elsewhere: bool = False
 
 
 class Nack(NamedTuple):
@@ -75,24 +78,50 @@ class Delivery:
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
         self.job = job
+        #: The job as it was last fetched, which has the current token.
+        self.latest = job
+        self.fetched_at = self._last_renewal = time.monotonic()
+        #: The reply to GETJOB may have waited for so long, unread, that the lease has run out.
+        self.may_have_expired = False
         self._functions = functions
         self._rules = functions._rules.get(job.queue)
         wanted = self._rules.lease(job) if self._rules else None
         self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
         #: When its code has started, and when the time limit passes, on the monotonic clock.
         self.started_at = self.deadline = math.inf
-        #: The stack of the job's code at that time.
+        self.is_running = False
+        #: The system's ID of the thread that runs its code, and the CPU time that the thread had used before.
+        self.thread_id = 0
+        self._earlier_cpu_time = 0.0
+        #: Seconds for which its coroutine has occupied the event loop.
+        self.loop_time = 0.0
+        #: Seconds for which the process was frozen while it ran, and by which its time limit was extended for that.
+        self._frozen_time = self._extension = 0.0
+        #: The stack of the job's code at its time limit.
         self.hung_at = ""
         #: Whether no other job may run beside it, and whether the death of its process would count as its failure.
         self.runs_alone = self.is_suspect = False
-        self._last_renewal = time.monotonic()
+        #: For metrics, once the server has confirmed the outcome.
+        self.settled_as: Literal["succeeded", "failed", "dead_lettered", "returned"] | None = None
         self._has_judged = self._has_logged = False
         self._nack: Nack | None = None
         self._has_warned = False
 
+    @property
+    def key(self) -> Key:
+        return self.latest.id, self.latest.token
+
+    def redelivered(self, job: Job) -> None:
+        """Replies on different connections can arrive in any order, so `job` may be the earlier delivery."""
+        if job._turn >= self.latest._turn:
+            self.latest = job
+            self.lease.redelivered(job)
+
     def inspect(self, core: Core) -> Call[Outcome | None]:
         """Return an outcome if the job's code is not to run now."""
         job = self.job
+        if self.may_have_expired and not (yield from self._has_lease(core)):
+            return Outcome(is_elsewhere=True)
         if self._rules and _batches.is_barrier(job.body):
             return Outcome("null")
         members = _batches.unwrap(job.body)[0] if self._rules else None
@@ -105,6 +134,12 @@ class Delivery:
             if members:
                 return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if isinstance(error, OUTAGES) else error)
         return None
+
+    def _has_lease(self, core: Core) -> Call[bool]:
+        while (job := self.latest).token and (yield from self.lease.renew(core)):
+            if job is self.latest:
+                return False
+        return True
 
     def _inspect_redelivery(self, core: Core) -> Call[Outcome | None]:
         job, shown = self.job, (yield from _rules.show(core, self.job))
@@ -124,7 +159,19 @@ class Delivery:
     def start(self) -> None:
         now = time.monotonic()
         self.deadline = now + (self._functions._time_limit(self.job) or math.inf)
-        self.started_at = now
+        self.started_at, self.is_running = now, True
+
+    def enter_thread(self) -> None:
+        """Call this in the thread that runs the job's code."""
+        self.thread_id, self._earlier_cpu_time = threading.get_native_id(), time.thread_time()
+
+    def extend_limit(self, frozen_since: float, now: float) -> None:
+        """Extend the time limit by the time for which the process was frozen, less what this job may have caused."""
+        self._frozen_time += max(0, now - max(frozen_since, self.started_at))
+        cpu_time = _procfs.cpu_time(os.getpid(), self.thread_id) - self._earlier_cpu_time if self.thread_id else 0
+        extension = min(self._frozen_time - self.loop_time - max(0, cpu_time), LONGEST_FREEZE)
+        if extension > self._extension and self.deadline > frozen_since:
+            self.deadline, self._extension = self.deadline + extension - self._extension, extension
 
     @property
     def due(self) -> float:
@@ -140,7 +187,7 @@ class Delivery:
 
     def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
         """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
-        if outcome.is_handed_over:
+        if outcome.is_elsewhere:
             return None
         for attempt in itertools.count():
             try:
@@ -244,6 +291,7 @@ class Delivery:
             if self.job.token > self.job._turn:
                 raise
             yield from send(0)
+        self.settled_as = "succeeded"
 
     def _fail(self, core: Core, error: BaseException) -> Call[None]:
         # During an outage this is called again, and only the command is repeated.
@@ -258,7 +306,9 @@ class Delivery:
             yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
         else:
             yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
+        self.settled_as = "returned" if nack.kind == "uncounted" else "failed"
         if nack.kind == "dead" or nack.is_last:
+            self.settled_as = "dead_lettered"
             summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
             log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
         elif "NACK" in core.lacking:

@@ -19,10 +19,17 @@ log = logging.getLogger("disque.worker")
 
 class Lease:
     def __init__(
-        self, job: Job, first_renewal: float, longest_interval: float = math.inf, *, wanted: float | None = None
+        self,
+        job: Job,
+        first_renewal: float,
+        longest_interval: float = math.inf,
+        *,
+        wanted: float | None = None,
+        log_level: int = logging.WARNING,
     ) -> None:
         """`wanted`: the seconds to renew it by, if the job has only the server's default."""
-        self._wanted = wanted
+        self.wanted = wanted
+        self._log_level = log_level
         self._id = job.id
         self._longest_interval = longest_interval
         self._renewed = time.monotonic()
@@ -59,12 +66,12 @@ class Lease:
             self._seconds = yield from self._request(core)
             self._renewed = started
         except (Cancelled, NoSuchJob, Stale) as error:
-            log.warning("the lease of job %s has ended: %s", self._id, error)
+            log.log(self._log_level, "the lease of job %s has ended: %s", self._id, error)
             self.due = math.inf
             return "cancelled" if isinstance(error, Cancelled) else "lease-lost"
         except DisqueError as error:
             if not self._has_warned:
-                log.warning("the lease of job %s could not be renewed: %s", self._id, error)
+                log.log(self._log_level, "the lease of job %s could not be renewed: %s", self._id, error)
             self._has_warned = True
             self.due = time.monotonic() + min(self._longest_interval, (self._seconds or 3) / 6)
             return "lease-lost" if self._seconds and time.monotonic() > self._renewed + self._seconds else None
@@ -96,8 +103,8 @@ class Lease:
                 self._seconds = yield from self._retry_time(core)
             self._names_duration = True
             return (yield from self._request_at(core, node))
-        if seconds == SERVER_LEASE and self._wanted and not self._names_duration:
-            self._seconds, self._names_duration = self._wanted, True
+        if seconds == SERVER_LEASE and self.wanted and not self._names_duration:
+            self._seconds, self._names_duration = self.wanted, True
             return (yield from self._request_at(core, node))
         self._holder = node
         return seconds

@@ -1,41 +1,43 @@
-"""The process of a running worker, with threads or asyncio: which jobs may start in it, and when it must be replaced.
-
-It tells its supervisor, if it has one, which jobs it holds. Should it die, another process gives them back.
-"""
+"""A running worker's process, with threads or asyncio: which jobs may start in it, and when it must be replaced."""
 
 from __future__ import annotations
 
 import base64
 import math
-import os
 import random
-import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict, replace
-from typing import Any
+from dataclasses import asdict
+from functools import partial
+from typing import Any, TypeVar
 
-from . import _batches, _child, _periodic, _rules
-from ._child import Message, StopRequests
+from . import _batches, _child, _orphans, _periodic, _procfs, _rules
+from ._child import Isolation, Message, StopRequests
 from ._core import Core
 from ._delivery import Delivery, Outcome
+from ._fetches import Fetch, Fetches, QueueFilter
+from ._job_table import Key, Record
 from ._nodes import Node
-from ._protocol import Call, to_fields, to_text
+from ._orphans import Orphan
+from ._protocol import Call
 from ._registry import Functions
-from ._work import CLEANUP, POLL, Snooze, log
+from ._reporter import Reporter
+from ._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, log
 from .cancellation import JobAborted
-from .errors import DisqueError, ProcessDied, WorkerStuck
+from .errors import WorkerStuck
 from .jobs import Job
 
-#: Seconds between the messages that show the supervisor that this process is not frozen.
-HEARTBEAT = 1.0
+D = TypeVar("D", bound=Delivery)
+
 FETCH_WARNING_INTERVAL = 10.0
-#: Without a supervisor, the seconds that a job which is to run alone waits for the others. Then it runs beside them.
+#: Without an isolator, the seconds that a job which is to run alone waits for the others. Then it runs beside them.
 LONGEST_WAIT_TO_RUN_ALONE = 300.0
 #: Seconds after which a task without a time limit is logged, once for each queue.
 LONG_RUN = 300.0
+#: So many seconds between two polls show that the process was frozen.
+FROZEN_GAP = 2 * IDLE_POLL
 HUNG = "only that stops a job that has passed its time limit"
 
 
@@ -44,61 +46,68 @@ class WorkerProcess:
         self._functions = functions
         self._requests = requests or StopRequests()
         self.is_supervised = self._requests.is_supervised
+        self.reporter = Reporter(self._requests)
         self._lock = threading.Lock()
+        self._fetches = Fetches(functions)
+        self._fetched = 0
         #: The jobs whose code is running, and those of them that have outlasted their time limit and `CLEANUP`.
         self._running: set[Delivery] = set()
         self._hung: set[Delivery] = set()
         #: The jobs that run alone, in the order of their turns.
         self._alone: list[Delivery] = []
-        self._fetching = 0
-        self._fetched = 0
-        #: It fetches no more jobs, and exits when its jobs have ended.
+        #: It fetches no more jobs, and exits when those that are not hung have ended.
         self.is_retiring = False
-        self._has_hung = False
+        #: Why it has asked to be replaced, and whether it fetches nothing until the supervisor answers.
+        self._why_replaced: str | None = None
+        self._is_paused = False
+        #: `max_tasks` and `max_memory` apply, unless the supervisor has no room for another retiring process.
+        self._has_limits = True
         #: It fetches nothing, and runs the suspects that the supervisor hands over, one at a time.
         self._is_isolator = False
         self._handed_over: list[Job] = []
-        #: By ID and token, whether an isolator has taken a suspect of this process.
-        self._isolation_answers: dict[tuple[str, int], bool] = {}
+        self._isolation_answers: dict[Key, Isolation] = {}
         #: A job was given up while its code, or a thread that the code has started, may still be running.
         self.has_aborted = False
         self._stuck_since = math.inf
         self._long_running_queues: set[str] = set()
-        self._node_count = 0
-        self._next_heartbeat = self._next_fetch_warning = 0.0
+        self._polled_at = self._released_at = time.monotonic()
+        self._next_fetch_warning = 0.0
         self._should_set_schedules = not self.is_supervised
 
-    @property
-    def must_exit(self) -> bool:
-        """Whether it is to exit to stop a job's code, so that the other jobs get only the grace period."""
-        return self._has_hung and self.is_retiring
-
-    def begin_fetch(self) -> bool:
-        """Return whether one more job may be fetched now. If so, call `end_fetch` afterwards."""
+    def needs_fetch(self, is_wanted: QueueFilter | None = None) -> bool:
+        """Whether a job could start that no open fetch would get."""
         with self._lock:
-            is_used_up = self._fetched + self._fetching >= (self._functions.max_tasks or math.inf)
-            if self._alone or self.is_retiring or is_used_up:
-                return False
-            if self._is_isolator and (self._fetching or not self._handed_over):
-                return False
-            self._fetching += 1
-            return True
+            return self._may_fetch() and not self._fetches.are_awaited(self._fetches.available(is_wanted))
 
-    def take_handed_over(self) -> list[Job]:
-        """After `begin_fetch`, the job that takes the place of a GETJOB in an isolator. In other processes, none."""
-        return [self._handed_over.pop()] if self._is_isolator else []
+    def begin_fetch(self, is_wanted: QueueFilter | None = None, *, only_if_needed: bool) -> Fetch | None:
+        """Return a fetch if one more job may be fetched now. Call `end_fetch` with its reply.
 
-    def end_fetch(self, jobs: Sequence[Job]) -> Job | None:
-        """Return the job, if there is one. Call `settled` when it is no longer held."""
-        if job := jobs[0] if jobs else None:
-            self._functions._record_turn(job.queue)
-            self._report(job, queue=job.queue, counters=[job.nacks, job.additional_deliveries])
+        `only_if_needed` lets an idle worker wait with as few GETJOB as cover its queues.
+        """
         with self._lock:
-            self._fetching -= 1
-            self._fetched += len(jobs)
-        if self._fetched >= (self._functions.max_tasks or math.inf):
-            self._retire(f"it has fetched {self._fetched} jobs")
-        return job
+            if not (self._may_fetch() and (queues := self._fetches.available(is_wanted))):
+                return None
+            if only_if_needed and self._fetches.are_awaited(queues):
+                return None
+            self._fetches.begin(fetch := Fetch(queues, [self._handed_over.pop()] if self._is_isolator else []))
+            return fetch
+
+    def end_fetch(self, fetch: Fetch, jobs: list[Job] | None, kind: type[D]) -> D | None:
+        """`jobs` is `None` if the fetch has failed. Call `settled` when the returned job is no longer held."""
+        delivery = kind(jobs[0], self._functions) if jobs else None
+        if delivery:
+            self.reporter.add(delivery)
+            self._functions._record_turn(delivery.job.queue)
+            delivery.may_have_expired = delivery.fetched_at > fetch.began_at + WAIT + IDLE_POLL
+        if delivery and fetch.jobs:
+            self.reporter.send("received", key=delivery.key)
+        self.reporter.report_connection(is_connected=jobs is not None)
+        with self._lock:
+            self._fetches.end(fetch, delivery)
+            self._fetched += bool(delivery)
+        if delivery and self._has_limits and self._fetched >= (self._functions.max_tasks or math.inf):
+            self._ask_for_replacement(f"it has fetched {self._fetched} jobs", pause=True)
+        return delivery
 
     def log_fetch_error(self, error: Exception) -> None:
         """Every fetching thread or task meets the same outage, so most repeats are left out."""
@@ -106,97 +115,131 @@ class WorkerProcess:
             self._next_fetch_warning = time.monotonic() + FETCH_WARNING_INTERVAL
             log.warning("no jobs can be fetched: %s", error)
 
+    def merge(self, running: Delivery, again: Delivery) -> None:
+        """A job that this process holds was delivered to it again."""
+        running.redelivered(again.job)
+        self.reporter.update(running)
+        self.settled(again)
+
     def prepare(self, core: Core, delivery: Delivery) -> Call[Outcome | None]:
         """Wait until the job's code may run, and call `release` when it has. Or return an outcome instead."""
         # The process may end before its next poll, and its successor needs the nodes that it has discovered.
-        self._send_heartbeat_if_due(core)
+        self.reporter.report_nodes(core.pool.topology)
         if outcome := (yield from delivery.inspect(core)):
             return outcome
         if self._is_isolator:
             delivery.runs_alone = delivery.is_suspect = True
-        elif delivery.runs_alone and self.is_supervised:
-            return (yield from self._hand_over(delivery.job))
+        elif delivery.runs_alone and self.is_supervised and (outcome := (yield from self._hand_over(delivery))):
+            return outcome
         if not (yield from self._await_turn(delivery)):
             return Outcome(error=JobAborted("shutdown"))
-        delivery.start()
-        if delivery.deadline < math.inf or delivery.is_suspect:
-            self._report(delivery.job, deadline=delivery.deadline, is_suspect=delivery.is_suspect)
+        self.reporter.update(delivery)
         return None
+
+    def await_subprocesses(self, delivery: Delivery) -> Call[None]:
+        """After a time limit, the job runs on as long as a subprocess that it may have started. So it may hang."""
+        subprocesses = _procfs.group_members_since(delivery.started_at) if self.is_supervised else []
+        while _procfs.has_live_member(subprocesses):
+            yield "sleep", IDLE_POLL
 
     def release(self, delivery: Delivery) -> None:
         """The job's code has stopped running."""
         with self._lock:
             self._running.discard(delivery)
             self._hung.discard(delivery)
-        self.end_turn(delivery)
-        if (limit := self._functions.max_memory) and (used := _resident_memory()) > limit:
-            self._retire(f"it uses {used >> 20} MB")
+        delivery.is_running, self._released_at = False, time.monotonic()
+        self.reporter.update(delivery)
+        self._end_turn(delivery)
+        if (limit := self._functions.max_memory) and self._has_limits and (used := _procfs.resident_memory()) > limit:
+            self._ask_for_replacement(f"it uses {used >> 20} MB", pause=True)
 
-    def end_turn(self, delivery: Delivery) -> None:
-        """Let other jobs start again, if this one ran alone."""
-        with self._lock, suppress(ValueError):
-            self._alone.remove(delivery)
-
-    def settled(self, job: Job) -> None:
-        if self._requests.channel:
-            self._requests.channel.send_later("settled", id=job.id, token=job.token)
+    def settled(self, delivery: Delivery) -> None:
+        self.reporter.remove(delivery)
+        with self._lock:
+            self._fetches.release(delivery)
 
     def is_hung(self, delivery: Delivery) -> bool:
         return delivery in self._hung
 
     def leaves_to_supervisor(self, delivery: Delivery) -> bool:
         """A hung job is given back after this process has ended, so that its next attempt does not run beside it."""
-        is_left = self.must_exit and self.is_hung(delivery) and not self._requests.is_signalled
-        if is_left:
-            self._report(delivery.job, hung_at=delivery.hung_at)
-        return is_left
+        is_replaced = self.is_retiring and not (self._requests.is_signalled or self._requests.has_lost_supervisor)
+        return self.is_supervised and is_replaced and self.is_hung(delivery)
 
     def poll(self, core: Core, concurrency: int) -> Iterator[Call[None]]:
-        """Call this every `POLL` seconds, and run in the background what it yields."""
-        self._check_hung(concurrency)
+        """Call this every `POLL` seconds, or `IDLE_POLL` without jobs, and run in the background what it yields."""
+        self.extend_limits_if_frozen()
+        self.reporter.beat(self._polled_at, core.pool.topology, self._functions.grace)
+        for delivery in self._find_hung():
+            yield self._report_to_hooks(delivery.job, JobAborted("time-limit"))
+        self._check_stuck(concurrency)
         self._warn_of_long_runs()
-        self._send_heartbeat_if_due(core)
-        if channel := self._requests.channel:
-            channel.flush()
-        for message in channel.receive() if channel else ():
+        for message in self.reporter.receive():
             if message["kind"] == "orphan":
-                yield self._give_back_orphan(core, message)
-            elif message["kind"] == "nodes" and not (topology := core.pool.topology).nodes:
-                topology.nodes = [Node(id, topology.seeds[0].at(host, port), 1) for id, host, port in message["nodes"]]
-            elif message["kind"] == "isolation":
-                self._isolation_answers[message["id"], message["token"]] = message["is_taken"]
-            elif message["kind"] == "suspect":
-                job = Job(**{**message["job"], "body": base64.b64decode(message["job"]["body"])})
-                self._handed_over.append(job._with_failures(message["failures"]))
-            elif message["kind"] == "replaced":
-                self._retire(HUNG)
-            self._is_isolator |= message["kind"] == "be-isolator"
-            self._should_set_schedules |= message["kind"] == "set-schedules"
+                record, *details = message["orphan"]
+                yield self._give_back(core, Orphan(Record(*record), *details))
+            else:
+                self._on_message(core, message)
         if self._should_set_schedules:
             self._should_set_schedules = False
             yield self._set_schedules(core)
 
-    def _send_heartbeat_if_due(self, core: Core) -> None:
-        known = core.pool.topology.nodes
-        if time.monotonic() >= self._next_heartbeat or len(known) != self._node_count:
-            self._next_heartbeat, self._node_count = time.monotonic() + HEARTBEAT, len(known)
-            nodes = [[node.id, node.address.host, node.address.port] for node in known]
-            self._send("heartbeat", grace=self._functions.grace, nodes=nodes)
+    def extend_limits_if_frozen(self) -> None:
+        """Time in which another job has frozen the process counts against no limit. Call this before enforcing one."""
+        since, self._polled_at = self._polled_at, time.monotonic()
+        if self._polled_at < since + FROZEN_GAP:
+            return
+        with self._lock:
+            running = list(self._running - self._hung)
+        if len(running) > 1 or self._released_at > since:
+            for delivery in running:
+                delivery.extend_limit(since, self._polled_at)
+                self.reporter.update(delivery)
 
-    def exit_if_aborted(self) -> None:
-        """An orderly exit would wait for the threads and coroutines of jobs that have been given up."""
-        if self._requests.channel and self.has_aborted:
-            self._requests.channel.flush()
+    def finish(self) -> None:
+        """Exit if jobs have been given up, since an orderly exit would wait for their threads and coroutines."""
+        self.reporter.report_attempts()
+        if self.is_supervised and self.has_aborted:
+            _child.end_group_if_orphaned(self._requests)
             _child.exit_now(0)
 
-    def _hand_over(self, job: Job) -> Call[Outcome]:
+    def _may_fetch(self) -> bool:
+        if self._alone or self.is_retiring or self._is_paused:
+            return False
+        if self._is_isolator:
+            return bool(self._handed_over) and not self._fetches.open
+        max_tasks = self._has_limits and self._functions.max_tasks
+        return not max_tasks or self._fetched + len(self._fetches.open) < max_tasks
+
+    def _on_message(self, core: Core, message: Message) -> None:
+        match message["kind"]:
+            case "nodes" if not (topology := core.pool.topology).nodes:
+                topology.nodes = [Node(id, topology.seeds[0].at(host, port), 1) for id, host, port in message["nodes"]]
+            case "isolation":
+                self._isolation_answers[tuple(message["key"])] = message["answer"]
+            case "be-isolator":
+                self._is_isolator = True
+            case "suspect":
+                job = Job(**{**message["job"], "body": base64.b64decode(message["job"]["body"])})
+                self._handed_over.append(job._with_failures(message["failures"]))
+            case "retire":
+                self._retire(self._why_replaced or "it was frozen")
+            case "keep-working":
+                self._has_limits = self._is_paused = False
+            case "set-schedules":
+                self._should_set_schedules = True
+
+    def _hand_over(self, delivery: Delivery) -> Call[Outcome | None]:
         """Have an isolator run a suspect. If all are busy, the job waits in the server, where it takes no slot."""
+        job, key = delivery.latest, delivery.key
         fields = {**asdict(job), "body": base64.b64encode(job.body).decode()}
-        self._send("isolate", id=job.id, token=job.token, job=fields, failures=job.failures)
-        while (is_taken := self._isolation_answers.pop((job.id, job.token), None)) is None and not self._requests.stop:
+        self.reporter.send("isolate", key=key, job=fields, failures=job.failures)
+        while (answer := self._isolation_answers.pop(key, None)) is None and not self._requests.stop:
             yield "sleep", POLL / 5
-        if is_taken:
-            return Outcome(is_handed_over=True)
+        if answer == "in-place":
+            return None
+        if answer == "taken":
+            return Outcome(is_elsewhere=True)
         # The random delay keeps the suspects of one crash from asking at the same moment again.
         delay = _batches.pause(job._turn) * random.uniform(0.2, 1)
         return Outcome(error=Snooze(f"ProcessDied: {_rules.RUN_ALONE}", delay=delay))
@@ -212,40 +255,51 @@ class WorkerProcess:
                 self._alone.append(delivery)
         while True:
             with self._lock:
-                is_next = bool(self._alone) and self._alone[0] is delivery
-                # A job whose GETJOB is in flight at a crash is unknown to the supervisor, and would lose an attempt.
-                is_quiet = self._running <= self._hung and not self._fetching
-                if not self._alone or (is_next and (is_quiet or time.monotonic() > until)):
+                if not self._alone or (self._alone[0] is delivery and (self._is_quiet() or time.monotonic() > until)):
                     self._running.add(delivery)
-                    return True
-            if self._requests.stop or self.must_exit:
-                self.end_turn(delivery)
+                    break
+            if self._requests.stop:
+                self._end_turn(delivery)
                 return False
             yield "sleep", POLL
+        delivery.start()
+        return True
 
-    def _check_hung(self, concurrency: int) -> None:
+    def _is_quiet(self) -> bool:
+        # A job whose GETJOB is in flight at a crash is unknown to the supervisor, and would lose an attempt.
+        return self._running <= self._hung and not self._fetches.open
+
+    def _end_turn(self, delivery: Delivery) -> None:
+        """Let other jobs start again, if this one ran alone."""
+        if delivery.runs_alone:
+            with self._lock, suppress(ValueError):
+                self._alone.remove(delivery)
+
+    def _find_hung(self) -> list[Delivery]:
         now = time.monotonic()
         with self._lock:
             found = [each for each in self._running - self._hung if now > each.deadline + CLEANUP]
             self._hung.update(found)
+            for delivery in found:
+                self._fetches.release(delivery)
         for delivery in found:
             job, self.has_aborted = delivery.job, True
             where = delivery.hung_at and f"\n{delivery.hung_at}"
             advice = "" if self.is_supervised else "; only the worker command can stop it, by replacing the process"
             log.error("job %s of %s runs on after its time limit%s%s", job.id, job.queue, advice, where)
-            self.end_turn(delivery)
+            self._end_turn(delivery)
             if self.is_supervised:
-                self._has_hung = True
-                if self._is_isolator:
-                    self._retire(HUNG)
-                else:
-                    self._send("hung")
+                self.reporter.send("hung", key=delivery.key, hung_at=delivery.hung_at)
+                self._ask_for_replacement(HUNG, pause=False)
+        return found
+
+    def _check_stuck(self, concurrency: int) -> None:
         if len(self._hung) < 2 * concurrency or self.is_supervised:
             self._stuck_since = math.inf
         elif self._stuck_since == math.inf:
-            self._stuck_since = now
+            self._stuck_since = time.monotonic()
             log.error("the worker is used up by %d jobs that have passed their time limit", len(self._hung))
-        elif now > self._stuck_since + self._functions.grace:
+        elif time.monotonic() > self._stuck_since + self._functions.grace:
             raise WorkerStuck(f"{len(self._hung)} jobs run on after their time limit; restart the process")
 
     def _warn_of_long_runs(self) -> None:
@@ -259,51 +313,32 @@ class WorkerProcess:
                 advice = "If it hangs, it keeps its slot for good: give the task a time_limit"
                 log.warning("job %s of %s has run for %g s. %s", job.id, job.queue, LONG_RUN, advice)
 
-    def _retire(self, why: str) -> None:
+    def _ask_for_replacement(self, why: str, *, pause: bool) -> None:
+        """The supervisor answers with `retire` or `keep-working`. Without `pause`, fetching goes on meanwhile."""
         with self._lock:
-            was_retiring, self.is_retiring = self.is_retiring, True
-        if not was_retiring:
-            log.info("this process %s, since %s", "is replaced" if self.is_supervised else "stops working", why)
-            self._send("retiring")
+            if self.is_retiring or self._is_paused or (self._why_replaced and not pause):
+                return
+            self._why_replaced, self._is_paused = self._why_replaced or why, pause
+        self.reporter.send("needs-replacement", is_paused=pause)
+        if self._is_isolator or not self.is_supervised:
+            self._retire(why)
+
+    def _retire(self, why: str) -> None:
+        self.is_retiring = True
+        log.info("this process %s, since %s", "is replaced" if self.is_supervised else "stops working", why)
 
     def _set_schedules(self, core: Core) -> Call[None]:
         if queues := self._functions._rules.keys() & self._functions._queues():
             yield from _periodic.synchronize(core, self._functions._schedules, queues, lambda: self._requests.stop)
-        self._send("schedules-set")
+        self.reporter.send("schedules-set")
 
-    def _give_back_orphan(self, core: Core, orphan: Message) -> Call[None]:
-        """Settle a job of a process that has ended. The token keeps this from affecting a later delivery."""
-        error: Exception = ProcessDied(orphan["death"], is_counted=orphan.get("is_suspect", False))
-        if "hung_at" in orphan:
-            error = JobAborted("time-limit")
-        nacks, others = orphan["counters"]
-        job = Job(orphan["id"], orphan["queue"], b"", nacks, others, token=orphan["token"])
-        try:
-            shown = yield from _rules.show(core, job)
-            # The process may have settled the job just before it died.
-            is_requeued = shown.get("nacks", 0) + shown.get("additional-deliveries", 0) > nacks + others
-            if not is_requeued and shown.get("state") not in (b"done", b"acked"):
-                attributes = {name: to_text(value) for name, value in to_fields(shown.get("attributes")).items()}
-                job = replace(job, body=shown.get("body", b""), attributes=attributes)
-                delivery = Delivery(job, self._functions)
-                delivery.hung_at = orphan.get("hung_at", "")
-                yield from delivery.settle(core, Outcome(error=error), lambda: self._requests.stop)
-        except DisqueError as failure:
-            log.warning("job %s of a dead process waits for its lease to end: %s", job.id, failure)
-        self.settled(job)
+    def _give_back(self, core: Core, orphan: Orphan) -> Call[None]:
+        delivery = yield from _orphans.give_back(core, orphan, self._functions, lambda: self._requests.stop)
+        self.reporter.send("given-back", key=orphan.record.key)
+        if delivery:
+            self.settled(delivery)
+            if orphan.record.is_running and not orphan.have_hooks_seen:
+                yield from self._report_to_hooks(delivery.job, orphan.error)
 
-    def _report(self, job: Job, **details: object) -> None:
-        self._send("job", id=job.id, token=job.token, details=details)
-
-    def _send(self, kind: str, **fields: object) -> None:
-        if self._requests.channel:
-            self._requests.channel.send(kind, **fields)
-
-
-def _resident_memory() -> int:
-    """Bytes. Without /proc, the most that the process has used."""
-    with suppress(OSError), open("/proc/self/statm") as statistics:
-        return int(statistics.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    import resource  # Windows lacks it.
-
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    def _report_to_hooks(self, job: Job, error: Exception) -> Call[None]:
+        yield "call", partial(self._functions._report_to_hooks, job, error)

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
+from weakref import WeakSet
 
 from . import _handlers, _periodic, _tracing
 from ._options import Duration, seconds
@@ -13,8 +14,9 @@ from ._periodic import Periodic, Timing
 from ._producer import Producer
 from ._retry_rule import ExceptionTypes, RetryRule
 from ._rules import TaskRules
-from ._task_options import TaskOptions
-from ._work import _current_job
+from ._task_options import TaskOptions, check_concurrency
+from ._work import _current_job, log
+from .cancellation import Cancellation
 from .jobs import Job
 from .tasks import Task, TaskDecorator
 
@@ -60,8 +62,12 @@ class Functions(Generic[F]):
         self.deploy_window = seconds(deploy_window)
         self._queue_prefix = queue_prefix
         self._time_limits: dict[str, float | None] = {}
+        #: By queue, how many of its jobs may run at once in a process.
+        self._concurrency: dict[str, int] = {}
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
+        #: The jobs whose time limit the hooks have seen. A job is not hashable, so its signal stands for it.
+        self._reported: WeakSet[Cancellation] = WeakSet()
         self._start_hooks: list[Callable[[], object]] = []
         self._stop_hooks: list[Callable[[], object]] = []
         #: The queues that take turns, each with the time of its last turn.
@@ -103,6 +109,7 @@ class Functions(Generic[F]):
         *,
         queue: str | None = None,
         time_limit: Duration | None = None,
+        concurrency: int | None = None,
         retry_on: ExceptionTypes | None = None,
         give_up_on: ExceptionTypes | None = None,
         **options: Unpack[TaskOptions],
@@ -115,6 +122,7 @@ class Functions(Generic[F]):
         *,
         queue: str | None = None,
         time_limit: Duration | None = None,
+        concurrency: int | None = None,
         retry_on: ExceptionTypes | None = None,
         give_up_on: ExceptionTypes | None = None,
         **options: Any,
@@ -123,8 +131,9 @@ class Functions(Generic[F]):
 
         `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result
         is kept for an hour. An exception dead-letters it at once if its type is in `give_up_on`, or if `retry_on` is
-        given and lacks it.
+        given and lacks it. `concurrency`: how many of its jobs each worker process runs at once.
         """
+        check_concurrency(concurrency)
         retry_rule = RetryRule(retry_on, give_up_on)
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
@@ -138,6 +147,8 @@ class Functions(Generic[F]):
                 getattr(task, self._task_handler)
             )
             self._turns[task.queue] = 0
+            if concurrency:
+                self._concurrency[task.queue] = concurrency
             self._rules[task.queue] = TaskRules(task._declared, retry_rule)
             self._tasks[task.queue] = task
             task._siblings = self._tasks
@@ -148,7 +159,8 @@ class Functions(Generic[F]):
     def around(self, hook: Around) -> Around:
         """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
 
-        If it suppresses an exception, the job is acknowledged.
+        If it suppresses an exception, the job is acknowledged. It also sees a time limit as `JobAborted` and a crash as
+        `ProcessDied`, and cannot suppress those. If the job's code has not returned, it is entered again for that.
         """
         self._around.append(hook)
         return hook
@@ -196,6 +208,26 @@ class Functions(Generic[F]):
         stack.enter_context(_tracing.tracer.process(job))
         for hook in self._around:
             stack.enter_context(hook(job))
+
+    def _has_unreported_time_limit(self, job: Job) -> bool:
+        """True only once, so that the hooks see each time limit once."""
+        if job.cancellation.reason != "time-limit" or job.cancellation in self._reported:
+            return False
+        self._reported.add(job.cancellation)
+        return True
+
+    def _report_to_hooks(self, job: Job, error: Exception) -> None:
+        """Show the hooks the end of an attempt whose code has not returned."""
+        if job.cancellation in self._reported:
+            return
+        self._reported.add(job.cancellation)
+        try:
+            with ExitStack() as stack:
+                self._enter_hooks(stack, job)
+                raise error
+        except BaseException as raised:
+            if raised is not error and raised.__context__ is not error:
+                log.exception("a hook has failed for job %s of %s", job.id, job.queue)
 
     def _fetch_order(self) -> list[str]:
         """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""

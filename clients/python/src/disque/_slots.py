@@ -9,12 +9,13 @@ from functools import partial
 from typing import Any
 
 from ._delivery import Delivery, Outcome
+from ._fetches import Fetch
 from ._overrides import WorkerCore
 from ._process import WorkerProcess
 from ._protocol import Call
 from ._registry import Functions
 from ._threads import stack_of
-from ._work import POLL, WAIT, is_at_most_once, next_pause
+from ._work import IDLE_POLL, WAIT, is_at_most_once, next_pause
 from .cancellation import JobAborted, Reason
 from .client import Disque
 from .errors import AccessDenied, DisqueError
@@ -28,10 +29,15 @@ class LockedDelivery(Delivery):
         self.lock = threading.Lock()
         self.thread = threading.current_thread()
         self.is_overdue = False
+        self.enter_thread()
 
 
 class Slots:
-    """Each slot is a thread that fetches one job at a time. Whoever removes a job from `_running` settles it."""
+    """Each slot is a thread that fetches one job at a time. Whoever removes a job from `_running` settles it.
+
+    A slot that has finished a job fetches the next. The others are spare, and fetch only if no open GETJOB would get a
+    job that could start.
+    """
 
     def __init__(
         self,
@@ -57,14 +63,19 @@ class Slots:
         #: Threads whose handlers have passed their time limit and not returned yet.
         self._overdue: set[threading.Thread] = set()
         self._closed = threading.Event()
+        self._spare = threading.Condition()
+        self._spare_count = 0
+        #: Cleared while the worker's loop rests, and set by the next job.
+        self._has_jobs = threading.Event()
         self.failure: BaseException | None = None
         threading.Thread(target=self._renew, name="disque-renewal", daemon=True).start()
 
     def maintain(self, size: int) -> None:
         """Enforce time limits and start missing threads. Up to `size` overdue threads are replaced."""
         now = time.monotonic()
+        self._process.extend_limits_if_frozen()
         for delivery in list(self._running.values()):
-            if delivery.deadline <= now and not delivery.is_overdue:
+            if delivery.is_running and delivery.deadline <= now and not delivery.is_overdue:
                 self._on_time_limit(delivery)
             if self._process.is_hung(delivery):
                 self._threads.discard(delivery.thread)
@@ -75,7 +86,16 @@ class Slots:
         self._slots &= self._threads
         if self._is_fetching():
             for _ in range(min(size, 2 * size - len(self._overdue)) - len(self._slots)):
-                self._slots.add(self._start("disque-slot", self._fetch))
+                self._slots.add(self._start("disque-slot", self._serve))
+        self._wake_spare()
+
+    def rest(self, poll: float) -> None:
+        """Wait until `maintain` is due: `poll` seconds, or longer if no job has come since the last call."""
+        had_jobs = self._has_jobs.is_set() or self._running or self._process.is_retiring
+        self._has_jobs.clear()
+        if not had_jobs and not self._has_jobs.wait(IDLE_POLL):
+            return
+        self._stopping.wait(poll)
 
     def is_idle(self) -> bool:
         return not any(thread.is_alive() for thread in self._threads)
@@ -88,6 +108,7 @@ class Slots:
         """Give back the jobs that are still running."""
         self._stopping.set()
         self._closed.set()
+        self._wake_spare()
         with self._lock:  # From here on, no slot starts a job.
             running = list(self._running.values())
         for delivery in running:
@@ -143,18 +164,32 @@ class Slots:
         with delivery.lock:
             self._disque._run(delivery.settle(self._core, outcome, self._closed.is_set))
         self._settling.discard(delivery)
-        self._process.settled(delivery.job)
+        self._process.settled(delivery)
 
-    def _fetch(self) -> None:
-        failures = 0
-        while self._is_fetching():
-            if not self._process.begin_fetch():
-                self._stopping.wait(POLL)
-                continue
-            jobs: list[Job] = []
+    def _wake_spare(self) -> None:
+        with self._spare:
+            if not self._is_fetching():
+                self._spare.notify_all()
+            elif self._spare_count and self._process.needs_fetch():
+                self._spare.notify()
+
+    def _begin_fetch(self, *, is_spare: bool) -> Fetch | None:
+        """Wait until this slot may fetch. Return `None` once the worker has stopped fetching."""
+        with self._spare:
+            while self._is_fetching():
+                if fetch := self._process.begin_fetch(only_if_needed=is_spare):
+                    return fetch
+                self._spare_count, is_spare = self._spare_count + 1, True
+                self._spare.wait()
+                self._spare_count -= 1
+        return None
+
+    def _serve(self) -> None:
+        failures, delivery = 0, None
+        while fetch := self._begin_fetch(is_spare=delivery is None):
+            jobs = None
             try:
-                queues = self._functions._fetch_order()
-                jobs = self._process.take_handed_over() or self._disque.fetch(*queues, timeout=WAIT)
+                jobs = fetch.jobs or self._disque.fetch(*fetch.queues, timeout=WAIT)
                 failures = 0
             except AccessDenied as error:
                 self.failure = error
@@ -162,41 +197,47 @@ class Slots:
             except DisqueError as error:
                 self._process.log_fetch_error(error)
                 failures += 1
-                self._stopping.wait(next_pause(failures))
             finally:
-                job = self._process.end_fetch(jobs)
-            if job and not self._handle(job):
+                delivery = self._process.end_fetch(fetch, jobs, LockedDelivery)
+            if failures:
+                self._stopping.wait(next_pause(failures))
+            elif delivery and not self._handle(delivery):
                 return
 
-    def _handle(self, job: Job) -> bool:
+    def _handle(self, delivery: LockedDelivery) -> bool:
         """Return whether this thread is still a slot."""
-        delivery = LockedDelivery(job, self._functions)
+        job = delivery.job
+        self._wake_spare()
+        if not self._has_jobs.is_set():
+            self._has_jobs.set()
         with self._lock:
             if running := self._running.get(job.id):
-                running.lease.redelivered(job)
-                self._process.settled(job)
+                self._process.merge(running, delivery)
                 return True
             # A job that cannot be given back gets the rest of the grace period.
             if not (self._closed if is_at_most_once(job) else self._stopping).is_set():
                 running = self._running[job.id] = delivery
         if running is None:
             self._disque._run(delivery.put_back(self._core))
-            self._process.settled(job)
+            self._process.settled(delivery)
             return False
         outcome = self._disque._run(self._process.prepare(self._core, delivery)) or self._run(delivery)
         if not self._remove(delivery):
             return False
         self._settle(delivery, outcome)
-        return True
+        # A hung thread has been replaced.
+        return delivery.thread in self._slots or not delivery.is_overdue
 
     def _run(self, delivery: LockedDelivery) -> Outcome:
         # The worker may have closed, and given the job back, while it was being prepared.
         outcome = Outcome(error=JobAborted("shutdown")) if self._closed.is_set() else self._invoke(delivery.job)
+        if delivery.is_overdue:
+            self._disque._run(self._process.await_subprocesses(delivery))
         self._process.release(delivery)
         return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else outcome
 
     def _renew(self) -> None:
-        while not self._closed.wait(0.1):
+        while not self._closed.wait(0.1 if self._running else IDLE_POLL):
             for delivery in list(self._running.values()):
                 if delivery.due <= time.monotonic():
                     with delivery.lock:

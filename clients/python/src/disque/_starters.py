@@ -1,4 +1,8 @@
-"""The two ways in which a supervisor starts a worker process. Each returns its PID."""
+"""The two ways in which a supervisor starts a worker process. Each returns its PID.
+
+The process leads a new session, and so a process group, which the subprocesses of its tasks join. Unlike a background
+group in the terminal's session, it can still read the terminal, as a debugger does.
+"""
 
 from __future__ import annotations
 
@@ -10,18 +14,23 @@ from collections.abc import Callable, Sequence
 
 from . import _child, _inherited
 from ._child import Channel, StopRequests, log
+from ._job_table import JobTable
 
-Starter = Callable[[Channel], int]
+Starter = Callable[[Channel, JobTable], int]
 
 
 def spawning(command: Sequence[str]) -> Starter:
     """Each process runs the command anew, and so imports the application and opens its connections itself."""
 
-    def start(channel: Channel) -> int:
-        for descriptor in (channel.reader, channel.writer):
+    def start(channel: Channel, table: JobTable) -> int:
+        descriptors = channel.reader, channel.writer, table.descriptor
+        for descriptor in descriptors:
             os.set_inheritable(descriptor, True)
-        environment = {**os.environ, _child.SUPERVISOR_VARIABLE: f"{os.getpid()},{channel.reader},{channel.writer}"}
-        return os.posix_spawn(command[0], list(command), environment)
+        environment = {**os.environ, _child.SUPERVISOR_VARIABLE: ",".join(map(str, (os.getpid(), *descriptors)))}
+        try:
+            return os.posix_spawn(command[0], list(command), environment, setsid=True)
+        except NotImplementedError:  # Python was built for an old C library.
+            return os.posix_spawn(command[0], list(command), environment, setpgroup=0)
 
     return start
 
@@ -35,8 +44,8 @@ def forking(work: Callable[[StopRequests], None]) -> Starter:
             ", ".join(sorted({str(peer) for peer in peers.values()})),
         )
 
-    def start(channel: Channel) -> int:
-        requests = StopRequests(os.getpid(), channel)
+    def start(channel: Channel, table: JobTable) -> int:
+        requests = StopRequests(os.getpid(), channel, table)
         _child.flush()
         # A signal that arrives before the child has its own handlers must not be lost.
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, requests.signals)
@@ -45,6 +54,7 @@ def forking(work: Callable[[StopRequests], None]) -> Starter:
                 return child
             status = 1
             try:
+                os.setsid()
                 status = _child.serve(work_alone, requests)
             finally:
                 _child.exit_now(status)  # Returning would run the rest of the supervisor's program.

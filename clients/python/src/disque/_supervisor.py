@@ -1,69 +1,41 @@
-"""Runs a worker in several processes, replaces those that exit or freeze, and has their jobs given back.
+"""Runs a worker in several processes, replaces those that exit, retire or freeze, and has their jobs given back.
 
-A job that may have killed a process is a suspect. It runs alone in an extra process, an isolator, while the other
-processes keep fetching. The process that has fetched the suspect renews its lease until the isolator has started.
+A retiring process finishes its jobs beside its replacement. If the application cannot run in an extra process, as when
+it listens on a port, processes are replaced in place: the new one starts after the old one has ended.
 """
 
 from __future__ import annotations
 
 import math
 import os
-import selectors
+import select
 import signal
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from contextlib import ExitStack, suppress
 
+from . import _fork, _health
 from ._child import FATAL, STOP_SIGNALS, Channel, Message, StopRequests, log
-from ._rules import RUN_ALONE
+from ._frozen import FROZEN_AFTER, Freeze
+from ._isolators import Isolators, Request
+from ._job_table import JobTable, Key, Record
+from ._lease_keeper import LeaseKeeper
+from ._nodes import Address, Node, Topology
+from ._orphans import Orphan
 from ._starters import Starter
+from ._supervised import Child
+from ._work import IDLE_POLL, LONGEST_FREEZE, POLL
 
-#: Seconds between two looks at the processes.
-POLL = 0.05
-#: Seconds in which the messages of a busy process collect, so that one read gets many.
-BATCH = 0.02
-#: Seconds before a process that has died without a job is replaced.
-RESTART_DELAY = 1.0
-#: A process that is silent for so many seconds after a job's time limit is killed: the job may never release the GIL.
-FROZEN_AFTER = 5.0
-#: More seconds after the grace period, in which a process is silent because it gives its jobs back.
-CLOSING = 10.0
-#: There may be as many isolators as other processes, and at least so many: one long job must not hold up all suspects.
-FEWEST_ISOLATORS = 2
-#: Seconds after which an isolator without a job is stopped.
-ISOLATOR_IDLE = 10.0
-
-
-@dataclass(eq=False)
-class Child:
-    pid: int
-    channel: Channel
-    #: What it has reported about the jobs that it holds, by ID and token.
-    jobs: dict[tuple[str, int], Message] = field(default_factory=dict)
-    heard_at: float = field(default_factory=time.monotonic)
-    has_loaded: bool = False
-    #: Signals for the application, held until the process reports that it has loaded.
-    pending_signals: set[int] = field(default_factory=set)
-    #: Its start hooks have run.
-    is_ready: bool = False
-    #: It has a job that only its exit can stop. It keeps fetching until its replacement is ready.
-    has_hung: bool = False
-    is_isolator: bool = False
-    #: For an isolator, the process that has asked it to run a suspect, and that request.
-    request: tuple[Child, Message] | None = None
-    busy_at: float = field(default_factory=time.monotonic)
-    #: It will exit, and its replacement starts at once.
-    is_retiring: bool = False
-    #: The last stop signal that it was sent.
-    signalled: int | None = None
-    grace: float = math.inf
-    #: When its grace period ends, once it has been told to stop.
-    grace_ends_at: float = math.inf
-
-    @property
-    def is_serving(self) -> bool:
-        return not (self.is_retiring or self.is_isolator)
+#: Seconds before a process that has died without a job is replaced. They double while processes fail to start.
+RESTART_DELAYS = (1.0, 30.0)
+#: Seconds for which processes are replaced in place after an extra one has failed to start.
+IN_PLACE_FOR = 60.0
+#: As many processes may retire at once as there are serving ones, and at least so many.
+FEWEST_RETIRING = 4
+#: Seconds after a stop signal at which a process that is still starting is killed.
+STARTUP_GRACE = 5.0
+#: How many orphans a process gives back at a time. A full pipe would block the supervisor.
+ORPHANS_AT_ONCE = 8
 
 
 class Supervisor:
@@ -76,38 +48,46 @@ class Supervisor:
         self._poll = poll
         self._requests = StopRequests()
         self._children: list[Child] = []
-        self._channels = selectors.PollSelector()
+        self._isolators = Isolators(self._children, processes, self._start_isolator)
+        self._health = _health.Health(self._children, self._requests)
+        self._freezes: dict[Child, Freeze] = {}
         #: The jobs of processes that have ended, until another process takes them.
-        self._orphans: dict[tuple[str, int], Message] = {}
+        self._orphans: dict[Key, Orphan] = {}
+        #: What the processes know of the cluster. A new one needs the nodes if the configured one is down.
+        self._topology = Topology([])
+        self._nodes: list[tuple[str, str, int]] = []
+        self._keeper = LeaseKeeper(self._topology)
         self._failure: BaseException | None = None
         self._has_loaded = False
         self._are_schedules_set = False
-        #: The nodes that the processes have discovered. A new one needs them if the configured node is down.
-        self._nodes: list[object] = []
-        self._next_start = 0.0
+        self._next_start = self._in_place_until = 0.0
+        self._restart_delay = RESTART_DELAYS[0]
         self._forwarded: set[int] = set()
+        self._has_hangup = False
+        #: Whether the application has a handler for SIGHUP. `None` until it has loaded.
+        self._handles_hangup: bool | None = None
         #: Set it, from any thread, to replace all processes. `None` if the code is not reloaded.
         self.has_code_changed: bool | None = None
 
-    def run(self) -> None:
-        previous = {number: signal.signal(number, self._requests.on_signal) for number in STOP_SIGNALS}
-        try:
+    def run(self, health_address: tuple[str, int] | None = None) -> None:
+        with ExitStack() as cleanup:
+            self._handle_signals(cleanup)
+            if health_address:
+                cleanup.enter_context(_health.serving(self._health, *health_address))
+            cleanup.callback(lambda: self._keeper.close([orphan.record for orphan in self._orphans.values()]))
             while self._children or not self._requests.stop:
                 self._reload_if_changed()
+                self._retire_replaced()
                 self._start_missing()
-                time.sleep(BATCH)
-                self._channels.select(POLL)
+                self._wait()
                 if self._poll:
                     self._poll(self._requests)
-                for child in list(self._children):
-                    self._check(child)
+                self._check_children()
+                self._answer_hangup()
                 self._hand_over_orphans()
-                for child in self._children:
-                    if child.is_isolator:
-                        self._tend_isolator(child)
-        finally:
-            for number, handler in previous.items():
-                signal.signal(number, handler or signal.SIG_DFL)
+                self._isolators.tend(is_stopping=self._requests.stop)
+                self._keep_leases()
+                self._health.looped_at = time.monotonic()
         if self._failure:
             raise self._failure
 
@@ -116,9 +96,39 @@ class Supervisor:
         self._forwarded.add(number)
         for child in self._children:
             if child.has_loaded:
-                os.kill(child.pid, number)
+                child.send_signal(number)
             else:
                 child.pending_signals.add(number)
+
+    def _handle_signals(self, cleanup: ExitStack) -> None:
+        for number in STOP_SIGNALS:
+            cleanup.callback(signal.signal, number, signal.signal(number, self._requests.on_signal) or signal.SIG_DFL)
+        if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+            signal.signal(signal.SIGHUP, self._on_hangup)
+            _fork.reset_signal_in_child(signal.SIGHUP)
+            cleanup.callback(signal.signal, signal.SIGHUP, signal.SIG_DFL)
+
+    def _on_hangup(self, _number: int, _frame: object) -> None:
+        self._has_hangup = True
+
+    def _answer_hangup(self) -> None:
+        """SIGHUP stops the worker, unless the application has a use for it."""
+        if self._has_hangup and self._handles_hangup is not None:
+            self._has_hangup = False
+            if self._handles_hangup:
+                self.forward(signal.SIGHUP)
+            else:
+                self._requests.stop = True
+
+    def _wait(self) -> None:
+        """Wait for a message, or until a process may have frozen. An exit closes the process's pipe."""
+        heartbeat = min((child.table.heartbeat for child in self._children), default=0)
+        timeout = max(POLL, min(heartbeat + FROZEN_AFTER - time.monotonic(), IDLE_POLL))
+        channels = select.poll()
+        for child in self._children:
+            channels.register(child.channel.reader, select.POLLIN)
+        if channels.poll(timeout * 1000):
+            time.sleep(POLL / 10)  # The pipe closes shortly before the exit status is there.
 
     def _reload_if_changed(self) -> None:
         if self.has_code_changed:
@@ -126,166 +136,188 @@ class Supervisor:
             log.info("the code has changed, so the worker processes are replaced")
             for child in self._children:
                 child.is_retiring = True
-                self._signal(child, signal.SIGTERM)
+                child.stop(signal.SIGTERM)
+
+    def _is_in_place(self) -> bool:
+        return time.monotonic() < self._in_place_until
+
+    def _retire_replaced(self) -> None:
+        """Decide for each process that should retire whether it does so now, soon, or when there is room."""
+        for child in [each for each in self._children if each.is_serving and each.needs_replacement]:
+            leaving = sum(each.is_being_replaced for each in self._children)
+            child.is_being_replaced |= leaving < max(self._processes, FEWEST_RETIRING)
+            ready = sum(each.is_serving and each.is_ready for each in self._children)
+            if self._is_in_place() or (child.is_being_replaced and (child.is_paused or ready > self._processes)):
+                child.retire()
+            elif child.is_paused:
+                child.is_paused = False
+                child.channel.send("keep-working")
+                message = "worker process %d keeps working, since %d processes are still finishing their jobs"
+                log.warning(message, child.pid, leaving)
 
     def _start_missing(self) -> None:
-        for _ in range(self._processes - sum(child.is_serving and not child.has_hung for child in self._children)):
+        present = sum(child.is_serving and not child.is_being_replaced for child in self._children)
+        for _ in range(self._processes - present):
             if self._may_start():
                 self._start_child(is_isolator=False)
 
+    def _start_isolator(self) -> Child | None:
+        return self._start_child(is_isolator=True) if self._may_start() else None
+
     def _may_start(self) -> bool:
-        return not self._requests.stop and time.monotonic() >= self._next_start
+        has_room = len(self._children) < self._processes or not self._is_in_place()
+        return has_room and not self._requests.stop and time.monotonic() >= self._next_start
 
     def _start_child(self, *, is_isolator: bool) -> Child:
-        ours, theirs = Channel.pair()
+        (ours, theirs), table = Channel.pair(), JobTable()
         # The process reads these before it fetches.
         if is_isolator:
             ours.send("be-isolator")
         # A later replacement must not undo what a newer version of the application has set meanwhile.
         elif not self._are_schedules_set:
             ours.send("set-schedules")
-        self._children.append(child := Child(self._start(theirs), ours, is_isolator=is_isolator))
+        is_extra = is_isolator or len(self._children) >= self._processes
+        self._children.append(child := Child(self._start(theirs, table), ours, table, is_isolator, is_extra))
         theirs.close()
-        self._channels.register(ours.reader, selectors.EVENT_READ)
+        os.close(table.descriptor)
         return child
 
-    def _check(self, child: Child) -> None:
-        has_exited, status = os.waitpid(child.pid, os.WNOHANG)
-        if has_exited:
-            self._children.remove(child)
-        for message in child.channel.receive():
-            child.heard_at = time.monotonic()
-            self._on_message(child, message)
-        if has_exited:
-            self._on_exit(child, os.waitstatus_to_exitcode(status))
-        elif child.signalled != signal.SIGKILL and not self._kill_if_frozen(child) and self._requests.stop:
-            self._signal(child, signal.SIGQUIT if self._requests.force else signal.SIGTERM)
+    def _check_children(self) -> None:
+        exit_codes = self._reap()
+        ended = [child for child in self._children if child.pid in exit_codes]
+        self._children[:] = [child for child in self._children if child not in ended]
+        for child in [*ended, *self._children]:
+            for message in child.channel.receive():
+                self._on_message(child, message)
+        for child in ended:
+            self._on_exit(child, exit_codes[child.pid])
+        for child in self._children:
+            if self._requests.stop:
+                child.stop(signal.SIGQUIT if self._requests.force else signal.SIGTERM)
+            if child.signalled != signal.SIGKILL:
+                self._kill_if_stuck(child)
+
+    def _reap(self) -> dict[int, int]:
+        """The exit codes of the processes that have ended. Process 1 also reaps the orphaned ones that it inherits."""
+        exit_codes = {}
+        for pid in [-1] if os.getpid() == 1 else [child.pid for child in self._children]:
+            with suppress(ChildProcessError):
+                while (ended := os.waitpid(pid, os.WNOHANG))[0]:
+                    exit_codes[ended[0]] = os.waitstatus_to_exitcode(ended[1])
+                    if pid != -1:
+                        break
+        return exit_codes
 
     def _on_message(self, child: Child, message: Message) -> None:
         match message["kind"]:
-            case "job":
-                identity = {"id": message["id"], "token": message["token"]}
-                child.jobs.setdefault((message["id"], message["token"]), identity).update(message["details"])
-            case "settled":
-                child.jobs.pop((message["id"], message["token"]), None)
-            case "heartbeat":
-                if not child.is_ready:
-                    self._on_ready(child)
-                child.grace, self._nodes = message["grace"], message["nodes"] or self._nodes
-                if self._nodes and not message["nodes"]:
-                    child.channel.send("nodes", nodes=self._nodes)
             case "loaded":
                 child.has_loaded = self._has_loaded = True
-                with suppress(ProcessLookupError):
-                    while child.pending_signals:
-                        os.kill(child.pid, child.pending_signals.pop())
-            case "retiring":
-                child.is_retiring = True
+                self._handles_hangup = self._handles_hangup or message["handles_hangup"]
+                while child.pending_signals:
+                    child.send_signal(child.pending_signals.pop())
+            case "ready":
+                child.is_ready, child.grace, self._handles_hangup = True, message["grace"], message["handles_hangup"]
+                self._restart_delay = RESTART_DELAYS[0]
+                self._topology.seeds = [Address(**seed) for seed in message["seeds"]]
+                child.channel.send("nodes", nodes=self._nodes)
+            case "nodes":
+                self._nodes, seed = message["nodes"], self._topology.seeds[0]
+                self._topology.nodes = [Node(id, seed.at(host, port), 1) for id, host, port in self._nodes]
+            case "connection":
+                child.is_connected = message["is_connected"]
+            case "attempts":
+                self._health.attempts.update({(queue, outcome): count for queue, outcome, count in message["counts"]})
             case "hung":
-                child.has_hung = True
+                child.hung[tuple(message["key"])] = message["hung_at"]
+            case "needs-replacement":
+                child.needs_replacement = True
+                child.is_paused |= message["is_paused"]
+                child.is_retiring |= child.is_isolator
+            case "isolate" if self._is_in_place():
+                self._isolators.answer(Request(child, message), "in-place")
             case "isolate":
-                self._reserve_isolator(child, message)
+                self._isolators.reserve(Request(child, message))
+            case "received":
+                child.incoming.pop(tuple(message["key"]), None)
+            case "given-back":
+                child.orphans.pop(tuple(message["key"]), None)
             case "schedules-set":
                 self._are_schedules_set = True
-            case "fatal":
+            # An extra process may have failed only because the others are running.
+            case "fatal" if child.is_ready or not child.is_extra:
                 self._fail(FATAL[message["type"]](message["text"]))
 
-    def _on_ready(self, child: Child) -> None:
-        child.is_ready = True
-        if child.is_serving and (hung := [each for each in self._children if each.has_hung and each.is_serving]):
-            hung[0].is_retiring = True
-            hung[0].channel.send("replaced")
-
-    def _reserve_isolator(self, asker: Child, request: Message) -> None:
-        isolators = [each for each in self._children if each.is_isolator and not each.is_retiring]
-        if free := [each for each in isolators if not (each.jobs or each.request)]:
-            free[0].request = asker, request
-        elif len(isolators) < max(self._processes, FEWEST_ISOLATORS) and self._may_start():
-            self._start_child(is_isolator=True).request = asker, request
-        else:
-            self._answer(asker, request, is_taken=False)
-
-    def _tend_isolator(self, isolator: Child) -> None:
-        """Give an isolator its suspect once it is ready, and stop it when no suspects come."""
-        if isolator.is_retiring or self._requests.stop:
-            return self._refuse_request(isolator)
-        if isolator.request and isolator.is_ready:
-            (asker, request), isolator.request = isolator.request, None
-            key = request["id"], request["token"]
-            # The job may have been given back meanwhile.
-            if asker in self._children and key in asker.jobs:
-                isolator.jobs[key] = asker.jobs.pop(key)
-                self._answer(asker, request, is_taken=True)
-                isolator.channel.send("suspect", job=request["job"], failures=request["failures"])
-        if isolator.jobs or isolator.request:
-            isolator.busy_at = time.monotonic()
-        elif time.monotonic() > isolator.busy_at + ISOLATOR_IDLE:
-            isolator.is_retiring = True
-            self._signal(isolator, signal.SIGTERM)
-
-    def _refuse_request(self, isolator: Child) -> None:
-        if isolator.request:
-            self._answer(*isolator.request, is_taken=False)
-            isolator.request = None
-
-    def _answer(self, asker: Child, request: Message, *, is_taken: bool) -> None:
-        if asker in self._children:
-            asker.channel.send("isolation", id=request["id"], token=request["token"], is_taken=is_taken)
-
-    def _kill_if_frozen(self, child: Child) -> bool:
-        if time.monotonic() < child.heard_at + FROZEN_AFTER:
-            return False
-        limit = time.monotonic() - FROZEN_AFTER
-        overdue = [job for job in child.jobs.values() if job.get("deadline", math.inf) < limit and "death" not in job]
-        for job in overdue:
-            # Where several jobs were running, any of them may have held up the others.
-            if len(child.jobs) == 1 or job["is_suspect"]:
-                job.setdefault("hung_at", "")
-        if not (overdue or (child.jobs and child.grace_ends_at + CLOSING < limit)):
-            return False
-        missed = "a job's time limit" if overdue else "its grace period"
-        log.error("worker process %d is killed, since it is frozen after %s", child.pid, missed)
-        self._signal(child, signal.SIGKILL)
-        return True
+    def _kill_if_stuck(self, child: Child) -> None:
+        now, heartbeat = time.monotonic(), child.table.heartbeat
+        if not child.is_ready:
+            if now > child.signalled_at + STARTUP_GRACE:
+                log.warning("worker process %d is killed, since it is still starting", child.pid)
+                child.stop(signal.SIGKILL)
+            return
+        freeze = self._freezes.pop(child, None)
+        if now < heartbeat + FROZEN_AFTER:
+            return
+        self._freezes[child] = freeze = freeze if freeze and freeze.since == heartbeat else Freeze(child, now)
+        if kill := freeze.judge(now):
+            log.error("worker process %d is killed, since it is frozen after %s", child.pid, kill.missed)
+            child.blockers = kill.blockers
+            child.stop(signal.SIGKILL)
+        elif now > heartbeat + LONGEST_FREEZE and child.is_serving and not child.needs_replacement:
+            log.warning("worker process %d is replaced, since a job has blocked it for %g s", child.pid, LONGEST_FREEZE)
+            child.needs_replacement = True
 
     def _on_exit(self, child: Child, code: int) -> None:
-        self._channels.unregister(child.channel.reader)
-        child.channel.close()
+        child.clean_up()
+        self._freezes.pop(child, None)
         how = f"ended with status {code}" if code >= 0 else f"was killed by signal {-code} ({signal.strsignal(-code)})"
-        self._refuse_request(child)
-        # Most crashes come soon after their job has begun, so the newest job is a suspect at once.
-        newest = next((job for job in reversed(child.jobs.values()) if "death" not in job), None)
-        if newest and not newest.get("is_suspect"):
-            newest["death"] = f"worker process {child.pid} {how}; {RUN_ALONE}"
-        for key, job in child.jobs.items():
-            self._orphans[key] = {"death": f"worker process {child.pid} {how}", **job}
-        if self._requests.stop or (child.is_retiring and (code == 0 or child.signalled == signal.SIGTERM)):
-            return
-        # Either the application cannot be imported, and has printed why, or it does not handle a signal.
-        if not self._has_loaded or -code in self._forwarded:
-            return self._fail(SystemExit(code if code >= 0 else 128 - code))
+        self._orphans |= {orphan.record.key: orphan for orphan in child.leave_orphans(how)}
+        is_expected = code == 0 or child.signalled == signal.SIGTERM or not child.is_ready
+        if self._requests.stop or (child.is_retiring and is_expected):
+            self._health.exits["retired"] += 1
+        elif child.is_ready:
+            self._on_crash(child, code, how)
+        else:
+            self._on_failed_start(child, code, how)
+        self._isolators.withdraw(child, "in-place" if self._is_in_place() else "busy")
+
+    def _on_crash(self, child: Child, code: int, how: str) -> None:
+        self._health.exits["crashed" if child.blockers is None else "frozen"] += 1
+        if -code in self._forwarded:  # The application does not handle the signal.
+            return self._fail(SystemExit(128 - code))
         log.error("worker process %d %s%s", child.pid, how, "" if child.is_isolator else " and is replaced")
         # The attempts of a job limit the crashes that it causes. Without a job, the process may crash at every start.
-        if not newest:
-            self._next_start = max(self._next_start, time.monotonic() + RESTART_DELAY)
+        if self._next_start < math.inf:
+            self._next_start = 0 if child.jobs() else time.monotonic() + RESTART_DELAYS[0]
+
+    def _on_failed_start(self, child: Child, code: int, how: str) -> None:
+        self._health.exits["start_failed"] += 1
+        if child.is_extra and -code not in self._forwarded:
+            self._in_place_until = time.monotonic() + IN_PLACE_FOR
+            log.warning("an extra worker process could not start, so processes are replaced in place; it %s", how)
+        # Either the application cannot be imported, and has printed why, or it does not handle a signal.
+        elif not self._has_loaded or -code in self._forwarded:
+            self._fail(SystemExit(code if code >= 0 else 128 - code))
+        else:
+            log.error("worker process %d %s and is replaced in %g s", child.pid, how, self._restart_delay)
+            self._next_start = max(self._next_start, time.monotonic() + self._restart_delay)
+            self._restart_delay = min(2 * self._restart_delay, RESTART_DELAYS[1])
 
     def _hand_over_orphans(self) -> None:
-        """They stay on record until they are settled, in case their new process dies too."""
-        heirs = [child for child in self._children if child.has_loaded and child.is_serving]
+        """They stay on record until they are given back, in case their new process dies too."""
+        heirs = [child for child in self._children if child.is_ready and child.is_serving and not child.signalled]
         while heirs and self._orphans:
-            key, job = next(iter(self._orphans.items()))
-            heir = max(heirs, key=lambda child: child.heard_at)
-            # A full pipe would block the supervisor.
-            if sum("death" in held for held in heir.jobs.values()) >= 8:
+            heir = max(heirs, key=lambda child: child.table.heartbeat)
+            if len(heir.orphans) >= ORPHANS_AT_ONCE:
                 return
-            heir.jobs[key] = self._orphans.pop(key)
-            heir.channel.send("orphan", **job)
+            key = next(iter(self._orphans))
+            heir.orphans[key] = orphan = self._orphans.pop(key)
+            heir.channel.send("orphan", orphan=orphan)
 
-    def _signal(self, child: Child, number: int) -> None:
-        if child.signalled != number:
-            child.signalled = number
-            child.grace_ends_at = time.monotonic() + (child.grace if number == signal.SIGTERM else 0)
-            os.kill(child.pid, number)
+    def _keep_leases(self) -> None:
+        records: list[Record] = [orphan.record for orphan in self._orphans.values()]
+        for child in self._freezes:
+            records += [*child.jobs().values(), *(orphan.record for orphan in child.orphans.values())]
+        self._keeper.keep(records)
 
     def _fail(self, failure: BaseException) -> None:
         if self.has_code_changed is None:

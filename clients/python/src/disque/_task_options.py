@@ -50,6 +50,11 @@ def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
     return cast(JobOptions, renamed)
 
 
+def check_concurrency(concurrency: object) -> None:
+    if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
+        raise ValueError(f"concurrency must be a whole number of at least 1, not {concurrency!r}")
+
+
 def warn_of_retry(queue: str, retry: object, attempts_option: str) -> None:
     if isinstance(retry, int) and 1 <= retry <= 20:
         warn(queue, f"retry={retry} is a lease in seconds. For retries use {attempts_option}, or else write lease")

@@ -15,23 +15,34 @@ import threading
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, TypeVar
 
 from . import _fork
 
 T = TypeVar("T")
 
+#: Called in the thread, before the function. A worker learns from it where its job's code runs.
+on_thread: contextvars.ContextVar[Callable[[], None]] = contextvars.ContextVar("on_thread")
+
 
 class DaemonThreads:
     """Every call starts at once, in an idle thread or in a new one."""
 
     def __init__(self) -> None:
-        self._after_fork()
         _fork.reset_in_child(self)
 
     def _after_fork(self) -> None:
-        self._calls: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
-        self._idle = threading.Semaphore(0)
+        vars(self).clear()
+
+    # These are made on first use, since gevent may replace their classes after this module is imported.
+    @cached_property
+    def _calls(self) -> queue.SimpleQueue[Callable[[], None]]:
+        return queue.SimpleQueue()
+
+    @cached_property
+    def _idle(self) -> threading.Semaphore:
+        return threading.Semaphore(0)
 
     async def run(self, function: Callable[[], T]) -> T:
         """A thread cannot be cancelled, so the first cancellation takes effect only when the function has ended."""
@@ -40,6 +51,8 @@ class DaemonThreads:
 
         def call() -> None:
             try:
+                if on_thread in context:
+                    context[on_thread]()
                 outcome: tuple[Any, BaseException | None] = context.run(function), None
             except BaseException as error:
                 outcome = None, error
@@ -47,9 +60,10 @@ class DaemonThreads:
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(ended.set_result, outcome)
 
+        calls = self._calls
         if not self._idle.acquire(blocking=False):
-            threading.Thread(target=self._work, name="disque-task", daemon=True).start()
-        self._calls.put(call)
+            threading.Thread(target=_work, args=[calls], name="disque-task", daemon=True).start()
+        calls.put(call)
         try:
             result, error = await asyncio.shield(ended)
         except asyncio.CancelledError:
@@ -60,9 +74,10 @@ class DaemonThreads:
         returned: T = result
         return returned
 
-    def _work(self) -> None:
-        while True:
-            self._calls.get()()
+
+def _work(calls: queue.SimpleQueue[Callable[[], None]]) -> None:
+    while True:
+        calls.get()()
 
 
 threads = DaemonThreads()

@@ -15,6 +15,10 @@ log = logging.getLogger("disque.worker")
 WAIT = 1.0
 #: How often a worker checks for signals and time limits.
 POLL = 0.05
+#: The same while it has no jobs.
+IDLE_POLL = 0.25
+#: Seconds for which a job without a time limit may block its process before that is replaced.
+LONGEST_FREEZE = 300.0
 #: Seconds that an aborted handler gets to clean up before its job is given back.
 CLEANUP = 1.0
 #: Pauses after failed fetches in a row double between these two.

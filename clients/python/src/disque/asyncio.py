@@ -11,7 +11,7 @@ from typing import Any
 from . import _fork, _handlers, _signals, _starters
 from ._async_client import Disque
 from ._async_slots import AsyncSlots
-from ._child import StopRequests
+from ._child import StopRequests, enable_loggers
 from ._delivery import Outcome
 from ._nodes import Tls
 from ._options import Duration
@@ -19,7 +19,8 @@ from ._overrides import WorkerCore
 from ._process import WorkerProcess
 from ._registry import DEPLOY_WINDOW, Functions
 from ._supervisor import Supervisor
-from ._work import POLL, GiveUp, Snooze, TryAgain, log
+from ._work import IDLE_POLL, POLL, GiveUp, Snooze, TryAgain, log
+from .cancellation import JobAborted
 from .jobs import Job
 
 __all__ = ["Disque", "GiveUp", "Job", "Snooze", "TryAgain", "Worker"]
@@ -99,11 +100,12 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     async def _work(self, requests: StopRequests) -> None:
         self._check()
+        enable_loggers()
         process = WorkerProcess(self, requests)
         with _signals.shared(requests):
             async with self._open() as disque, AsyncExitStack() as cleanup:
-                for hook in self._start_hooks:
-                    await _handlers.resolve(hook())
+                if not await self._run_start_hooks(requests):
+                    return
                 for hook in reversed(self._stop_hooks):
                     cleanup.push_async_callback(lambda hook: _handlers.resolve(hook()), hook)
                 slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, process)
@@ -113,12 +115,39 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                 await self._until_drained(slots, requests, process)
         if slots.failure:
             raise slots.failure
-        process.exit_if_aborted()
+        process.finish()
+
+    async def _run_start_hooks(self, requests: StopRequests) -> bool:
+        """Return False if a signal has interrupted them. They run in this task, so that jobs inherit their context."""
+        task = asyncio.current_task()
+        assert task
+
+        async def interrupt() -> None:
+            while not requests.stop:
+                await asyncio.sleep(POLL)
+                requests.check_supervisor()
+            task.cancel()
+
+        interrupter = asyncio.create_task(interrupt())
+        try:
+            with requests.logging_failure():
+                for hook in self._start_hooks:
+                    await _handlers.resolve(hook())
+        except asyncio.CancelledError:
+            if not interrupter.done():
+                raise
+            if uncancel := getattr(task, "uncancel", None):  # Python 3.11 and newer.
+                uncancel()
+            return False
+        finally:
+            interrupter.cancel()
+        enable_loggers()
+        return True
 
     async def _until_drained(self, slots: AsyncSlots, requests: StopRequests, process: WorkerProcess) -> None:
-        while not (requests.stop or process.must_exit or (process.is_retiring and slots.is_idle())):
+        while not (requests.stop or (process.is_retiring and slots.is_idle())):
             slots.maintain(self.tasks)
-            await asyncio.sleep(POLL)
+            await asyncio.sleep(POLL if slots.had_jobs() else IDLE_POLL)
             self._poll(requests)
         self._stopping.set()
         until = time.monotonic() + self.grace
@@ -128,13 +157,19 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
             self._poll(requests)
 
     async def _invoke(self, job: Job) -> Outcome:
-        result = None
+        result = aborted = None
         try:
             with ExitStack() as stack:
                 self._enter_hooks(stack, job)
-                result = await _handlers.resolve(self.by_queue[job.queue](job))
+                try:
+                    result = await _handlers.resolve(self.by_queue[job.queue](job))
+                except BaseException as error:
+                    # Hooks that catch `Exception` would miss a cancellation.
+                    if self._has_unreported_time_limit(job) and isinstance(error, asyncio.CancelledError):
+                        raise (aborted := JobAborted("time-limit")) from error
+                    raise
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:
             return Outcome(error=error)
-        return Outcome(result)
+        return Outcome(result, aborted)

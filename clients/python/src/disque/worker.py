@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from . import _fork, _handlers, _starters
-from ._child import StopRequests
+from ._child import StartInterrupted, StopRequests, enable_loggers
 from ._delivery import Outcome
 from ._nodes import Tls
 from ._options import Duration
@@ -19,10 +19,14 @@ from ._supervisor import Supervisor
 from ._process import WorkerProcess
 from ._registry import DEPLOY_WINDOW, Functions
 from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, log
+from .cancellation import JobAborted
 from .client import Disque
 from .jobs import Job
 
 __all__ = ["GiveUp", "Snooze", "TryAgain", "Worker"]
+
+#: Seconds for which the worker waits for hooks that report a time limit or a crash.
+REPORT_TIMEOUT = 5.0
 
 
 class Worker(Functions[Callable[[Job], Any]]):
@@ -106,6 +110,7 @@ class Worker(Functions[Callable[[Job], Any]]):
 
     def _serve(self, requests: StopRequests) -> None:
         self._check()
+        enable_loggers()
         process = WorkerProcess(self, requests)
         with self._open() as disque, ExitStack() as cleanup:
             if threading.current_thread() is threading.main_thread():
@@ -114,16 +119,16 @@ class Worker(Functions[Callable[[Job], Any]]):
                     cleanup.callback(signal.signal, number, previous or signal.SIG_DFL)
                     _fork.reset_signal_in_child(number)
                 requests.unblock()
-            for hook in self._start_hooks:
-                _handlers.resolve_blocking(hook())
+            if not self._run_start_hooks(requests):
+                return
             for hook in reversed(self._stop_hooks):
                 cleanup.callback(lambda hook: _handlers.resolve_blocking(hook()), hook)
             slots = Slots(disque, self, self._invoke, self._stopping, process)
             cleanup.callback(slots.close)
             log.info("%d threads wait for jobs of %s", self.threads, ", ".join(self._queues()))
-            while not (requests.stop or process.must_exit or (process.is_retiring and slots.is_idle())):
+            while not (requests.stop or (process.is_retiring and slots.is_idle())):
                 slots.maintain(self.threads)
-                self._stopping.wait(POLL)
+                slots.rest(POLL)
                 self._poll(requests)
             self._stopping.set()
             self._drain(slots, requests, self.grace)
@@ -131,7 +136,24 @@ class Worker(Functions[Callable[[Job], Any]]):
             self._drain(slots, requests, CLEANUP)
         if slots.failure:
             raise slots.failure
-        process.exit_if_aborted()
+        process.finish()
+
+    def _run_start_hooks(self, requests: StopRequests) -> bool:
+        """Return False if a signal has interrupted them."""
+        try:
+            with requests.logging_failure(), requests.interrupting():
+                for hook in self._start_hooks:
+                    _handlers.resolve_blocking(hook())
+        except StartInterrupted:
+            return False
+        enable_loggers()
+        return True
+
+    def _report_to_hooks(self, job: Job, error: Exception) -> None:
+        """A hook may wait for a lock that the hung job holds, which must not keep the process from ending."""
+        thread = threading.Thread(target=super()._report_to_hooks, args=(job, error), name="disque-hooks", daemon=True)
+        thread.start()
+        thread.join(REPORT_TIMEOUT)
 
     def _drain(self, slots: Slots, requests: StopRequests, seconds: float) -> None:
         until = time.monotonic() + seconds
@@ -145,7 +167,11 @@ class Worker(Functions[Callable[[Job], Any]]):
         try:
             with ExitStack() as stack:
                 self._enter_hooks(stack, job)
-                result = _handlers.resolve_blocking(self.by_queue[job.queue](job))
+                try:
+                    result = _handlers.resolve_blocking(self.by_queue[job.queue](job))
+                finally:
+                    if self._has_unreported_time_limit(job):
+                        raise JobAborted("time-limit")
         except BaseException as error:
             return Outcome(error=error)
         return Outcome(result)

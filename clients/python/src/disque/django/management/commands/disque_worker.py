@@ -25,7 +25,6 @@ class Command(BaseCommand):  # type: ignore[misc]
         parser.add_argument("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="an alias in TASKS")
         _command.add_arguments(parser)
         parser.add_argument("--threads", type=int, default=10, metavar="N", help="tasks at a time in each (10)")
-        parser.add_argument("--grace", type=float, default=30, metavar="SECONDS", help="for tasks after SIGTERM (30)")
         parser.add_argument("--time-limit", type=float, metavar="SECONDS", help="for each task without its own (none)")
 
     def handle(self, *_: Any, **options: Any) -> None:
@@ -35,7 +34,7 @@ class Command(BaseCommand):  # type: ignore[misc]
             backend = task_backends[options["backend"]]
             if not isinstance(backend, DisqueBackend):
                 raise CommandError(f"the task backend {options['backend']!r} is not disque.django.DisqueBackend")
-            settings = {name: options[name] for name in ("threads", "grace", "time_limit")}
+            settings = {name: options[name] for name in ("threads", "time_limit")}
             worker = backend.worker(options["queues"], **settings)
             _command.configure(worker, options)
             if requests:

@@ -1,0 +1,34 @@
+"""The tests of bystanders with asyncio. In a module of their own, they run beside those with threads."""
+
+import disque.asyncio
+import test_bystanders
+from servers import PATIENCE, eventually
+
+BLOCKER = """
+@task
+def block(name):
+    note("started", name, os.getpid())
+    while not os.path.exists(name):
+        time.sleep(0.01)
+    yield 0
+"""
+
+
+class Asyncio(test_bystanders.Threads):
+    package = disque.asyncio
+
+    def test_a_job_whose_lease_ends_unread_behind_a_blocked_loop_runs_only_elsewhere(self):
+        # The open GETJOB outlasts a slow test.
+        self.command(code=BLOCKER + "disque._async_slots.WAIT = 15\ndisque._process.WAIT = 0.5")
+        self.start_job("report", "first")
+        eventually(lambda: (self.disque.queue("report") or {}).get("blocked") == 2, "two GETJOB are open")
+        blocker, _ = self.start_job("block", "a")
+        late = self.enqueue("report", "late", max_attempts=5, lease=1)
+        [job] = self.disque.fetch("report", timeout=PATIENCE)
+        self.disque.ack(job.id)
+        self.release("a")
+        blocker.result(PATIENCE)
+        self.line(f"the lease of job {late.id} has ended")
+        self.enqueue("pid").result(PATIENCE)
+        self.assertEqual(self.matching("started late"), [])
+        self.process.kill()
