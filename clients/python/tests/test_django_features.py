@@ -68,6 +68,10 @@ def summarize():
     return [each.status for each in disque.django.current_batch()]
 
 
+def encode():
+    release.wait()
+
+
 def finished(result):
     eventually(lambda: result.refresh() or result.is_finished, "the task has finished")
     return result
@@ -106,6 +110,21 @@ class Backend(WorkerTest):
         results = [finished(choose.enqueue(error)) for error in ("key", "index", "value")]
         self.assertEqual([len(result.errors) for result in results], [2, 1, 1])
         self.assertIs(results[1].errors[0].exception_class, IndexError)
+
+    def test_a_task_with_a_concurrency_needs_its_own_queue(self):
+        backend = {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": {"url": self.node.address}}
+        self.enter(override_settings(TASKS={"default": {**backend, "QUEUES": ["default", "videos"]}}))
+        self.backend, limited = task_backends["default"], disque.django.options(concurrency=1)(task(encode))
+        with mock.patch.dict(globals(), encode=limited):
+            self.assertRaisesRegex(ValueError, "encode has concurrency=1, .* the queue 'default'", self.backend.worker)
+        self.enter(mock.patch.dict(globals(), encode=limited.using(queue_name="videos")))
+        videos = [encode.enqueue() for _ in range(3)]
+        self.start()
+        eventually(lambda: self.disque.length("videos") == 2, "one is running")
+        self.assertEqual(finished(repeat.enqueue("a", 2)).return_value, "aa")
+        self.assertEqual(self.disque.length("videos"), 2)
+        release.set()
+        self.assertEqual([finished(each).status for each in videos], ["SUCCESSFUL"] * 3)
 
     def test_a_result_may_be_larger_than_an_outcome(self):
         self.start()

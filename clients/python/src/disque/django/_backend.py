@@ -32,7 +32,7 @@ from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
-from . import _arguments, _records, _transactions, signals
+from . import _arguments, _concurrency, _records, _transactions, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options
 
@@ -118,6 +118,9 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         worker.on_stop(lambda: signals.worker_stopped.send_robust(type(self), backend=self))
         # Periodic tasks are declared there, and a worker that lacked them would delete their schedules.
         autodiscover_modules("tasks")
+        for name, limit in _concurrency.by_queue(self.alias, names).items():
+            worker._concurrency[settings.queue_prefix + name] = limit
+        self._runner.limited_queues = worker._concurrency
         if not queues:
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker

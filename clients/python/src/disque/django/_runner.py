@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -24,11 +24,13 @@ from .._options import seconds
 from .._pool import process_name
 from .._protocol import Call
 from .._rules import Shown, TaskRules, Verdict
+from .._task_options import warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
 from ..errors import DisqueError
 from ..jobs import Job
 from . import _arguments, _records
+from ._concurrency import concurrency_of
 from ._settings import Options, own_options, retry_rule_of
 
 #: Deliveries beyond `attempts`, for workers that die during a task.
@@ -66,6 +68,8 @@ class Runner(TaskRules):
         self._alias = alias
         self._settings = settings
         self._records = records
+        #: The queues for which the worker has a `concurrency`. `None` without a worker.
+        self.limited_queues: Collection[str] | None = None
 
     def handle(self, job: Job) -> str | None:
         reset_queries()
@@ -87,6 +91,9 @@ class Runner(TaskRules):
             args, kwargs = _arguments.convert("load", result.task, result.args, result.kwargs)
         except TypeError as error:
             raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
+        if concurrency_of(result.task) and self.limited_queues is not None and job.queue not in self.limited_queues:
+            advice = "define it in an app's tasks.py, and enqueue it to its own queue"
+            warn(result.task.module_path, f"its concurrency does not apply in the queue {job.queue}: {advice}")
         self._begin(result, process_name())
         self._attempt(job).result = result
         task_started.send(self._sender, task_result=result)

@@ -14,7 +14,7 @@ from .._defaults import Default
 from .._nodes import Tls
 from .._options import Duration, option_words, seconds
 from .._retry_rule import ExceptionTypes, RetryRule
-from .._task_options import DEFAULT_LEASE, DEFAULT_TTL, warn_of_retry
+from .._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, warn_of_retry
 
 F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
@@ -75,12 +75,13 @@ def options(
     time_limit: Duration | None = None,
     lease: Duration | None = None,
     result_ttl: Duration | None = None,
+    concurrency: int | None = None,
     retry_on: ExceptionTypes | None = None,
     give_up_on: ExceptionTypes | None = None,
 ) -> Callable[[F], F]:
     """A decorator that overrides the backend's `OPTIONS` for one task. Put it above or below `@task`.
 
-    `retry_on` and `give_up_on` are as for `Worker.task`.
+    `concurrency`, `retry_on` and `give_up_on` are as for `Worker.task`. `concurrency` needs a queue of its own.
     """
     named = {
         "attempts": attempts,
@@ -91,10 +92,11 @@ def options(
     }
     given: dict[str, Any] = {name: value for name, value in named.items() if value is not None}
     Options(**given)
-    retry_rule = RetryRule(retry_on, give_up_on)
+    check_concurrency(concurrency)
+    for_worker = {"_disque_retry_rule": RetryRule(retry_on, give_up_on), "_disque_concurrency": concurrency}
 
     def decorate(task: F) -> F:
-        vars(getattr(task, "func", task)).update(_disque_options=given, _disque_retry_rule=retry_rule)
+        vars(getattr(task, "func", task)).update(_disque_options=given, **for_worker)
         return task
 
     return decorate
