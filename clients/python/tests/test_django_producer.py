@@ -2,7 +2,11 @@
 
 import contextlib
 import functools
+import os
+import signal
+import time
 import uuid
+from unittest import mock
 
 import disque.django
 import django
@@ -14,7 +18,7 @@ from django.tasks import TaskResult, task, task_backends
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.test import override_settings
-from servers import eventually
+from servers import PATIENCE, eventually
 from workers import WorkerTest
 
 if not settings.configured:
@@ -145,6 +149,26 @@ class Results(BackendTest):
         result = echo.enqueue(1)
         self.disque.ack(result.id)  # This leaves the outcome that an eviction leaves: acknowledged, without a result.
         self.assertRaisesRegex(TaskResultDoesNotExist, "return value is lost", result.refresh)
+
+    def test_a_key_lasts_a_minute_and_a_task_that_is_cancelled_later_has_failed_all_the_same(self):
+        self.assertEqual(self.disque.show(echo.enqueue(1).id)["window"], 60)
+        self.enter(mock.patch("disque._resending.WINDOW", 0.001))
+        id = echo.enqueue(1).id
+        eventually(lambda: self.disque.show(id)["ctime"] < time.time_ns() - 10**7, "the window has passed")
+        self.backend.cancel(id)
+        self.assertNotIn("key", self.disque.show(id))
+        self.assertEqual((echo.get_result(id).status, self.backend.get_result(id).status), ("FAILED", "FAILED"))
+        self.assertIn("cancelled", echo.get_result(id).errors[0].traceback)
+
+    def test_every_call_has_the_deadline_of_the_options(self):
+        self.configure(enqueue_timeout=0.1)
+        id = echo.enqueue(1).id
+        self.enter(mock.patch.multiple(self.backend.disque._core.pool, reply_timeout=100 * PATIENCE))
+        self.node.process.send_signal(signal.SIGSTOP)
+        os.waitpid(self.node.process.pid, os.WUNTRACED)
+        self.assertRaises(disque.ReplyLost, echo.enqueue, 1)
+        for call in (echo.enqueue, echo.get_result, self.backend.status, self.backend.cancel):
+            self.assertRaisesRegex(disque.Unreachable, "not answered lately", call, id)
 
     def test_a_decorator_may_supply_an_argument(self):
         self.start()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import _features, _results
 from ._async_wire import AsyncWire
-from ._core import Core
+from ._core import ROUNDS, Core
 from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._options import AddOptions, Duration
@@ -32,7 +32,7 @@ class Disque:
         *,
         connect_timeout: float = 3.0,
         reply_timeout: float = 5.0,
-        rounds: int = 6,
+        rounds: int = ROUNDS,
         refresh: float = 10.0,
         pool_size: int = 8,
         tls: Tls | None = None,

@@ -17,10 +17,10 @@ from redis.asyncio import Connection, SSLConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
+from ._deadline import SILENCE
 from ._nodes import Address
-from ._pool import Exchange
-from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Request, translate
-from ._wire import take_batch
+from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
+from ._wire import discard_unsent, take_batch
 
 T = TypeVar("T")
 
@@ -73,20 +73,42 @@ class ReplyTimer:
     A reply that is still arriving gets more time, since a busy event loop reads a large one slowly.
     """
 
-    def __init__(self, connection: Connection, limit: float) -> None:
+    def __init__(
+        self, connection: Connection, limit: float, is_alive: Callable[[], Awaitable[bool]] | None, blocks: float
+    ) -> None:
+        """`is_alive` is asked while the reply is late, and ends the wait early if the node does not answer that."""
         assert connection._writer is not None and connection._reader is not None
         self._transport, self._reader = connection._writer.transport, connection._reader
         self._limit = limit
         self._loop = asyncio.get_running_loop()
         self._has_received = False
         self._was_late = False
-        self.has_expired = False
+        #: Why it has aborted the connection.
+        self.failure: str | None = None
         vars(self._reader)["feed_data"] = self._feed_data
         self._timer = self._loop.call_later(limit, self._check)
+        self._probe: asyncio.TimerHandle | asyncio.Task[None] | None = None
+        if is_alive:
+            self._probe = self._loop.call_later(blocks + SILENCE / 2, self._start_probing, is_alive)
 
     def cancel(self) -> None:
         self._timer.cancel()
+        if self._probe:
+            self._probe.cancel()
         del vars(self._reader)["feed_data"]
+
+    def _start_probing(self, is_alive: Callable[[], Awaitable[bool]]) -> None:
+        async def probe() -> None:
+            while await is_alive() or self._has_received:
+                await asyncio.sleep(SILENCE / 2)
+            self._abort("the node has fallen silent")
+
+        self._probe = self._loop.create_task(probe(), name="disque-probe")
+
+    def _abort(self, failure: str) -> None:
+        self.failure = failure
+        discard_unsent(self._transport.get_extra_info("socket"))
+        self._transport.abort()
 
     def _feed_data(self, data: bytes) -> None:
         self._has_received = True
@@ -97,10 +119,9 @@ class ReplyTimer:
         is_excused = not self._was_late and self._loop.time() > self._timer.when() + BLOCKED_LOOP
         if self._has_received or is_excused:
             self._has_received, self._was_late = False, self._was_late or is_excused
-            self._timer = self._loop.call_later(self._limit, self._check)
+            self._timer = self._loop.call_later(max(self._limit, BLOCKED_LOOP), self._check)
         else:
-            self.has_expired = True
-            self._transport.abort()
+            self._abort(f"no reply in {self._limit:.3g} s")
 
 
 class AsyncWire:
@@ -128,7 +149,8 @@ class AsyncWire:
     def submit(self, pipeline: Pipeline, request: Request) -> Awaitable[None]:
         return pipeline.submit(request)
 
-    async def open(self, address: Address) -> Connection:
+    async def open(self, address: Address, limit: float | None = None) -> Connection:
+        limit = self.connect_timeout if limit is None else min(limit, self.connect_timeout)
         kind = SSLConnection if address.tls else Connection
         connection = kind(
             socket_connect_timeout=self.connect_timeout,
@@ -137,7 +159,7 @@ class AsyncWire:
             **address.arguments(),
         )
         try:
-            await asyncio.wait_for(connection.connect(), self.connect_timeout)  # type: ignore[no-untyped-call]
+            await asyncio.wait_for(connection.connect(), limit)  # type: ignore[no-untyped-call]
         except BaseException as error:
             self.drop(connection)
             if isinstance(error, (redis.AuthenticationError, redis.ResponseError)):
@@ -147,9 +169,11 @@ class AsyncWire:
             raise
         return connection
 
-    async def exchange(self, connection: Connection, requests: Sequence[Request]) -> None:
+    async def exchange(self, connection: Connection, requests: Sequence[Request], watch: Watch | None = None) -> None:
+        is_alive = watch.is_alive if watch else None
         for request in requests:
-            timer = ReplyTimer(connection, request.limit)
+            limit = watch.limit(request, is_first=request is requests[0]) if watch else request.limit
+            timer = ReplyTimer(connection, limit, (lambda: self.run(is_alive())) if is_alive else None, request.blocks)
             try:
                 if request is requests[0]:
                     await connection.send_packed_command(b"".join(each.payload for each in requests), False)
@@ -157,8 +181,7 @@ class AsyncWire:
             except ERROR_REPLIES as error:
                 request.finish(error=translate(error))
             except (redis.RedisError, OSError) as error:
-                reason = f"no reply in {request.limit:g} s" if timer.has_expired else str(error)
-                raise ConnectionFailed(reason) from None
+                raise ConnectionFailed(timer.failure or str(error)) from None
             finally:
                 timer.cancel()
 

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from . import _reach
 from ._celery_cluster import log
 from ._core import to_job
 from ._pool import Link
@@ -65,7 +66,9 @@ class Fetcher:
         options = ["TIMEOUT", str(round(WAIT * 1000)), "COUNT", str(count), "WITHCOUNTERS"]
         words = ["GETJOB", *options, "FROM", *queues]
         request = Request(words, WAIT + self._pool.reply_timeout)
-        if self._link and self._pool.needs_refresh(self._link):
+        with suppress(DisqueError):  # The GETJOB meets an outage too.
+            self._disque._run(_reach.move_if_due(self._pool))
+        if self._link and (self._pool.needs_refresh(self._link) or self._pool.is_outdated(self._link)):
             self._pool.release(self._detach())
         while self._request is None:
             if self._link is None:

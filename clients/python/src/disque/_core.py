@@ -7,23 +7,24 @@ client's `Wire` and its arguments, and gets the outcome back.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from . import _tracing
+from . import _deadline, _reach, _resending, _tracing
 from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
 from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._pool import Pool, Wire
-from ._protocol import Call, ConnectionFailed, Request, Word, to_text as _text
+from ._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
 from ._results import Then
-from .errors import BadJobId, JobFailed, Refused, ReplyLost, Unsupported, is_unavailable
+from .errors import BadJobId, JobFailed, NotEnoughCopies, Refused, ReplyLost, Unsupported, is_unavailable
 from .jobs import End, Job
 
-#: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
-SENDINGS = 3
+#: The default of `rounds`. A client with more is to wait for a node, so that its `add` has no deadline.
+ROUNDS = 6
 #: Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes.
 LONGEST_WAIT = 30.0
 #: How much earlier than the client's clock a server may end a wait.
@@ -50,8 +51,8 @@ class Core:
         if connections < 1:
             raise ValueError("pool_size must be at least 1")
         self.pool = Pool(wire, topology, reply_timeout, rounds, refresh, connections)
-        self._commands = wire.pipeline(self.pool.exchange, connections)
-        self._waits = wire.pipeline(partial(_merge_waits, self.pool), connections)
+        #: By the kind of request. All requests of one batch succeed or fail together, so they must be alike.
+        self._pipelines: dict[object, object] = {}
         self._exclusive_waits: set[object] = set()
         #: Options that the servers turned out not to know.
         self.lacking: set[str] = set()
@@ -87,11 +88,8 @@ class Core:
         """
         sendings = 1 if node else SENDINGS
         for sending in range(1, sendings + 1):
-            request = Request(words, self.pool.reply_timeout + patience)
-            if exclusive or node or refresh:
-                yield from self.pool.exchange([request], node, refresh=refresh)
-            else:
-                yield "submit", self._waits if words[0] == "WAITJOB" else self._commands, request
+            sent_at = time.monotonic()
+            request = yield from self.send(words, patience=patience, repeatable=repeatable, exclusive=exclusive, node=node, refresh=refresh)
             try:
                 return request.result()
             except ConnectionFailed as error:
@@ -99,34 +97,78 @@ class Core:
                     name = _text(words[0])
                     hint = "the job may have been added or not" if name == "ADDJOB" else "it may have been done or not"
                     raise ReplyLost(f"no reply to {name}: {error}; {hint}") from None
+            except NotEnoughCopies as error:
+                has_moved = not node and (yield from _reach.has_moved_since(self.pool, sent_at))
+                # After a timeout, a job with a key stays, and so may a part of a batch.
+                is_gone = not _reach.was_admitted(error) or (words[0] == "ADDJOB" and "DEDUP" not in words)
+                if sending == sendings or not (has_moved and is_gone):
+                    raise
             except Refused as error:
                 if sending == sendings or not is_unavailable(error):
                     raise
         raise AssertionError("the last sending returns")
 
+    def send(
+        self,
+        words: Sequence[Word],
+        *,
+        patience: float = 0.0,
+        repeatable: bool = False,
+        exclusive: bool = False,
+        node: Address | None = None,
+        refresh: bool = False,
+    ) -> Call[Request]:
+        """Sends a command once, and returns the finished request. `command` explains the options."""
+        pool, deadline, is_wait = self.pool, _deadline.current.get(), words[0] == "WAITJOB"
+        limit, blocks = pool.reply_timeout + patience, patience if is_wait else 0.0
+        request = Request(words, limit, deadline, is_repeatable=repeatable, blocks=blocks)
+        if exclusive or node or refresh:
+            yield from pool.exchange([request], node, refresh=refresh)
+            return request
+        kind = is_wait, deadline and (deadline.length_class, deadline.is_of_task, repeatable)
+        if (pipeline := self._pipelines.get(kind)) is None:
+            exchange = partial(_merge_waits, pool) if is_wait else pool.exchange
+            pipeline = self._pipelines.setdefault(kind, pool.wire.pipeline(exchange, pool.connections))
+        yield "submit", pipeline, request
+        return request
+
+    def deadline_of_add(self, timeout: float) -> AbstractContextManager[None]:
+        """A plain `add` has as long in all as it waits for one reply."""
+        return _deadline.within(timeout + self.pool.reply_timeout if timeout and self.pool.rounds <= ROUNDS else 0)
+
     def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[str]:
-        timeout, others = add_timeout(timeout), (yield from self.policies.apply(queue, options)).copy()
-        attributes = others.pop("attributes", None)
-        words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *option_words(**others)]
-        with _tracing.tracer.send(queue, attributes) as sending:
-            # The second one with a key finds the first.
-            id = yield from self._add(words, sending.attributes, timeout, options.get("key") is not None)
-            sending.id = id
+        with self.deadline_of_add(timeout := add_timeout(timeout)):
+            others = (yield from self.policies.apply(queue, options)).copy()
+            attributes = others.pop("attributes", None)
+            words = option_words(**others)
+            window = None
+            if _resending.label.get() is not None:
+                asks_policy = others.get("retry") is None or ("keep" in options and "keep" not in others)
+                window = _resending.window_for(others, (yield from self.policies.of(queue)) if asks_policy else {})
+            send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None, window=window)
+            with _tracing.tracer.send(queue, attributes) as sending:
+                id = sending.id = yield from self._add(send, words, sending.attributes)
         return id
 
-    def _add(self, words: list[Word], attributes: Mapping[str, str] | None, timeout: float, repeatable: bool) -> Call[str]:
+    def _add(self, send: Callable[[list[Word]], Call[str]], words: list[Word], attributes: Mapping[str, str] | None) -> Call[str]:
         if attributes and "ATTR" not in self.lacking:
-            with_attributes = [*words, *option_words(attributes=attributes)]
             try:
-                return _text((yield from self.command(with_attributes, patience=timeout, repeatable=repeatable)))
+                return (yield from send([*words, *option_words(attributes=attributes)]))
             except Refused as error:
                 if "syntax error" not in str(error):
                     raise
             # If it was this option, the job is added without it; any other mistake is found again.
-            id = _text((yield from self.command(words, patience=timeout, repeatable=repeatable)))
+            id = yield from send(words)
             self.lacking.add("ATTR")
             return id
-        return _text((yield from self.command(words, patience=timeout, repeatable=repeatable)))
+        return (yield from send(words))
+
+    def _send_job(self, queue: str, body: str | bytes, timeout: float, options: list[Word], *, has_key: bool, window: float | None) -> Call[str]:
+        """`window`: that of a generated key, if the job is to have one."""
+        if window and (id := (yield from _resending.add(self, queue, body, timeout, window, options))):
+            return id
+        # The second one with a key finds the first.
+        return _text((yield from self.command(["ADDJOB", queue, body, milliseconds(timeout), *options], patience=timeout, repeatable=has_key)))
 
     def fetch(
         self, queues: Sequence[str], count: int, timeout: float | None, lease: float | None
@@ -135,6 +177,8 @@ class Core:
             raise ValueError("name at least one queue")
         until = None if timeout is None else time.monotonic() + timeout
         while True:
+            if timeout != 0:
+                yield from _reach.move_if_due(self.pool)
             wait = LONGEST_WAIT if until is None else min(LONGEST_WAIT, until - time.monotonic())
             words: list[Word] = ["GETJOB"]
             words += ["TIMEOUT", milliseconds(wait)] if wait > 0 else ["NOHANG"]
@@ -282,7 +326,7 @@ def _merge_waits(pool: Pool, requests: Sequence[Request]) -> Call[None]:
     if len(requests) > 1:
         ids = dict.fromkeys(id for request in requests for id in request.words[3:])
         timeout = min(int(request.words[2]) for request in requests)
-        merged = Request(["WAITJOB", "TIMEOUT", timeout, "ANY", *ids], requests[0].limit + SHARED_WAIT)
+        merged = _like(requests[0], ["WAITJOB", "TIMEOUT", timeout, "ANY", *ids], SHARED_WAIT)
         yield from pool.exchange([merged])
         if not isinstance(merged.error, Refused):
             rows = dict(zip(ids, merged.reply or [], strict=False))
@@ -290,10 +334,14 @@ def _merge_waits(pool: Pool, requests: Sequence[Request]) -> Call[None]:
                 request.finish([rows.get(id) for id in request.words[3:]], merged.error)
             return
     # One bad ID must not fail the other requests. Only the first of them waits.
-    singles = [requests[0], *(Request(["WAITJOB", "TIMEOUT", 1, *each.words[3:]], each.limit) for each in requests[1:])]
+    singles = [requests[0], *(_like(each, ["WAITJOB", "TIMEOUT", 1, *each.words[3:]]) for each in requests[1:])]
     yield from pool.exchange(singles)
     for request, single in zip(requests, singles, strict=True):
         request.finish(single.reply, single.error)
+
+
+def _like(request: Request, words: Sequence[Word], longer: float = 0.0) -> Request:
+    return Request(words, request.limit + longer, request.deadline, is_repeatable=True, blocks=request.blocks)
 
 
 def _fence(token: int) -> list[Word]:

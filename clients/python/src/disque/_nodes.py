@@ -14,6 +14,8 @@ from . import _urls
 DEFAULT_PORT = 7711
 #: For this many seconds after a failure, a node is tried last.
 AVOID_FOR = 30.0
+#: For this many seconds after a failure, a node is not worth leaving another for.
+JUST_FAILED = 5.0
 
 
 @dataclass(frozen=True)
@@ -101,6 +103,32 @@ class Node:
     priority: int
 
 
+@dataclass(frozen=True)
+class View:
+    """What one node says of its cluster in HELLO."""
+
+    id: str
+    priority: int
+    #: Those that have an address, the best first. Among equals, the node itself is first.
+    nodes: list[Node]
+    #: How many members it reaches, itself included.
+    reach: int
+    #: Whether it has peers and reaches them all, so that no node can be better connected.
+    is_complete: bool
+
+    @classmethod
+    def parse(cls, reply: Any, address: Address) -> View | None:
+        if not isinstance(reply, list) or len(reply) < 2:
+            return None
+        rows = [row for row in reply[2:] if isinstance(row, list) and len(row) == 4]
+        priorities = {id: int(priority) for id, _, _, priority in rows}
+        announced = [(id, address.at(host.decode(), int(port))) for id, host, port, _ in rows if host]
+        nodes = [Node(id.decode(), at, priorities[id]) for id, at in announced]
+        reach = sum(priority == 1 for priority in priorities.values())
+        nodes.sort(key=lambda node: node.priority)
+        return cls(reply[1].decode(), priorities.get(reply[1], 1), nodes, reach, reach == len(rows) > 1)
+
+
 class Topology:
     """The nodes of a cluster and their recent failures. It has no lock, so threads and forked children can share it."""
 
@@ -114,10 +142,41 @@ class Topology:
         self.is_proxied = False
         #: For each seed, the ID of the node that last answered there, and how often it has in a row.
         self.streaks: dict[Address, tuple[str, int]] = {}
+        #: The last view that had several nodes. A node that is removed from its cluster lists only itself.
+        self._former: list[Node] = []
+        #: Set while calls fail at once. It is an `Outage`, and may be over.
+        self.outage: Any = None
+        #: When the client last moved to a better connected node, when it next looks for one, and until when it does.
+        self.moved_at = self.next_comparison = self.comparing_until = 0.0
 
     def __getstate__(self) -> dict[str, Any]:
-        """The times of failures mean nothing on another machine's monotonic clock."""
-        return {**vars(self), "_failed": {}}
+        """Times mean nothing on another machine's monotonic clock."""
+        times = dict.fromkeys(["moved_at", "next_comparison", "comparing_until"], 0.0)
+        return {**vars(self), **times, "_failed": {}, "outage": None}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """An earlier release has pickled fewer attributes."""
+        vars(self).update(vars(Topology(state["seeds"])), **state)
+
+    def adopt(self, view: View) -> None:
+        self._former = self.nodes or self._former
+        self.nodes = view.nodes if len(view.nodes) > 1 else []
+
+    def move_to(self, view: View) -> None:
+        """Connections that were opened earlier are not used again. Their node has not failed, so it is not avoided."""
+        self.moved_at = time.monotonic()
+        self.adopt(view)
+
+    def known(self) -> dict[Address, str]:
+        """Every address at which a member may be, with its ID. That of a seed is empty."""
+        members = {node.address: node.id for node in self.nodes or self._former}
+        return members | {seed: "" for seed in self.seeds if seed not in members}
+
+    def has_other_than(self, id: str) -> bool:
+        """Whether a call could fail over from this node to another that has not just failed."""
+        since = time.monotonic() - JUST_FAILED
+        others = (node for node in self.nodes if node.id != id and node.priority < 100)
+        return any(self._failed.get(node.address, since) <= since for node in others)
 
     def mark_failed(self, address: Address, id: str = "") -> None:
         """`id` finds the announced address of a node that was reached under another name."""
@@ -127,6 +186,8 @@ class Topology:
     def mark_healthy(self, address: Address) -> None:
         self._was_greeted = True
         self._failed.pop(address, None)
+        if outage := self.outage:
+            outage.end()
 
     def node_at(self, address: Address) -> Node | None:
         return next((node for node in self.nodes if node.address == address), None)

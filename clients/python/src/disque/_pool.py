@@ -8,19 +8,20 @@ import re
 import socket
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Protocol
 
 import redis
 
 from . import _fork
-from ._nodes import Address, Node, Topology
-from ._protocol import Call, ConnectionFailed, Request, to_text
+from ._deadline import LEAST_SILENCE, SILENCE, UNLIMITED, Budget
+from ._nodes import Address, Node, Topology, View
+from ._outage import Outage
+from ._protocol import Call, ConnectionFailed, Exchange, Request, Watch
 from .errors import AccessDenied, DisqueError, Loading, Unreachable, is_unavailable
-
-Exchange = Callable[[Sequence[Request]], Call[None]]
 
 #: Connections to a load balancer for each node of the cluster, to find one node. A random choice misses once in 3,000.
 PROBES_PER_NODE = 8
@@ -53,6 +54,8 @@ class Link:
     is_direct: bool = False
     node_id: str = ""
     priority: int = 1
+    #: When connecting began, and the time of the last HELLO.
+    opened: float = 0.0
     greeted: float = 0.0
     name: str | None = None
     #: The process that owns the connection. Checked on use, since a fork from C may skip Python's fork hooks.
@@ -86,6 +89,8 @@ class Pool:
         #: Direct links by their node, and all others under `None`. The most recently used is last.
         self._idle: dict[Address | None, deque[Link]] = {None: deque()}
         self._is_closed = False
+        #: When the first exchange since the last reply began.
+        self._waiting_since: float | None = None
 
     def close(self) -> None:
         self._is_closed = True
@@ -97,51 +102,62 @@ class Pool:
         self, requests: Sequence[Request], node: Address | None = None, *, refresh: bool = False
     ) -> Call[None]:
         """Send requests in one pipeline. Each is finished afterwards, with a reply or an error."""
+        budget = self._budget(requests)
         try:
-            link = yield from self.acquire(node, refresh=refresh)
+            link = yield from self.acquire(node, refresh=refresh, budget=budget)
         except DisqueError as error:
             for request in requests:
                 request.finish(error=error)
             return
+        for request in requests:
+            request.address = link.address
         try:
-            yield "exchange", link.connection, requests
+            yield "exchange", link.connection, requests, self._watch(link, requests, budget)
         except ConnectionFailed as error:
             self.fail(link)
+            if node is None and budget.remaining() <= 0:
+                self._begin_outage()
             for request in requests:
                 request.finish(error=ConnectionFailed(f"the connection to {link.address} was lost: {error}"))
         except BaseException:
             self.drop(link)  # An unread reply would go to the next caller.
             raise
         else:
+            self._waiting_since = None
             if any(is_unavailable(request.error) for request in requests):
                 self.fail(link)
             else:
                 self.release(link)
 
-    def acquire(self, node: Address | None = None, *, refresh: bool = False) -> Call[Link]:
+    def acquire(self, node: Address | None = None, *, refresh: bool = False, budget: Budget = UNLIMITED) -> Call[Link]:
         """An idle or new connection to `node`, or to the best node. `refresh`: ask now which one that is."""
-        while link := self._pop_idle(node):
-            if self.topology.is_avoided(link.address) or self.wire.is_stale(link.connection):
+        while budget.remaining() > 0 and (link := self._pop_idle(node)):
+            if self.topology.is_avoided(link.address) or self.is_outdated(link) or self.wire.is_stale(link.connection):
                 self.drop(link)
                 continue
             if node or not (refresh or self.needs_refresh(link)):
                 return link
             try:
-                yield from self._greet(link)
+                has_other = self.topology.has_other_than(link.node_id)
+                yield from self._greet(link, budget.for_one_of_several() if has_other else budget)
             except (ConnectionFailed, DisqueError):
                 continue
             if not self._knows_better(link):
                 return link
             self.drop(link)
         if node is None:
-            return (yield from self._find())
+            return (yield from self._find(budget))
         try:
-            return (yield from self._open(node, is_direct=True))
+            return (yield from self._open(node, budget.for_one_of_several(), is_direct=True))
         except ConnectionFailed as error:
             raise Unreachable(f"{node}: {error}") from None
 
     def needs_refresh(self, link: Link) -> bool:
         return time.monotonic() - link.greeted >= self.refresh
+
+    def is_outdated(self, link: Link) -> bool:
+        """Whether the client has moved to a better connected node since it opened the link."""
+        return not link.is_direct and link.opened < self.topology.moved_at
 
     def release(self, link: Link) -> None:
         if self._is_closed:
@@ -181,28 +197,82 @@ class Pool:
             self.drop(link)
         return None
 
-    def _find(self) -> Call[Link]:
+    def _budget(self, requests: Sequence[Request]) -> Budget:
+        now = time.monotonic()
+        since = self._waiting_since = self._waiting_since or now
+        if not (deadlines := [request.deadline for request in requests if request.deadline]):
+            return UNLIMITED
+        earliest = min(deadline.at for deadline in deadlines)
+        return Budget(max(earliest, since + LEAST_SILENCE + requests[0].blocks), deadlines[0].is_of_task)
+
+    def _watch(self, link: Link, requests: Sequence[Request], budget: Budget) -> Watch | None:
+        """A late reply is no reason to leave a node, which may be waiting for replicas. So it is asked first."""
+        if not budget.is_limited:
+            return None
+        may_leave = requests[0].is_repeatable and self.topology.has_other_than(link.node_id)
+        return Watch(budget.until, partial(self._is_alive, link, budget) if may_leave else None)
+
+    def _is_alive(self, link: Link, budget: Budget) -> Call[bool]:
+        budget = Budget(min(budget.until, time.monotonic() + SILENCE / 2))
+        try:
+            other = yield from self._open(link.address, budget, is_direct=True)
+        except (ConnectionFailed, DisqueError):
+            return False
+        self.drop(other)
+        return other.node_id == link.node_id
+
+    def _begin_outage(self) -> None:
+        topology = self.topology
+        if not topology.outage or topology.outage.is_over():
+            topology.outage = Outage(topology.mark_healthy)
+        topology.outage.probe(topology.candidates())
+
+    def _find(self, budget: Budget) -> Call[Link]:
         reasons: dict[Address, str] = {}
-        until = time.monotonic() + self.search_timeout
+        until = min(time.monotonic() + self.search_timeout, budget.until)
         for attempt in range(self.rounds):
             if attempt:
                 if time.monotonic() >= until:
                     break
-                yield "sleep", min(0.025 * 2 ** min(attempt, 7), 2.0)
-            if link := (yield from self._try_each_node(reasons)):
+                yield "sleep", max(0, min(0.025 * 2 ** min(attempt, 7), 2.0, budget.remaining()))
+            if outage := (yield from self._outage_for(budget)):
+                return (yield from self._find_during(outage, budget))
+            if link := (yield from self._try_each_node(reasons, budget)):
                 return link
-        details = "; ".join(f"{address}: {reason}" for address, reason in reasons.items())
-        raise Unreachable(f"no node could be reached ({details}); is a server running there?")
+        if budget.is_limited:
+            self._begin_outage()
+        raise _unreachable(reasons)
 
-    def _try_each_node(self, reasons: dict[Address, str]) -> Call[Link | None]:
-        tried: set[Address] = set()
+    def _outage_for(self, budget: Budget) -> Call[Outage | None]:
+        """The outage that keeps a call with this budget from making its rounds."""
+        outage: Outage | None = self.topology.outage
+        if not (outage and budget.is_limited) or outage.is_over():
+            return None
+        yield from outage.join()
+        return outage if not outage.is_over() and (outage.silent or budget.is_of_task) else None
+
+    def _find_during(self, outage: Outage, budget: Budget) -> Call[Link]:
+        """Trying a node that refuses connections costs nothing, and finds it as soon as it has restarted."""
+        began, reasons = time.monotonic(), dict.fromkeys(list(outage.silent), "it has not answered lately")
+        if link := (yield from self._try_each_node(reasons, budget.for_one_of_several(), skipped=set(reasons))):
+            return link
+        if time.monotonic() - began > SILENCE / 2:
+            self._begin_outage()
+        raise _unreachable(reasons)
+
+    def _try_each_node(
+        self, reasons: dict[Address, str], budget: Budget, skipped: Set[Address] = frozenset()
+    ) -> Call[Link | None]:
+        tried = set(skipped)
         best: Link | None = None
         try:
             # Each HELLO can add candidates.
-            while address := next((each for each in self.topology.candidates() if each not in tried), None):
-                tried.add(address)
+            while left := [each for each in self.topology.candidates() if each not in tried]:
+                if budget.remaining() <= 0:
+                    break
+                tried.add(address := left[0])
                 try:
-                    link = yield from self._open(address)
+                    link = yield from self._open(address, budget.for_one_of_several() if left[1:] or best else budget)
                 except (ConnectionFailed, Loading) as error:
                     reasons[address] = str(error)
                 else:
@@ -219,37 +289,37 @@ class Pool:
             raise
         return best
 
-    def _open(self, address: Address, *, is_direct: bool = False) -> Call[Link]:
+    def _open(self, address: Address, budget: Budget, *, is_direct: bool = False) -> Call[Link]:
         """An announced address stands for its node, which may be reachable only through a seed."""
         node, was_proxied = self.topology.node_at(address), self.topology.is_proxied
-        if node and was_proxied and (link := (yield from self._open_through_seeds(node, is_direct))):
+        if node and was_proxied and (link := (yield from self._open_through_seeds(node, budget, is_direct))):
             return link
         try:
-            link = yield from self._connect(address, is_direct)
+            link = yield from self._connect(address, budget, is_direct)
         except ConnectionFailed:
-            if node and not was_proxied and (link := (yield from self._open_through_seeds(node, is_direct))):
+            if node and not was_proxied and (link := (yield from self._open_through_seeds(node, budget, is_direct))):
                 return link
             raise
         if node:
             self.topology.is_proxied = False
         return link
 
-    def _open_through_seeds(self, node: Node, is_direct: bool) -> Call[Link | None]:
+    def _open_through_seeds(self, node: Node, budget: Budget, is_direct: bool) -> Call[Link | None]:
         for seed in self.topology.gateways():
-            if link := (yield from self._probe(seed, node, is_direct)):
+            if link := (yield from self._probe(seed, node, budget, is_direct)):
                 link.address = node.address
                 self.topology.is_proxied = True
                 self.topology.mark_healthy(node.address)
                 return link
         return None
 
-    def _probe(self, seed: Address, node: Node, is_direct: bool) -> Call[Link | None]:
+    def _probe(self, seed: Address, node: Node, budget: Budget, is_direct: bool) -> Call[Link | None]:
         """Connect to a seed until `node` answers."""
-        until, failures = time.monotonic() + self.reply_timeout, 0
+        until, failures = min(time.monotonic() + self.reply_timeout, budget.until), 0
         for _ in range(PROBES_PER_NODE * len(self.topology.nodes)):
             failures += 1
             with suppress(ConnectionFailed, Loading):
-                link = yield from self._connect(seed, is_direct)
+                link = yield from self._connect(seed, budget, is_direct)
                 last, streak = self.topology.streaks.get(seed, ("", 0))
                 failures, streak = 0, streak + 1 if link.node_id == last else 1
                 self.topology.streaks[seed] = link.node_id, streak
@@ -262,18 +332,21 @@ class Pool:
                 break
         return None
 
-    def _connect(self, address: Address, is_direct: bool) -> Call[Link]:
+    def _connect(self, address: Address, budget: Budget, is_direct: bool) -> Call[Link]:
+        if (limit := budget.remaining()) <= 0:
+            raise ConnectionFailed("no time was left to try it")
+        opened = time.monotonic()
         try:
-            link = Link(address, (yield "open", address), is_direct)
+            connection = yield "open", address, limit if budget.is_limited else None
         except ConnectionFailed:
             self.topology.mark_failed(address)
             raise
         except (redis.AuthenticationError, redis.ResponseError) as error:
             raise AccessDenied(f"{address}: {error}; is the password right?") from None
-        yield from self._greet(link)
+        yield from self._greet(link := Link(address, connection, is_direct, opened=opened), budget)
         return link
 
-    def _greet(self, link: Link) -> Call[None]:
+    def _greet(self, link: Link, budget: Budget) -> Call[None]:
         """Ask a node for the members of its cluster. The link is dropped if that fails."""
         request = Request(["HELLO"], self.reply_timeout)
         # A refusal of the name does no harm.
@@ -281,7 +354,7 @@ class Pool:
         naming = [Request(["CLIENT", "SETNAME", name], self.reply_timeout)] if name else []
         link.name = self.name
         try:
-            yield "exchange", link.connection, [request, *naming]
+            yield "exchange", link.connection, [request, *naming], Watch(budget.until) if budget.is_limited else None
             reply = request.result()
         except (ConnectionFailed, Loading):
             self.fail(link)
@@ -291,19 +364,17 @@ class Pool:
             raise
         link.greeted = time.monotonic()
         self.topology.mark_healthy(link.address)
-        if not isinstance(reply, list) or len(reply) < 2:
-            return
-        link.node_id = to_text(reply[1])
-        nodes = []
-        for id, host, port, priority in (row for row in reply[2:] if isinstance(row, list) and len(row) == 4):
-            if to_text(id) == link.node_id:
-                link.priority = int(priority)
-            if host:
-                nodes.append(Node(to_text(id), link.address.at(to_text(host), int(port)), int(priority)))
-        # A direct link must not draw the client's other connections to its node, which comes first in the reply.
-        if not link.is_direct:
-            self.topology.nodes = sorted(nodes, key=lambda node: node.priority) if len(nodes) > 1 else []
+        if view := View.parse(reply, link.address):
+            link.node_id, link.priority = view.id, view.priority
+            # Such a link must not draw the client's other connections to its node, which comes first in the view.
+            if not (link.is_direct or self.is_outdated(link)):
+                self.topology.adopt(view)
 
     def _knows_better(self, link: Link) -> bool:
         topology = self.topology
         return any(node.priority < link.priority and not topology.is_avoided(node.address) for node in topology.nodes)
+
+
+def _unreachable(reasons: dict[Address, str]) -> Unreachable:
+    details = "; ".join(f"{address}: {reason}" for address, reason in reasons.items()) or "no time was left"
+    return Unreachable(f"no node could be reached ({details}); is a server running there?")

@@ -4,17 +4,28 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Any, TypeVar
 
 from . import _async_client as aio
-from . import _capture, _features, client
+from . import _capture, _deadline, _features, _resending, client
 from ._capture import Runnable
+from ._options import Duration, add_timeout
 from ._task_options import warn
 
 C = TypeVar("C", client.Disque, aio.Disque)
 
 #: For so many recent groups, a producer remembers in which queues they have jobs.
 GROUPS = 1000
+
+
+def deadline(enqueue_timeout: Duration | None, waiting: float = 0.0) -> AbstractContextManager[None]:
+    """The one deadline of a call for a task, which may also be `waiting` so many seconds for its job.
+
+    A capture runs the code of tasks within such a call, so there is none then.
+    """
+    timeout = add_timeout(enqueue_timeout)
+    return _deadline.within(timeout + max(0, waiting) if timeout and not _capture.active else 0, is_of_task=True)
 
 
 class Producer:
@@ -31,13 +42,15 @@ class Producer:
     def asyncio(self) -> aio.Disque:
         return self._client(aio.Disque)
 
-    def add(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
+    def add(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any], label: str = "") -> str:
+        """`label` becomes part of the key with which the job can be sent again."""
         if capture := _capture.active:
             id = capture._add(task, queue, body, options)
             if capture._eager:
                 capture.run()
             return id
-        return self.blocking().add(queue, body, **options)
+        with _resending.enabled(label):
+            return self.blocking().add(queue, body, **options)
 
     async def aadd(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
         if capture := _capture.active:
@@ -45,7 +58,8 @@ class Producer:
             if capture._eager:
                 await capture.arun()
             return id
-        return await self.asyncio().add(queue, body, **options)
+        with _resending.enabled():
+            return await self.asyncio().add(queue, body, **options)
 
     def add_many(self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]) -> list[str]:
         if _capture.active:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+import time
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 import redis
 
+from ._deadline import LEAST_SILENCE, Deadline
+from ._nodes import Address
 from .errors import AccessDenied, Loading, refusal
 
 Word = str | bytes | int | float
@@ -14,6 +18,8 @@ T = TypeVar("T")
 #: An operation that yields the name of a method of the client's `Wire` with its arguments, and is sent the outcome.
 Call = Generator[tuple[Any, ...], Any, T]
 
+#: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
+SENDINGS = 3
 #: What redis-py raises for an error reply. The connection stays usable.
 ERROR_REPLIES = (redis.ResponseError, redis.BusyLoadingError, redis.AuthenticationError)
 
@@ -25,13 +31,30 @@ class ConnectionFailed(Exception):
 class Request:
     """One command. It is encoded at once, so that a bad argument cannot fail the pipeline that it would share."""
 
-    __slots__ = ("error", "is_finished", "limit", "payload", "reply", "words")
+    __slots__ = (
+        "address", "blocks", "deadline", "error", "is_finished", "is_repeatable", "limit", "payload", "reply", "words"
+    )  # fmt: skip
 
-    def __init__(self, words: Sequence[Word], limit: float) -> None:
+    def __init__(
+        self,
+        words: Sequence[Word],
+        limit: float,
+        deadline: Deadline | None = None,
+        *,
+        is_repeatable: bool = False,
+        blocks: float = 0.0,
+    ) -> None:
         self.words = words
         self.payload = encode(words)
         #: Seconds to wait for the reply.
         self.limit = limit
+        #: That of the call to which it belongs.
+        self.deadline = deadline
+        self.is_repeatable = is_repeatable
+        #: Seconds for which a healthy node may withhold the reply.
+        self.blocks = blocks
+        #: Where it was sent.
+        self.address: Address | None = None
         self.reply: Any = None
         self.error: BaseException | None = None
         self.is_finished = False
@@ -45,6 +68,24 @@ class Request:
         if self.error:
             raise self.error
         return self.reply
+
+
+#: Sends requests in one pipeline, and finishes each.
+Exchange = Callable[[Sequence[Request]], Call[None]]
+
+
+@dataclass(frozen=True)
+class Watch:
+    """What ends the wait for the replies of a call with a deadline, besides the limit of each request."""
+
+    #: On the monotonic clock. After the first reply, each further one has `LEAST_SILENCE` seconds at least.
+    until: float
+    #: Asks the node, on another connection, whether it still answers. `None` if the requests must stay with it anyway.
+    is_alive: Callable[[], Call[bool]] | None = None
+
+    def limit(self, request: Request, *, is_first: bool) -> float:
+        least = 0.0 if is_first else LEAST_SILENCE + request.blocks
+        return min(request.limit, max(least, self.until - time.monotonic()))
 
 
 def encode(words: Sequence[Word]) -> bytes:

@@ -33,7 +33,7 @@ class TaskOptions(JobOptions, total=False):
     max_attempts: int | None
     #: `retry`: how long after the death of its worker the task goes to another.
     lease: Duration | None
-    #: `timeout`: how long `enqueue` waits for the job's replicas.
+    #: `timeout`: how long `enqueue` may take, and so may `status` and `cancel` of its handle.
     enqueue_timeout: Duration | None
 
 

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import os
+import socket
+import struct
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent import futures
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
@@ -14,15 +18,17 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from ._deadline import SILENCE
 from ._nodes import Address
-from ._pool import Exchange
-from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Request, translate
+from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 
 T = TypeVar("T")
 
 #: Limits of one batch of pipelined requests.
 BATCH_REQUESTS = 256
 BATCH_BYTES = 1 << 20
+#: Fewer bytes fit into the socket's buffer, so that sending them does not wait for the node.
+BUFFERED_BYTES = 1 << 14
 
 
 class Queued(Protocol):
@@ -39,6 +45,13 @@ def take_batch(queue: deque[Q]) -> list[Q]:
         batch.append(queue.popleft())
         size += len(batch[-1].request.payload)
     return batch
+
+
+def discard_unsent(stream: socket.socket | None) -> None:
+    """Make closing the socket reset it. The kernel would otherwise go on sending a request that was given up."""
+    if stream is not None:
+        with suppress(OSError):
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 @dataclass(eq=False)
@@ -143,7 +156,29 @@ class BlockingWire:
     def submit(self, pipeline: Pipeline, request: Request) -> None:
         pipeline.submit(request)
 
-    def open(self, address: Address) -> redis.Connection:
+    def open(self, address: Address, limit: float | None = None) -> redis.Connection:
+        """`limit` covers all steps. Resolving a name has no timeout, so a thread of its own connects then."""
+        if limit is None:
+            return self._open(address)
+        opening: futures.Future[redis.Connection] = futures.Future()
+
+        def connect() -> None:
+            try:
+                opening.set_result(self._open(address))
+            except BaseException as error:
+                opening.set_exception(error)
+
+        try:
+            threading.Thread(target=connect, name="disque-connect", daemon=True).start()
+        except RuntimeError:  # The interpreter is shutting down, or has too many threads.
+            return self._open(address)
+        try:
+            return opening.result(limit)
+        except futures.TimeoutError:
+            opening.add_done_callback(lambda late: None if late.exception() else self.drop(late.result()))
+            raise ConnectionFailed(f"no answer in {limit:.2g} s") from None
+
+    def _open(self, address: Address) -> redis.Connection:
         kind = redis.SSLConnection if address.tls else redis.Connection
         connection = kind(
             socket_connect_timeout=self.connect_timeout,
@@ -159,11 +194,36 @@ class BlockingWire:
             raise ConnectionFailed(str(error)) from None
         return connection
 
-    def exchange(self, connection: redis.Connection, requests: Sequence[Request]) -> None:
-        self.send(connection, b"".join(request.payload for request in requests))
-        for request in requests:
-            if not self.receive(connection, request, request.limit):
-                raise ConnectionFailed(f"no reply in {request.limit:g} s")
+    def exchange(self, connection: redis.Connection, requests: Sequence[Request], watch: Watch | None = None) -> None:
+        payload, stream = b"".join(request.payload for request in requests), connection._sock
+        try:
+            if watch and stream and len(payload) > BUFFERED_BYTES:
+                stream.settimeout(max(0.001, watch.limit(requests[0], is_first=True)))
+                self.send(connection, payload)
+                stream.settimeout(self.reply_timeout)
+            else:
+                self.send(connection, payload)
+            for request in requests:
+                limit = watch.limit(request, is_first=request is requests[0]) if watch else request.limit
+                self._await_reply(connection, request, limit, watch.is_alive if watch else None)
+        except ConnectionFailed:
+            discard_unsent(stream)
+            raise
+
+    def _await_reply(
+        self, connection: redis.Connection, request: Request, limit: float, is_alive: Callable[[], Call[bool]] | None
+    ) -> None:
+        until, wait = time.monotonic() + limit, request.blocks + SILENCE / 2
+        while is_alive and time.monotonic() + wait < until:
+            if self.receive(connection, request, wait):
+                return
+            if not self.run(is_alive()):
+                if self.receive(connection, request, 0):
+                    return
+                raise ConnectionFailed("the node has fallen silent")
+            wait = SILENCE / 2
+        if not self.receive(connection, request, max(0, until - time.monotonic())):
+            raise ConnectionFailed(f"no reply in {limit:.3g} s")
 
     def send(self, connection: redis.Connection, payload: bytes) -> None:
         try:

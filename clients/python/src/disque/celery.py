@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from queue import Empty
 from typing import Any
 
@@ -22,7 +23,7 @@ from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
 from kombu.utils.scheduling import cycle_by_name, priority_cycle
 
-from . import _celery_messages, _celery_queues, _celery_settings, _fork, _urls
+from . import _celery_messages, _celery_queues, _celery_settings, _fork, _resending, _urls
 from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery_cluster import log, open_client, replication_timeout
 from ._celery_errors import operational_errors
@@ -108,6 +109,10 @@ class Channel(virtual.Channel):
 
     @operational_errors()
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
+        with self.disque._core.deadline_of_add(replication_timeout(self.disque)):
+            self._publish(message, exchange, routing_key)
+
+    def _publish(self, message: Message, exchange: str, routing_key: str) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         if not exchange:
             return self._put(routing_key, message)
@@ -134,17 +139,19 @@ class Channel(virtual.Channel):
         if expiration and not _celery_messages.is_task(message):
             ttl = float(expiration) / 1000
         delay = _celery_messages.seconds_until_eta(message)
-        self.disque.add(
-            self.prefix + queue,
-            json.dumps(message),
-            timeout=replication_timeout(self.disque),
-            # 0 is served first, as with Redis.
-            priority=-self._get_message_priority(message) or None,
-            delay=delay,
-            retry=retry,
-            ttl=max(self.ttl if ttl is None else ttl, 1) + (delay or 0),
-            replicate=replicate,
-        )
+        # After a lost reply, Kombu would publish the task again, and it would run twice.
+        with _resending.enabled() if _celery_messages.is_task(message) else nullcontext():
+            self.disque.add(
+                self.prefix + queue,
+                json.dumps(message),
+                timeout=replication_timeout(self.disque),
+                # 0 is served first, as with Redis.
+                priority=-self._get_message_priority(message) or None,
+                delay=delay,
+                retry=retry,
+                ttl=max(self.ttl if ttl is None else ttl, 1) + (delay or 0),
+                replicate=replicate,
+            )
 
     # --- bindings ---------------------------------------------------------------------------------------------------
 
@@ -434,7 +441,8 @@ class Transport(virtual.Transport):
             self._closed, self._threads = threading.Event(), []
             self.disque = self.bindings.disque = self._open_client()
         _celery_settings.warn_of_database_number(self.client.hostname or "", "broker_transport_options")
-        self.disque._run(self.disque._core.command(["PING"], repeatable=True))
+        with self.disque._core.deadline_of_add(replication_timeout(self.disque)):
+            self.disque._run(self.disque._core.command(["PING"], repeatable=True))
         return super().establish_connection()
 
     def verify_connection(self, connection: Any) -> bool:

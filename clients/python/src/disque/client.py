@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _features, _results
-from ._core import Core
+from ._core import ROUNDS, Core
 from ._options import AddOptions, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._protocol import Word, to_text
@@ -38,7 +38,7 @@ class Disque:
         *,
         connect_timeout: float = 3.0,
         reply_timeout: float = 5.0,
-        rounds: int = 6,
+        rounds: int = ROUNDS,
         refresh: float = 10.0,
         pool_size: int = 8,
         tls: Tls | None = None,
@@ -73,6 +73,7 @@ class Disque:
 
         `prepared`: the job is held back until `enqueue`. After so long, a status check appears in `QUEUE.check`; see `prepared`.
 
+        The call ends after `timeout` and the client's `reply_timeout` together, unless the client has more `rounds` than by default.
         After `ReplyLost` nobody knows whether the job was added. A job with a key is sent again instead.
         """
         return self._run(self._core.add(queue, body, timeout, options))

@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from . import _capture, _status
 from ._options import Duration, seconds
-from ._producer import Producer
+from ._producer import Producer, deadline
 from ._status import Snapshot, State
 from .errors import JobFailed, NoResult, ResultExpired
 
@@ -38,14 +38,25 @@ class TaskStatus:
 class TaskHandle(Generic[R_co]):
     """One job of a task. Any process can get it from `Task.handle(id)`."""
 
+    #: The task's `enqueue_timeout`, which also bounds the calls of its handles.
+    _timeout: Duration | None = None
+
     def __init__(
-        self, producer: Producer, id: str, *, is_kept: bool, queue: str = "", load: Callable[[Any], Any] | None = None
+        self,
+        producer: Producer,
+        id: str,
+        *,
+        is_kept: bool,
+        queue: str = "",
+        load: Callable[[Any], Any] | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         self.id = id
         self.queue = queue
         self._producer = producer
         self._is_kept = is_kept
         self._load = load
+        self._timeout = timeout
         self._capture = _capture.active
 
     def __repr__(self) -> str:
@@ -59,37 +70,44 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self._result(self._capture._look(self.id))
         client = self._producer.blocking()
-        return self._result(client._run(_status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)))
+        waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)
+        with deadline(self._timeout, seconds(timeout)):
+            return self._result(client._run(waiting))
 
     async def aresult(self, timeout: Duration = 30.0) -> R_co:
         if self._capture:
             return self.result()
         client = self._producer.asyncio()
         waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)
-        return self._result(await client._run(waiting))
+        with deadline(self._timeout, seconds(timeout)):
+            return self._result(await client._run(waiting))
 
     def status(self) -> TaskStatus:
         """Where the job stands now. It does not wait for the job."""
         if self._capture:
             return _public(self._capture._look(self.id))
         client = self._producer.blocking()
-        return _public(client._run(_status.look(client._core, self.id)))
+        with deadline(self._timeout):
+            return _public(client._run(_status.look(client._core, self.id)))
 
     async def astatus(self) -> TaskStatus:
         if self._capture:
             return self.status()
         client = self._producer.asyncio()
-        return _public(await client._run(_status.look(client._core, self.id)))
+        with deadline(self._timeout):
+            return _public(await client._run(_status.look(client._core, self.id)))
 
     def cancel(self) -> None:
         if self._capture:
             return self._capture._cancel(self.id)
-        self._producer.blocking().cancel(self.id)
+        with deadline(self._timeout):
+            self._producer.blocking().cancel(self.id)
 
     async def acancel(self) -> None:
         if self._capture:
             return self.cancel()
-        await self._producer.asyncio().cancel(self.id)
+        with deadline(self._timeout):
+            await self._producer.asyncio().cancel(self.id)
 
     def _result(self, job: Snapshot) -> R_co:
         if not _public(job).is_finished:

@@ -16,7 +16,7 @@ from ._batches import Member
 from ._conversion import Conversion, signature
 from ._core import Core
 from ._options import ADD_TIMEOUT, AddOptions, JobOptions
-from ._producer import Producer
+from ._producer import Producer, deadline
 from ._protocol import Call
 from ._results import Then, exact_json
 from ._task_options import DEFAULTS, TaskOptions
@@ -82,13 +82,15 @@ class Task(Generic[P, R_co]):
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body, options = self._body(args, kwargs), self._add_options()
-        barriers = self._add_barriers(options)
-        return self.handle(self._producer.add(self, self.queue, self._wrap(body, barriers), options))
+        with deadline(options.get("timeout")):
+            body = self._wrap(body, self._add_barriers(options))
+            return self.handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body, options = self._body(args, kwargs), self._add_options()
-        barriers = await self._aadd_barriers(options)
-        return self.handle(await self._producer.aadd(self, self.queue, self._wrap(body, barriers), options))
+        with deadline(options.get("timeout")):
+            body = self._wrap(body, await self._aadd_barriers(options))
+            return self.handle(await self._producer.aadd(self, self.queue, body, options))
 
     def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         """Enqueue up to 10,000 jobs in one command, all or none. Each call is a tuple of arguments, or a dict of them.
@@ -96,15 +98,17 @@ class Task(Generic[P, R_co]):
         The jobs have no key, so they are not sent again after `ReplyLost`.
         """
         bodies, options = self._bodies(calls), self._add_options()
-        barriers = self._add_barriers(options) if bodies else []
-        ids = self._producer.add_many(self, self.queue, [self._wrap(body, barriers) for body in bodies], options)
-        return [self.handle(id) for id in ids]
+        with deadline(options.get("timeout")):
+            barriers = self._add_barriers(options) if bodies else []
+            bodies = [self._wrap(body, barriers) for body in bodies]
+            return [self.handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
 
     async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         bodies, options = self._bodies(calls), self._add_options()
-        barriers = await self._aadd_barriers(options) if bodies else []
-        ids = await self._producer.aadd_many(self, self.queue, [self._wrap(body, barriers) for body in bodies], options)
-        return [self.handle(id) for id in ids]
+        with deadline(options.get("timeout")):
+            barriers = await self._aadd_barriers(options) if bodies else []
+            bodies = [self._wrap(body, barriers) for body in bodies]
+            return [self.handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
@@ -117,7 +121,8 @@ class Task(Generic[P, R_co]):
 
     def handle(self, id: str) -> TaskHandle[R_co]:
         load = functools.partial(self._conversion.result, "load")
-        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue, load=load)
+        is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
+        return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
 
     def _add_options(self) -> dict[str, Any]:
         return _task_options.for_add(self.options, self._declared)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -19,20 +18,20 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from .. import _batches, _capture, _ids, _status
+from .. import _batches, _capture, _ids, _resending, _status
 from .._batches import Member
 from .._defaults import Default
 from .._nodes import Tls
 from .._options import seconds
 from .._periodic import Periodic
-from .._producer import Producer
+from .._producer import Producer, deadline
 from .._status import Snapshot
 from .._task_options import warn
 from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
-from . import _arguments, _concurrency, _records, _transactions, signals
+from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options
 
@@ -72,12 +71,14 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         return self._enqueue(task, args, kwargs, None)
 
     def get_result(self, result_id: str) -> TaskResult:
-        job = self._look(str(result_id))
-        if job.state == "unknown" and not _ids.is_id(str(result_id)):
+        if not _ids.is_id(id := str(result_id)):
             raise TaskResultDoesNotExist(result_id)
-        record = job.result or self._records.get(str(result_id))
-        if not (data := record or job.body or (job.key or "").encode()):
-            raise TaskResultDoesNotExist(result_id)
+        with deadline(self._settings.enqueue_timeout):
+            job = self._look(id)
+            data = job.result or self._records.get(id) or job.body
+        if not (data or job.key) and job.state != "unknown":
+            return _apply(job, _unnamed.result(self, result_id))
+        data = data or _resending.label_of(job.key or "").encode()
         try:
             result = _records.decode(_records.fields_of(data), result_id, self.alias)
         except (AttributeError, KeyError, TypeError, ValueError):
@@ -93,11 +94,11 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def status(self, result_id: str) -> TaskStatus:
         """The state of the task's job, with its progress, which a `TaskResult` lacks."""
-        return TaskHandle(self._producer, result_id, is_kept=True).status()
+        return self._handle(result_id).status()
 
     def cancel(self, result_id: str) -> None:
         """End the task as `FAILED`. If it is running, `disque.current_job().cancellation` tells it so."""
-        TaskHandle(self._producer, result_id, is_kept=True).cancel()
+        self._handle(result_id).cancel()
 
     def worker(self, queues: Iterable[str] = (), **options: Any) -> Worker:
         """A worker for these queues, or for all of `QUEUES`. `options` are those of `disque.Worker`."""
@@ -155,6 +156,9 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             worker_ids=[],
         )
 
+    def _handle(self, result_id: str) -> TaskHandle[Any]:
+        return TaskHandle(self._producer, result_id, is_kept=True, timeout=self._settings.enqueue_timeout)
+
     def _queue(self, task: Task) -> str:
         return f"{self._settings.queue_prefix}{task.queue_name}"
 
@@ -162,6 +166,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         settings = self._settings.of(task)
         deliveries = settings.attempts + SPARE_DELIVERIES
         return {
+            "timeout": settings.enqueue_timeout,
             "at": task.run_after and task.run_after.astimezone(),
             "priority": int(task.priority) or None,
             "retry": settings.lease,
@@ -187,22 +192,18 @@ class _Outbox:
 
     def send(self, prepared: float | None = None) -> str:
         backend, task = self._backend, self._result.task
-        self._is_legacy = backend._records.may_have_legacy_readers()
-        body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
-        # The outcome keeps the key for this long.
-        wait = max(0, task.run_after.timestamp() - time.time()) if task.run_after else 0
-        if prepared:
-            options["prepared"] = prepared
-        elif options["keep"] and not self._is_legacy:
-            options |= {"key": _records.summary(body), "window": round(seconds(options["keep"]) + wait, 3)}
         # A member that was rolled back has no ID.
         members = [Member(each.task.queue_name, each.id) for each in self._batch or () if each.id]
-        body = body if self._batch is None else _batches.wrap(members, body)
-        runnable = CapturedTask(task, backend._runner)
-        return backend._producer.add(runnable, backend._queue(task), body, options)
+        with deadline(backend._settings.enqueue_timeout):
+            self._is_legacy = backend._records.may_have_legacy_readers()
+            body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
+            label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
+            body = body if self._batch is None else _batches.wrap(members, body)
+            return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
 
     def commit(self, id: str) -> None:
-        self._backend._producer.commit(id)
+        with deadline(self._backend._settings.enqueue_timeout):
+            self._backend._producer.commit(id)
 
     def cancel(self, id: str) -> None:
         self._backend.cancel(id)
@@ -210,11 +211,12 @@ class _Outbox:
     def announce(self, result: TaskResult) -> None:
         if self._is_legacy:
             # A worker may have written a later state.
-            self._backend._runner.store(result, is_legacy=True, replace=False)
+            with deadline(self._backend._settings.enqueue_timeout):
+                self._backend._runner.store(result, is_legacy=True, replace=False)
         task_enqueued.send(type(self._backend), task_result=result)
 
 
-def _apply(job: Snapshot, result: TaskResult) -> None:
+def _apply(job: Snapshot, result: TaskResult) -> TaskResult:
     """Bring a result that no worker has finished up to date with its job."""
     if job.state == "running" and result.status != TaskResultStatus.RUNNING:
         started = _time(job.delivered_at) or timezone.now()
@@ -232,6 +234,7 @@ def _apply(job: Snapshot, result: TaskResult) -> None:
         error = task_error(JobFailed(result.id, job.reason or "dead"))
         result.errors.append(replace(error, traceback=error.traceback + (job.error or "")))
         _records.update(result, status=TaskResultStatus.FAILED, finished_at=_time(job.ended_at))
+    return result
 
 
 def _time(unix_seconds: float | None) -> datetime | None:

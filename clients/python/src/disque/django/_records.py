@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import secrets
 import time
 from contextlib import suppress
 from datetime import datetime
@@ -21,8 +20,8 @@ from ..errors import DisqueError
 
 #: Bodies without this `format` come from a release that reads every state of a result from a keyed job.
 FORMAT = 2
-#: The server's limit for a DEDUP key.
-LONGEST_KEY = 1024
+#: The server's limit for a DEDUP key, less the rest of a generated key.
+LONGEST_SUMMARY = 1024 - 32
 #: Seconds between two searches for records of such a release.
 LEGACY_CHECK = 60.0
 #: One search reads so many pages of JSCAN of this size at most, and then up to `LEGACY_SAMPLE` records.
@@ -84,11 +83,10 @@ def decode(fields: dict[str, Any], id: str, alias: str) -> TaskResult:
 
 
 def summary(body: str) -> str:
-    """A unique key for the job that names its task. The outcome of a cancelled job keeps the key, but not the body."""
+    """What names the task in its job's key. The outcome of a cancelled job may keep the key, but not the body."""
     fields = {name: value for name, value in json.loads(body).items() if value and name not in ("status", "format")}
-    fields["nonce"] = secrets.token_urlsafe(9)
-    if len(key := json.dumps(fields, separators=(",", ":"))) <= LONGEST_KEY:
-        return key
+    if len(text := json.dumps(fields, separators=(",", ":"))) <= LONGEST_SUMMARY:
+        return text
     return json.dumps({name: fields[name] for name in fields if name not in ("args", "kwargs")}, separators=(",", ":"))
 
 

@@ -12,7 +12,7 @@ from django.tasks import Task
 
 from .._defaults import Default
 from .._nodes import Tls
-from .._options import Duration, option_words, seconds
+from .._options import Duration, check_options, seconds
 from .._retry_rule import ExceptionTypes, RetryRule
 from .._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, warn_of_retry
 
@@ -37,11 +37,14 @@ class Options:
     result_ttl: Duration = Default(86_400)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
     deploy_window: Duration = timedelta(hours=1)
+    #: How long `enqueue` may take, and so may `get_result`, `status` and `cancel`.
+    enqueue_timeout: Duration | None = None
     #: Whether a task that is enqueued in a transaction waits for its commit. `None` is false, with a warning.
     enqueue_on_commit: bool | None = None
 
     def __post_init__(self) -> None:
-        option_words(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl)
+        timeout = self.enqueue_timeout
+        check_options(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl, timeout=timeout)
         if not isinstance(self.enqueue_on_commit, bool | None):
             raise TypeError("enqueue_on_commit must be True or False")
         if self.attempts < 1:

@@ -1,0 +1,73 @@
+"""The deadline of a call, which all its commands share: for connecting, failing over and the replies."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+#: Seconds beyond a call's timeout, in which the server's own refusal for that timeout still arrives.
+SLACK = 0.25
+#: Seconds after which a call with a deadline gives up a node that does not answer, if it has another to try.
+SILENCE = 1.5
+#: A deadline ends a call only once no reply has come for so many seconds. Otherwise a burst of calls, or a blocked
+#: event loop, would make calls fail although the cluster is healthy.
+LEAST_SILENCE = 1.0
+
+
+class Deadline:
+    __slots__ = ("at", "is_of_task", "length_class")
+
+    def __init__(self, seconds: float, *, is_of_task: bool = False) -> None:
+        #: On the monotonic clock.
+        self.at = time.monotonic() + seconds
+        #: Whether the call also fails at once while the nodes refuse connections, instead of making its rounds.
+        self.is_of_task = is_of_task
+        #: Calls share a pipeline only with those of a similar length, so that none waits long behind another.
+        self.length_class = round(4 * math.log2(seconds))
+
+    def remaining(self) -> float:
+        return self.at - time.monotonic()
+
+
+@dataclass(frozen=True)
+class Budget:
+    """The time that one exchange has to find a node and get its replies."""
+
+    #: On the monotonic clock.
+    until: float = math.inf
+    is_of_task: bool = False
+
+    @property
+    def is_limited(self) -> bool:
+        return self.until < math.inf
+
+    def remaining(self) -> float:
+        return self.until - time.monotonic()
+
+    def for_one_of_several(self) -> Budget:
+        """The share of a node that is not the last one to try."""
+        return Budget(min(self.until, time.monotonic() + SILENCE)) if self.is_limited else self
+
+
+UNLIMITED = Budget()
+
+#: It passes through the public methods of a client, which a subclass may override.
+current: ContextVar[Deadline | None] = ContextVar("deadline", default=None)
+
+
+@contextmanager
+def within(timeout: float, *, is_of_task: bool = False) -> Iterator[None]:
+    """Give the commands in the block one deadline, unless they have one. A timeout of 0 is none, as for the server."""
+    if current.get() or not 0 < timeout < math.inf:
+        yield
+        return
+    previous = current.set(Deadline(timeout + SLACK, is_of_task=is_of_task))
+    try:
+        yield
+    finally:
+        with suppress(ValueError):  # The garbage collector closes an abandoned coroutine in another context.
+            current.reset(previous)
