@@ -13,7 +13,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any, TypeVar
 
-from . import _batches, _child, _orphans, _periodic, _procfs, _rules
+from . import _batches, _child, _orphans, _procfs, _rules
 from ._child import Isolation, Message, StopRequests
 from ._core import Core
 from ._delivery import Delivery, Outcome
@@ -22,6 +22,7 @@ from ._job_table import Key, Record
 from ._nodes import Node
 from ._orphans import Orphan
 from ._protocol import Call
+from ._reconciler import Reconciler
 from ._registry import Functions
 from ._reporter import Reporter
 from ._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, log
@@ -72,7 +73,8 @@ class WorkerProcess:
         self._long_running_queues: set[str] = set()
         self._polled_at = self._released_at = time.monotonic()
         self._next_fetch_warning = 0.0
-        self._should_set_schedules = not self.is_supervised
+        self._reconciler = Reconciler(functions._schedules)
+        self._reconciler.is_start = not self.is_supervised
 
     def needs_fetch(self, is_wanted: QueueFilter | None = None) -> bool:
         """Whether a job could start that no open fetch would get."""
@@ -180,8 +182,7 @@ class WorkerProcess:
                 yield self._give_back(core, Orphan(Record(*record), *details))
             else:
                 self._on_message(core, message)
-        if self._should_set_schedules:
-            self._should_set_schedules = False
+        if not (self._requests.stop or self.is_retiring or self._is_isolator) and self._reconciler.begin_if_due():
             yield self._set_schedules(core)
 
     def extend_limits_if_frozen(self) -> None:
@@ -227,7 +228,7 @@ class WorkerProcess:
             case "keep-working":
                 self._has_limits = self._is_paused = False
             case "set-schedules":
-                self._should_set_schedules = True
+                self._reconciler.is_start = True
 
     def _hand_over(self, delivery: Delivery) -> Call[Outcome | None]:
         """Have an isolator run a suspect. If all are busy, the job waits in the server, where it takes no slot."""
@@ -328,9 +329,8 @@ class WorkerProcess:
         log.info("this process %s, since %s", "is replaced" if self.is_supervised else "stops working", why)
 
     def _set_schedules(self, core: Core) -> Call[None]:
-        if queues := self._functions._rules.keys() & self._functions._queues():
-            yield from _periodic.synchronize(core, self._functions._schedules, queues, lambda: self._requests.stop)
-        self.reporter.send("schedules-set")
+        if (yield from self._reconciler.round(core, self._functions._rules.keys() & self._functions._queues())):
+            self.reporter.send("schedules-set")
 
     def _give_back(self, core: Core, orphan: Orphan) -> Call[None]:
         delivery = yield from _orphans.give_back(core, orphan, self._functions, lambda: self._requests.stop)

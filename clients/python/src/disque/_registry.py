@@ -185,7 +185,7 @@ class Functions(Generic[F]):
     ) -> None:
         """Declares a periodic task. Give `cron`, such as `"0 9 * * mon-fri"` in the time zone `tz`, or `every`.
 
-        The worker sets the schedule in the server when it starts. `name` tells several schedules of one task apart.
+        The worker keeps the schedule set in the server while it runs. `name` tells several of one task apart.
         Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
         `missed` says how many jobs make up for ticks that the cluster has missed.
         """

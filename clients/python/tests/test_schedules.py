@@ -1,0 +1,122 @@
+"""Periodic tasks while versions of an application overlap, and after the server has lost its data."""
+
+from unittest import mock
+
+import disque
+from disque import asyncio as aio
+from disque._reconciler import Reconciler
+from servers import eventually
+from support import statistic
+from workers import WorkerTest
+
+YEARLY = "0 0 1 1 *"
+
+
+class SchedulesTest(WorkerTest):
+    def declare(self, address=None, **texts):
+        """A worker with one schedule for each name, whose job has that text."""
+        worker = self.package.Worker(address or self.node.address)
+        task = worker.task(queue="q")(lambda text: None)
+        for name, text in texts.items():
+            worker.schedule(task, name=name, cron=YEARLY, args=[text])
+        return worker
+
+    def texts(self):
+        return {each.name.rpartition(":")[2]: each.body.decode()[9:-2] for each in self.disque.schedules()}
+
+    def lose_data(self):
+        self.node.remove()
+        self.node = self.server(port=self.node.port)
+
+
+class Rounds(SchedulesTest):
+    """Each test runs the rounds itself, so their order is certain."""
+
+    def started(self, address=None, **texts):
+        """Return a function that runs a further round of the worker."""
+        reconciler = Reconciler(self.declare(address, **texts)._schedules)
+        client = self.enter(disque.Disque(address or self.node.address, rounds=1))
+
+        def round():
+            client._run(reconciler.round(client._core, ["q"]))
+
+        reconciler.is_start = True
+        round()
+        return round
+
+    def test_an_old_version_does_not_undo_a_newer_one_that_runs(self):
+        old = self.started(kept="1", removed="1")
+        new = self.started(kept="2", added="2")
+        self.disque.pause_schedule("disque-task:q:added")
+        for round in (old, new, self.started(kept="1", removed="1"), self.started(), old, new):
+            self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
+            round()
+        self.assertTrue(self.disque.schedule("disque-task:q:added").paused)
+
+    def test_a_rollback_takes_effect_once_the_newer_version_is_silent(self):
+        old = self.started(kept="1")
+        new = self.started(kept="2", added="2")
+        with mock.patch("disque._schedule_owner.TAKE_OVER_AFTER", 0):
+            old()
+        self.assertEqual(self.texts(), {"kept": "1"})
+        new(), old()
+        self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
+        with mock.patch("disque._schedule_owner.TAKE_OVER_AFTER", 0):
+            self.started()
+        self.assertEqual((self.texts(), self.disque.command("SHOW", "KEY", "q.schedules", "owner")), ({}, None))
+
+    def test_lost_schedules_return_in_the_newer_version_with_their_pause(self):
+        old = self.started(kept="1")
+        new = self.started(kept="2", added="2")
+        self.disque.pause_schedule("disque-task:q:added")
+        old(), new()
+        self.lose_data()
+        old(), new(), old()
+        self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
+        self.assertEqual([each.paused for each in self.disque.schedules()], [True, False])
+        # A process that restarts with the empty server takes itself for the newest, until the others correct it.
+        self.lose_data()
+        restarted = self.started(kept="1")
+        new(), restarted()
+        self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
+
+    def test_an_edit_is_undone_and_an_unchanged_schedule_is_not_set_again(self):
+        round = self.started(kept="1")
+        self.disque.set_schedule("disque-task:q:kept", "q", "{}", every=600)
+        round(), round()
+        self.assertEqual(self.texts(), {"kept": "1"})
+        before = statistic(self.disque, "commandstats", "cmdstat_cron")
+        round()
+        self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_cron"), before + 1)
+
+    def test_versions_do_not_flap_while_their_record_is_refused(self):
+        self.enter(mock.patch("disque._schedule_owner.RENEW_AFTER", 0))
+        old = self.started(kept="1")
+        self.disque.set_policy("q.schedules", pause="in")
+        new = self.started(kept="2", added="2")
+        for round in (old, new, old):
+            round()
+            self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
+
+    def test_a_user_who_may_not_add_jobs_sets_schedules_at_the_start(self):
+        self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@connection", "+@consume", "+cron")
+        self.disque.set_schedule("disque-task:q:removed", "q", "{}", cron=YEARLY)
+        round = self.started(f"disque://worker:secret@{self.node.address}", kept="1")
+        round()
+        self.assertEqual(self.texts(), {"kept": "1"})
+        self.assertEqual(["only when a worker starts" in line for line in self.logged], [True])
+
+
+class Threads(SchedulesTest):
+    def test_a_running_worker_restores_its_schedules(self):
+        self.enter(mock.patch("disque._reconciler.INTERVAL", 0.05))
+        self.worker = self.declare(kept="1")
+        stop = self.start()
+        eventually(self.texts, "it is set")
+        self.lose_data()
+        self.addCleanup(stop)
+        eventually(lambda: self.texts() == {"kept": "1"}, "it is restored")
+
+
+class Asyncio(Threads):
+    package = aio
