@@ -1,4 +1,4 @@
-// Remembers for a minute which fields of a queue's policy are set, since tasks let those win over their own defaults.
+// Remembers for ten seconds which fields of a queue's policy are set, since tasks let those win over their own defaults.
 
 'use strict';
 
@@ -7,7 +7,7 @@ const { isOutage } = require('./replies.js');
 
 /** @typedef {Record<string, string | undefined>} SetFields */
 
-const LIFETIME = 60_000;
+const LIFETIME = 10_000;
 
 class PolicyCache {
   #cluster;

@@ -67,6 +67,17 @@ describe('task options', { concurrency: 4, timeout: 120_000 }, () => {
     assert.throws(() => worker.task('odd', () => {}, { retryOn: () => true }), /error class/);
   });
 
+  test("the queue's policy wins over a default, and a stated option over the policy", async (t) => {
+    const { address, disque } = await single(t);
+    await disque.setPolicy('*', { maxDeliveries: 7, backoff: 1 });
+    const worker = new Worker(address);
+    const fail = () => Promise.reject(new Error('no'));
+    const handles = [await worker.task('default', fail).enqueue(), await worker.task('stated', fail, { maxAttempts: 5 }).enqueue()];
+    serve(t, worker);
+    for (const handle of handles) await assert.rejects(handle.result(), { reason: 'dead' });
+    assert.deepEqual(await Promise.all(handles.map(async (handle) => (await handle.status()).attempt)), [7, 5]);
+  });
+
   test('queuePrefix applies to tasks, which can still be chosen by their names', async (t) => {
     const { address, disque } = await single(t);
     const worker = new Worker(address, { queuePrefix: 'shop:' }).handle('raw', (job) => job.queue);

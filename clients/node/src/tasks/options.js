@@ -60,7 +60,7 @@ function warnOfTraps(queue, { timeout, retry }) {
 }
 
 /**
- * Returns the options of one job.
+ * Returns the options that the application has stated for one job.
  *
  * @param {Options} task The options of the task object.
  * @param {Options} call The options of this call.
@@ -69,8 +69,7 @@ function warnOfTraps(queue, { timeout, retry }) {
  */
 function mergeOptions(task, call, declared) {
   const chosen = { ...task, ...call };
-  /** @type {Options} */
-  const merged = { maxDeliveries: DEFAULT_ATTEMPTS, keep: DEFAULT_KEEP, ...chosen };
+  const merged = { ...chosen };
   // The server accepts retry 0 only with one replica.
   if (merged.retry === 0) merged.replicate ??= 1;
   // A worker takes these values for a producer's defaults, and would replace them with those of its task.
@@ -81,8 +80,11 @@ function mergeOptions(task, call, declared) {
   return merged;
 }
 
+/** Adds the defaults that a test sees, where there is no policy. @param {Options} options */
+const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep: DEFAULT_KEEP, ...options });
+
 /**
- * Adds the default TTL and lease, unless the queue's policy has its own.
+ * Adds the defaults of those options that neither the application nor the queue's policy has set.
  *
  * @param {Options} options
  * @param {import('../policies.js').SetFields} policy
@@ -90,6 +92,8 @@ function mergeOptions(task, call, declared) {
  */
 function withDefaults(options, policy) {
   const defaults = {};
+  if (policy['max-deliveries'] === undefined) defaults.maxDeliveries = DEFAULT_ATTEMPTS;
+  if (policy.keep === undefined) defaults.keep = DEFAULT_KEEP;
   // The server counts a TTL from the command, so the delay is added to it.
   if (policy.ttl === undefined) defaults.ttl = DEFAULT_TTL + Number(options.delay ?? 0);
   // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
@@ -98,4 +102,4 @@ function withDefaults(options, policy) {
   return { ...defaults, ...options };
 }
 
-module.exports = { DEFAULT_ATTEMPTS, SERVER_LEASE, OWN_OPTIONS, readOptions, mergeOptions, withDefaults };
+module.exports = { DEFAULT_ATTEMPTS, SERVER_LEASE, OWN_OPTIONS, readOptions, mergeOptions, withPlainDefaults, withDefaults };

@@ -6,7 +6,7 @@ const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js')
 const { headline } = require('../failure-text.js');
 const { refuseGenerator } = require('../handlers.js');
 const { isAtLeastOnce } = require('../ids.js');
-const { PREPARE, STATE } = require('../internal.js');
+const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
@@ -147,9 +147,10 @@ class TaskRunner {
     return value;
   }
 
-  /** @param {Job} job */
+  /** This wants clear signs, since a plain job would otherwise be kept from running. @param {Job} job */
   async #wasEnqueuedAsTask(job) {
-    return !job[STATE].node || isOfTask(await showJob(this.#context.disque, job));
+    const shown = job[STATE].node && (await showJob(this.#context.disque, job));
+    return !shown || signsOfTask(shown) > 1;
   }
 
   /**
@@ -167,7 +168,10 @@ class TaskRunner {
     // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
     const since = recorded || Date.now() - (shown ? 0 : job.additionalDeliveries * LONGEST_PAUSE);
     const waited = Date.now() - since;
-    if (!isOfTask(shown) || waited >= deployWindow) return new GiveUp(why);
+    // A task leaves its options to a policy that sets them.
+    const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
+    const isPlainJob = shown && signsOfTask({ ...shown, keep: undefined }) === 0 && policy?.['max-deliveries'] === undefined;
+    if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded) report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
     const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
     return new Snooze(reason, { delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE });
@@ -186,8 +190,8 @@ function errorClasses(name, option) {
   return types;
 }
 
-/** Whether a job has the options that a task gives it. One that cannot be shown is assumed to. @param {import('./handle.js').Shown | null} shown */
-const isOfTask = (shown) => !shown || shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
+/** Counts the options of a job that a task would have given it. @param {import('./handle.js').Shown} shown */
+const signsOfTask = (shown) => [shown['max-deliveries'] !== undefined, shown.keep !== undefined, shown.ttl > ONE_DAY].filter(Boolean).length;
 
 /**
  * Replaces the body of a callback with its data, which hooks and `job.json()` expect there.

@@ -13,7 +13,7 @@ const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, encodeBody, membersOf } = require('./body.js');
 const { describePath, findChanges, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
-const { mergeOptions, readOptions, withDefaults } = require('./options.js');
+const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
 const { applySchema, checkSchema } = require('./schema.js');
 
 /**
@@ -86,7 +86,7 @@ class Task {
    */
   successor(data, options) {
     const request = this.#request([data], options);
-    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), request.options);
+    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), withPlainDefaults(request.options));
     return Object.assign(then, { [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) => this.#prepare(request, predecessorQueue) });
   }
 
@@ -119,7 +119,7 @@ class Task {
    */
   async #prepare({ jsons, changes, options, members }, predecessorQueue) {
     for (const [at, json] of jsons.entries()) if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
-    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options };
+    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options: withPlainDefaults(options) };
     const barriers = options.group == null ? [] : await this.#joinGroup(options, predecessorQueue);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
     const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
