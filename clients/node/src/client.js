@@ -4,13 +4,15 @@
 
 const { StringDecoder } = require('node:string_decoder');
 
+const { addJob } = require('./adding.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
+const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
-const { CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
@@ -157,28 +159,31 @@ class Disque {
 
   async add(queue, body, options) {
     options = checked(options, ADD_OPTIONS);
-    const { timeout = 5000, key, attributes } = options;
-    // The second one with a key finds the first.
-    const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
-    const words = ['ADDJOB', queueName(queue), encodeBody(body), timeout, ...jobOptions(options)];
-    return tracing.tracer.send({ queue, attributes }, async (attributes) => {
-      return this.#add(words, attributeOptions({ attributes }), sending);
-    });
+    const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
+    const generated = call?.mayResend ? 'generated' : 'none';
+    const key = options.key === undefined ? generated : 'own';
+    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: jobOptions(options), key, deadline: this.#deadline(timeout, call) };
+    return tracing.tracer.send({ queue, attributes }, async (attributes) => this.#add(adding, attributeOptions({ attributes })));
   }
 
-  async #add(words, extras, sending) {
+  /** An add has no deadline if it may wait for replicas indefinitely, or for more rounds than usual. */
+  #deadline(timeout, call) {
+    return call?.deadline ?? (timeout > 0 && !this.#cluster.isPersistent ? new Deadline(Number(timeout) + this.#cluster.replyTimeout) : undefined);
+  }
+
+  async #add(adding, extras) {
     if (extras.length > 0 && !this.#lacking.has('ATTR')) {
       try {
-        return String(await this.#send([...words, ...extras], sending));
+        return await addJob(this.#cluster, { ...adding, options: [...adding.options, ...extras] });
       } catch (error) {
         if (!isSyntaxError(error)) throw error;
       }
       // If it was this option, the job is added without it; any other mistake is found again.
-      const id = String(await this.#send(words, sending));
+      const id = await addJob(this.#cluster, adding);
       this.#lacking.add('ATTR');
       return id;
     }
-    return String(await this.#send(words, sending));
+    return addJob(this.#cluster, adding);
   }
 
   async addMany(queue, bodies, options) {
@@ -186,10 +191,11 @@ class Disque {
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);
     if (encoded.length === 0) return [];
-    const { timeout = 5000, attributes } = options;
+    const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
+    const deadline = this.#deadline(timeout, call);
     return tracing.tracer.send({ queue, attributes, count: encoded.length }, async (attributes) => {
       const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...attributeOptions({ attributes }), 'BODIES', ...encoded];
-      return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
+      return (await this.#send(words, { lane: 'pipeline', patience: timeout, deadline })).map(String);
     });
   }
 
@@ -226,6 +232,8 @@ class Disque {
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
     for (;;) {
+      // A worker at a node that is cut off would get nothing, or repeat the jobs that others run. The fetch does not wait for this.
+      this.#cluster.compareViews();
       const now = performance.now();
       const extras = Object.keys(FETCH_EXTRAS).filter((name) => !this.#lacking.has(name));
       const words = ['COUNT', count, 'WITHCOUNTERS'];
@@ -280,7 +288,7 @@ class Disque {
     const { queue, result, [TRACE]: parent } = successor;
     const prepared = await successor[PREPARE]?.();
     const [body, adding] = [prepared?.bodies[0] ?? successor.body, given((prepared ?? successor).options)];
-    const { timeout = 5000, attributes } = adding;
+    const { timeout = DEFAULT_TIMEOUT, attributes } = adding;
     return tracing.tracer.send({ queue, attributes, parent }, async (attributes) => {
       const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
@@ -290,13 +298,13 @@ class Disque {
   }
 
   async wait(ids, options) {
-    const { timeout = 30_000, signal } = checked(options, ['timeout', 'signal']);
+    const { timeout = 30_000, signal, [CALL]: call } = checked(options, ['timeout', 'signal']);
     const names = [ids].flat().map(String);
     const until = performance.now() + timeout;
     const ends = new Map();
     for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
       const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
-      const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal);
+      const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
       for (const [at, id] of open.entries()) ends.set(id, { ...end(reply[at]), id });
       if (!(performance.now() < until)) break;
     }

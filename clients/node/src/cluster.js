@@ -3,14 +3,18 @@
 'use strict';
 
 const { ConnectionFailed } = require('./connection.js');
+const { DeadlinePassed } = require('./deadline.js');
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 const { Gateways } = require('./gateways.js');
 const { addresses } = require('./nodes.js');
 const { given } = require('./options.js');
+const { Outage } = require('./outage.js');
 const { isUnavailable, Pool } = require('./pool.js');
 const { RawCommands } = require('./raw-commands.js');
-const { Semaphore, abortable, sleep } = require('./timing.js');
+const { isNoReplicas, wasAdmitted } = require('./replies.js');
+const { Semaphore, abortable, settlesWithin, sleep } = require('./timing.js');
 const { validateTls } = require('./tls.js');
+const { SILENCE, findBetterNode, isComplete, nameOf, readView } = require('./views.js');
 
 /**
  * @typedef {import('./connection.js').Address} Address
@@ -21,6 +25,14 @@ const { validateTls } = require('./tls.js');
  * @property {boolean} [repeatable] Whether the command may be sent again after its reply was lost.
  * @property {AbortSignal} [signal]
  * @property {Address} [prefer] The node to use while it is reachable.
+ * @property {Deadline} [deadline]
+ * @property {Sendings} [sendings] Is filled in.
+ * @typedef {import('./deadline.js').Deadline} Deadline
+ * @typedef {object} Sendings What has happened to a command that has failed.
+ * @property {string} [command]
+ * @property {Address} [node] Where it was last sent.
+ * @property {Error} [loss] The `ReplyLost` of a sending that got no reply.
+ * @property {boolean} [hasMoved] Whether the client has gone to a better-connected node after a NOREPL.
  */
 
 /** How often a command is sent at most. */
@@ -34,11 +46,14 @@ const IDLE = 10_000;
 /** A blocking command that gets no connection of its own polls at this interval, waiting `POLL_WAIT` each time. */
 const POLL_INTERVAL = 1000;
 const POLL_WAIT = 2;
+const DEFAULT_ROUNDS = 6;
+/** The time between two comparisons of the nodes' views. */
+const COMPARE_INTERVAL = 1000;
 
-/** @param {Address} address */
-const nameOf = ({ host, port }) => `${host}:${port}`;
 /** A seed and an announced address can be the same node, so failures are recorded by ID too. @param {Address} address */
 const keysOf = (address) => [nameOf(address), ...(address.id ? [address.id] : [])];
+/** @type {(a: Address, b: Address) => boolean} */
+const isSame = (a, b) => keysOf(a).some((key) => keysOf(b).includes(key));
 
 /** @param {unknown} error */
 const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
@@ -57,6 +72,8 @@ class Cluster {
   #seeds;
   /** @type {Address[]} The members according to the last HELLO, best first. */
   #members = [];
+  /** @type {Address[]} The last list with several members. A node that was removed lists only itself. */
+  #formerMembers = [];
   /** @type {Map<string, number>} When nodes last failed. */
   #failures = new Map();
   /** @type {Map<string, Pool>} */
@@ -76,6 +93,15 @@ class Cluster {
   #blocking;
   #raw;
   #active = 0;
+  /** How many of the commands under way have a deadline. */
+  #urgent = 0;
+  #lastReplyAt = -Infinity;
+  /** @type {Outage | undefined} */
+  #outage;
+  /** @type {Promise<void> | undefined} */
+  #comparing;
+  #comparedAt = -Infinity;
+  #movedAt = -Infinity;
   #isClosed = false;
 
   /**
@@ -83,7 +109,7 @@ class Cluster {
    * @param {import('./index.d.ts').DisqueOptions} options
    */
   constructor(nodes, options) {
-    const { connectTimeout = 3000, replyTimeout = 5000, rounds = 6, refresh = 10_000, poolSize = 8, maxBlocking = 64 } = options;
+    const { connectTimeout = 3000, replyTimeout = 5000, rounds = DEFAULT_ROUNDS, refresh = 10_000, poolSize = 8, maxBlocking = 64 } = options;
     const tls = typeof options.tls === 'object' && options.tls ? given(options.tls) : {};
     if (options.tls) validateTls(tls);
     this.#seeds = addresses(nodes).map((seed) => ({ ...seed, tls: seed.tls || Boolean(options.tls) }));
@@ -96,6 +122,11 @@ class Cluster {
 
   get replyTimeout() {
     return this.#settings.replyTimeout;
+  }
+
+  /** Whether the application has asked for more rounds than the default, and so wants its calls to outlast an outage. */
+  get isPersistent() {
+    return this.#rounds > DEFAULT_ROUNDS;
   }
 
   get isProxied() {
@@ -140,20 +171,21 @@ class Cluster {
   }
 
   /**
-   * Sends an idempotent command that waits until `deadline`. If all connections for such commands stay in use, it waits
-   * only briefly, so the caller must repeat it until the deadline.
+   * Sends an idempotent command that waits until a time. If all connections for such commands stay in use, it waits
+   * only briefly, so the caller must repeat it until then.
    *
    * @param {(wait: number) => Word[]} build
-   * @param {number} deadline On the clock of `performance.now()`.
+   * @param {number} until On the clock of `performance.now()`.
    * @param {AbortSignal} [signal]
+   * @param {Deadline} [deadline]
    */
-  async block(build, deadline, signal) {
-    const left = () => Math.max(1, Math.ceil(deadline - performance.now()));
+  async block(build, until, signal, deadline) {
+    const left = () => Math.max(1, Math.ceil(until - performance.now()));
     if (!(await this.#blocking.acquire(Math.min(POLL_INTERVAL, left()), signal))) {
-      return this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal });
+      return this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal, deadline });
     }
     try {
-      return await this.exchange(() => build(left()), { lane: 'blocking', patience: left(), repeatable: true, signal });
+      return await this.exchange(() => build(left()), { lane: 'blocking', patience: left(), repeatable: true, signal, deadline });
     } finally {
       this.#blocking.release();
     }
@@ -161,37 +193,167 @@ class Cluster {
 
   /**
    * Sends a command, and again at another node if that is safe: it was not sent, was refused by a node that is leaving or
-   * loading, or is repeatable.
+   * loading, or by one that lacks replicas while another reaches more members, or is repeatable.
    *
    * @param {() => Word[]} build
    * @param {SendOptions} [options]
    * @returns {Promise<{ reply: any, node: Address }>}
    */
   async exchange(build, options = {}) {
-    const { repeatable = false, signal, prefer } = options;
+    const { signal, prefer, deadline, sendings = {} } = options;
     this.#active++;
+    if (deadline) this.#urgent++;
     try {
       for (let attempt = 1; ; attempt++) {
         signal?.throwIfAborted();
-        const pool = this.#ready(prefer) ?? (await abortable(this.#route(attempt === 1 ? prefer : undefined), signal));
+        if (deadline && this.#outage?.isOver === false) await this.#failDuring(this.#outage, deadline);
+        const pool = this.#ready(prefer) ?? (await this.within(deadline, abortable(this.#route(attempt === 1 ? prefer : undefined), signal)));
         signal?.throwIfAborted();
-        const words = build();
+        deadline?.signal?.throwIfAborted();
+        const [words, sentAt] = [build(), performance.now()];
+        const command = (sendings.command = String(words[0]));
+        sendings.node = pool.address;
         try {
-          return { reply: await pool.ask(words, options), node: pool.address };
+          const reply = await this.#ask(pool, words, options);
+          return { reply, node: pool.address };
         } catch (error) {
-          if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) throw error;
-          this.#suspect(pool);
-          // HELLO does not show that a node cannot write.
-          if (error instanceof Refused && error.code === 'MISCONF') this.#recordFailure(pool.address);
-          const wasSent = error instanceof ConnectionFailed && error.sent;
-          const attempts = pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS;
-          if (attempt < attempts && (repeatable || !wasSent)) continue;
-          throw error instanceof ConnectionFailed ? publicError(error, pool.address, String(words[0])) : error;
+          if (error instanceof ConnectionFailed && error.sent) sendings.loss = publicError(error, pool.address, command);
+          if (isNoReplicas(error)) sendings.hasMoved = await this.#hasMovedSince(sentAt);
+          if (this.#isWorthRepeating(pool, error, attempt, { ...options, sendings })) continue;
+          throw error instanceof ConnectionFailed ? publicError(error, pool.address, command) : error;
         }
       }
+    } catch (error) {
+      if (deadline && error instanceof Unreachable) this.#beginOutage();
+      // Unreachable would say that nothing was added.
+      throw error instanceof Unreachable && sendings.command === 'ADDJOB' && sendings.loss ? sendings.loss : error;
     } finally {
+      if (deadline) this.#urgent--;
       this.#leave();
     }
+  }
+
+  /**
+   * @param {Pool} pool
+   * @param {Word[]} words
+   * @param {SendOptions} options
+   */
+  async #ask(pool, words, options) {
+    const { deadline, repeatable } = options;
+    const asking = pool.ask(words, deadline && repeatable ? { ...options, mayLeave: () => this.#hasAlternativeTo(pool.address) } : options);
+    try {
+      const reply = await (deadline ? deadline.race(asking, () => this.#lastReplyAt) : asking);
+      this.#noteReply();
+      return reply;
+    } catch (error) {
+      if (error instanceof Refused) this.#noteReply();
+      if (!(error instanceof DeadlinePassed)) throw error;
+      this.#avoid(pool);
+      this.#beginOutage();
+      const sent = !repeatable || words[0] === 'ADDJOB' || words[0] === 'CANCEL';
+      throw publicError(new ConnectionFailed(`no reply within the call's ${deadline?.length} ms`, { sent }), pool.address, String(words[0]));
+    }
+  }
+
+  /**
+   * Records what an error says about a node, and returns whether the command is to be sent again.
+   *
+   * @param {Pool} pool
+   * @param {unknown} error
+   * @param {number} attempt
+   * @param {SendOptions} options
+   */
+  #isWorthRepeating(pool, error, attempt, { repeatable, sendings }) {
+    if (isNoReplicas(error)) return attempt < ATTEMPTS && !wasAdmitted(error) && sendings?.hasMoved;
+    if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) return false;
+    this.#suspect(pool);
+    // HELLO does not show that a node cannot write.
+    if (error instanceof Refused ? error.code === 'MISCONF' : error instanceof ConnectionFailed && error.timedOut) this.#recordFailure(pool.address);
+    const wasSent = error instanceof ConnectionFailed && error.sent;
+    return attempt < (pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS) && (repeatable || !wasSent);
+  }
+
+  /**
+   * Waits for a step of a call that sends no job. Rejects with `Unreachable` at the deadline.
+   *
+   * @template T
+   * @param {Deadline | undefined} deadline
+   * @param {Promise<T>} step
+   */
+  async within(deadline, step) {
+    try {
+      return await (deadline ? deadline.race(step, () => this.#lastReplyAt) : step);
+    } catch (error) {
+      if (!(error instanceof DeadlinePassed)) throw error;
+      this.#beginOutage();
+      throw new Unreachable(`no node has answered within the call's ${deadline?.length} ms (${this.#known().map(nameOf).join(', ')})`);
+    }
+  }
+
+  #noteReply() {
+    this.#lastReplyAt = performance.now();
+    this.#endOutage();
+  }
+
+  #beginOutage() {
+    this.#checkedAt = -Infinity;
+    if (this.#outage?.isOver !== false && this.#active > 0) this.#outage = new Outage(this.#known(), this.#settings, (node) => this.#forgetFailure(node));
+  }
+
+  #endOutage() {
+    this.#outage?.end();
+    this.#outage = undefined;
+  }
+
+  /**
+   * Throws unless a node is back. If all nodes refuse connections, only tasks fail at once; other calls go on to their rounds.
+   *
+   * @param {Outage} outage
+   * @param {Deadline} deadline
+   */
+  async #failDuring(outage, deadline) {
+    await abortable(outage.check(this.#known()), deadline.signal);
+    if (outage.isOver || !(outage.hasSilentAddress || (deadline.isOfTask && !this.isPersistent))) return;
+    throw new Unreachable(`no node could be reached (${this.#known().map(nameOf).join(', ')}); calls fail at once until one answers`);
+  }
+
+  /** Moves to a node that reaches more members than the current one, if there is one. It asks at most once a second, and never rejects. */
+  compareViews() {
+    if (this.#comparing || performance.now() - this.#comparedAt < COMPARE_INTERVAL) return this.#comparing;
+    return (this.#comparing = this.#compare().finally(() => {
+      this.#comparing = undefined;
+      this.#comparedAt = performance.now();
+    }));
+  }
+
+  /** @param {number} time */
+  async #hasMovedSince(time) {
+    await this.compareViews();
+    return this.#movedAt > time;
+  }
+
+  async #compare() {
+    const from = this.#current;
+    const others = from ? this.#othersThan(from.address, this.#formerMembers) : [];
+    if (!from || others.length === 0 || this.isProxied) return;
+    const asking = this.#view(from.address);
+    const current = (await settlesWithin(asking, SILENCE)) ? await asking : undefined;
+    if (!current || isComplete(current)) return;
+    const better = await findBetterNode(current, others.map((address) => ({ address, isAvoided: this.#hasFailed(address) })), (address) => this.#view(address));
+    const pool = better && this.#pools.get(nameOf(better.address));
+    if (!better || !pool || this.#current !== from) return;
+    this.#adopt(pool.address, better.view);
+    this.#current = pool;
+    this.#checkedAt = this.#movedAt = performance.now();
+  }
+
+  /** Resolves to nothing if the node does not answer, or another has taken its address. @param {Address} node */
+  async #view(node) {
+    if (this.#isClosed && this.#active === 0) return undefined;
+    const asking = this.#connect(node).then((pool) => pool.ask(['HELLO']));
+    if (!(await settlesWithin(asking, SILENCE))) this.#recordFailure(node);
+    const view = readView(node, await asking.catch(() => undefined));
+    return view?.id === node.id || this.#seeds.includes(node) ? view : undefined;
   }
 
   /**
@@ -222,7 +384,6 @@ class Cluster {
    */
   nodes(first) {
     const all = [first, this.#current?.address, ...this.#members].filter((node) => node !== undefined);
-    const isSame = (/** @type {Address} */ a, /** @type {Address} */ b) => keysOf(a).some((key) => keysOf(b).includes(key));
     return this.#healthyFirst(all.filter((node, at) => all.findIndex((other) => isSame(node, other)) === at));
   }
 
@@ -237,6 +398,7 @@ class Cluster {
   close() {
     this.#isClosed = true;
     if (this.#active > 0) return;
+    this.#endOutage();
     for (const pool of this.#pools.values()) pool.close();
     this.#pools.clear();
   }
@@ -260,6 +422,35 @@ class Cluster {
   #recordFailure(node) {
     for (const [key, time] of this.#failures) if (performance.now() - time >= PENALTY) this.#failures.delete(key);
     for (const key of keysOf(node)) this.#failures.set(key, performance.now());
+  }
+
+  /** @param {Address} node */
+  #forgetFailure(node) {
+    for (const key of keysOf(node)) this.#failures.delete(key);
+  }
+
+  /** Each address of the members and the seeds, once. @param {Address[]} [further] */
+  #known(further = []) {
+    return [...new Map([...further, ...this.#seeds, ...this.#members].map((node) => [nameOf(node), node])).values()];
+  }
+
+  /**
+   * @param {Address} node
+   * @param {Address[]} [further]
+   */
+  #othersThan(node, further) {
+    return this.#known(further).filter((other) => !isSame(node, other));
+  }
+
+  /** @param {Address} node */
+  #hasAlternativeTo(node) {
+    return !this.isProxied && this.#othersThan(node).some((other) => !this.#hasFailed(other));
+  }
+
+  /** @param {Pool} pool */
+  #avoid(pool) {
+    this.#recordFailure(pool.address);
+    this.#suspect(pool);
   }
 
   /** @param {Address[]} nodes */
@@ -342,8 +533,9 @@ class Cluster {
   /** @param {Address} node */
   async #connect(node) {
     let pool = this.#pools.get(nameOf(node));
+    const isNew = !pool || pool.failure !== undefined;
     try {
-      if (!pool || pool.failure) {
+      if (!pool || isNew) {
         pool = this.#open(node);
         this.#pools.set(nameOf(node), pool);
       }
@@ -352,7 +544,7 @@ class Cluster {
       if (this.#active > 0) this.#recordFailure(node);
       throw error;
     }
-    for (const key of keysOf(node)) this.#failures.delete(key);
+    if (isNew) this.#forgetFailure(node);
     return pool;
   }
 
@@ -397,8 +589,8 @@ class Cluster {
       visited.add(nameOf(node));
       const open = this.#pools.get(nameOf(node));
       try {
-        const pool = await this.#connect(node);
-        const { priority, isBest } = await this.#assess(pool, await (pool === open ? pool.ask(['HELLO']) : pool.greeting));
+        const { pool, reply } = await this.#greet(node, open);
+        const { priority, isBest } = await this.#assess(pool, reply);
         if (isBest) return pool;
         if (!fallback || priority < fallback.priority) fallback = { pool, priority };
       } catch (error) {
@@ -408,6 +600,24 @@ class Cluster {
       }
     }
     return fallback?.pool;
+  }
+
+  /**
+   * Asks a node for its view. While a call with a deadline waits, a silent node is given up early unless it is the last.
+   *
+   * @param {Address} node
+   * @param {Pool} [open] The node's pool so far.
+   */
+  async #greet(node, open) {
+    const greeting = this.#connect(node).then(async (pool) => ({ pool, reply: await (pool === open ? pool.ask(['HELLO']) : pool.greeting) }));
+    while (!(await settlesWithin(greeting, SILENCE))) {
+      if (this.#urgent === 0 || !this.#hasAlternativeTo(node)) continue;
+      this.#recordFailure(node);
+      throw new ConnectionFailed(`no reply in ${SILENCE} ms`, { timedOut: true });
+    }
+    const greeted = await greeting;
+    this.#forgetFailure(node);
+    return greeted;
   }
 
   /**
@@ -436,15 +646,20 @@ class Cluster {
    * @param {any} reply
    */
   #learn(node, reply) {
-    if (!Array.isArray(reply) || reply.length < 2) return { priority: 1, isBest: true };
-    node.id = String(reply[1]);
-    const listed = reply.slice(2).map(([id, host, port, priority]) => {
-      return { ...node, via: undefined, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
-    });
-    const priority = listed.find(({ id }) => id === node.id)?.priority ?? 1;
+    const view = readView(node, reply);
+    return view ? this.#adopt(node, view) : { priority: 1, isBest: true };
+  }
+
+  /**
+   * @param {Address} node
+   * @param {import('./views.js').View} view
+   */
+  #adopt(node, { id, priority, listed }) {
+    node.id = id;
     const members = listed.filter(({ host }) => host).sort((a, b) => a.priority - b.priority);
     // A lone node may know itself by an address that clients cannot use.
     this.#members = listed.length > 1 ? members : [];
+    if (listed.length > 1) this.#formerMembers = members;
     return { priority, isBest: members.every((member) => member.priority >= priority) };
   }
 }

@@ -2,6 +2,8 @@
 
 'use strict';
 
+const { subscribe, unsubscribe } = require('node:diagnostics_channel');
+
 const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
 const { Refused } = require('./errors.js');
@@ -62,6 +64,8 @@ class Connection {
   nodeId;
 
   #client;
+  /** @type {import('node:net').Socket | undefined} Only for a connection without TLS. */
+  #socket;
   #isReady = false;
   #connecting = new AbortController();
   /** @type {Set<{ timeout: number, reject: (error: Error) => void }>} In the order of the replies. */
@@ -92,7 +96,7 @@ class Connection {
   async #handshake(timeout, name) {
     this.load++;
     try {
-      const hello = this.#client.connect().then(() => {
+      const hello = this.#connect().then(() => {
         // A refusal of the name does no harm.
         if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
         return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
@@ -106,6 +110,17 @@ class Connection {
       throw error instanceof Refused ? error : this.failure;
     } finally {
       this.load--;
+    }
+  }
+
+  /** The library does not show its socket, but Node.js announces each new one. */
+  #connect() {
+    const remember = (/** @type {any} */ { socket }) => void (this.#socket = socket.encrypted ? undefined : socket);
+    subscribe('net.client.socket', remember);
+    try {
+      return this.#client.connect();
+    } finally {
+      unsubscribe('net.client.socket', remember);
     }
   }
 
@@ -171,6 +186,8 @@ class Connection {
     const lost = new ConnectionFailed(reason, { timedOut, sent: true });
     for (const { reject } of this.#pending) reject(lost);
     this.#pending.clear();
+    // After a normal close, the kernel would go on sending the request, and could deliver it minutes later.
+    if (timedOut && this.#isReady && this.#socket?.destroyed === false) this.#socket.resetAndDestroy();
     if (this.#client.isOpen) this.#client.destroy();
     // destroy() does not reach a socket that is still connecting.
     if (!this.#isReady) this.#connecting.abort();

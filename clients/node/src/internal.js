@@ -10,6 +10,8 @@ const POLICIES = Symbol('policies');
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
 const ROUTE = Symbol('route');
+/** In the options of a call that a task makes: its `deadline`, and for `add` whether it `mayResend`. */
+const CALL = Symbol('call');
 /** The options and the schema of a task. */
 const DECLARATION = Symbol('declaration');
 /** A function of a task's successor, which resolves to the body and the options of its job. */
@@ -29,4 +31,4 @@ const RUN_HERE = Symbol('runHere');
 /** @type {{ current?: TaskRecorder }} */
 const CAPTURE = {};
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, CAPTURE };
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, CALL, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, CAPTURE };

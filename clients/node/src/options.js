@@ -2,6 +2,8 @@
 
 'use strict';
 
+const { CALL } = require('./internal.js');
+
 /**
  * A view of `options` in which null reads as undefined, so that defaults apply. Inherited properties stay readable.
  *
@@ -14,6 +16,15 @@ function given(options) {
   // The target is a copy, because a proxy must not hide the values of a frozen object.
   return new Proxy({ ...options }, { get: (_, name) => Reflect.get(options, name) ?? undefined });
 }
+
+/**
+ * Adds what a task's call passes to the client. It is not enumerable, so an override or a mock sees only the options.
+ *
+ * @template {object} T
+ * @param {T | null | undefined} options
+ * @param {{ deadline?: import('./deadline.js').Deadline, mayResend?: boolean }} call
+ */
+const withCall = (options, call) => Object.defineProperty({ ...options }, CALL, { value: call });
 
 const ADD_OPTIONS = `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
   keep priority group barrier prepared`.split(/\s+/);
@@ -63,4 +74,4 @@ function warnOnce(code, text, key = text) {
   if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
 }
 
-module.exports = { ADD_OPTIONS, CLIENT_OPTIONS, given, checked, refuseUnknown, warnOnce };
+module.exports = { ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOnce };

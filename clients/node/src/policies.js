@@ -2,6 +2,7 @@
 
 'use strict';
 
+const { Deadline } = require('./deadline.js');
 const { Refused } = require('./errors.js');
 const { isOutage } = require('./replies.js');
 
@@ -11,7 +12,7 @@ const LIFETIME = 10_000;
 
 class PolicyCache {
   #cluster;
-  /** @type {Map<string, Promise<SetFields>>} */
+  /** @type {Map<string, { policy: Promise<SetFields>, isDone: boolean }>} */
   #policies = new Map();
   #clearedAt = -Infinity;
 
@@ -20,12 +21,20 @@ class PolicyCache {
     this.#cluster = cluster;
   }
 
-  /** @param {string} queue */
-  of(queue) {
+  /**
+   * @param {string} queue
+   * @param {Deadline} [deadline]
+   */
+  of(queue, deadline) {
     if (performance.now() - this.#clearedAt > LIFETIME) this.clear();
-    const policy = this.#policies.get(queue) ?? this.#read(queue);
-    this.#policies.set(queue, policy);
-    return policy;
+    let entry = this.#policies.get(queue);
+    if (!entry) {
+      // Other calls share the lookup, so this one's signal must not end it.
+      const lookup = { isDone: false, policy: this.#read(queue, deadline && new Deadline(deadline.length, { isOfTask: true })) };
+      lookup.policy.then(() => (lookup.isDone = true), () => {});
+      this.#policies.set(queue, (entry = lookup));
+    }
+    return entry.isDone ? entry.policy : this.#cluster.within(deadline, entry.policy);
   }
 
   clear() {
@@ -35,12 +44,13 @@ class PolicyCache {
 
   /**
    * @param {string} queue
+   * @param {Deadline} [deadline]
    * @returns {Promise<SetFields>}
    */
-  async #read(queue) {
+  async #read(queue, deadline) {
     try {
       /** @type {Buffer[][]} */
-      const rows = await this.#cluster.send(['QCONF', 'GET', queue], { lane: 'pipeline', repeatable: true });
+      const rows = await this.#cluster.send(['QCONF', 'GET', queue], { lane: 'pipeline', repeatable: true, deadline });
       return Object.fromEntries(rows.map((row) => row.map(String)).filter(([, , origin]) => origin !== 'default'));
     } catch (error) {
       // The user may not read policies, or the server has none.

@@ -13,6 +13,7 @@
 const { Connection, ConnectionFailed } = require('./connection.js');
 const { Refused } = require('./errors.js');
 const { abortable } = require('./timing.js');
+const { SILENCE } = require('./views.js');
 
 /** @typedef {'control' | 'pipeline' | 'poll' | 'blocking' | 'raw'} Lane */
 
@@ -20,7 +21,7 @@ const TICK = 100;
 /** A batch of polls is cheaper in one write than spread over connections. */
 const POLL_DEPTH = 16;
 /** While a command has waited this long, the node must answer heartbeats. */
-const HEARTBEAT = 1000;
+const HEARTBEAT = SILENCE / 2;
 /** Additional connections of a lane are closed after this time without use. */
 const IDLE = 30_000;
 
@@ -40,6 +41,10 @@ class Pool {
   #lanes = new Map();
   /** @type {Set<Connection>} They get no commands, and are closed once they have no load. */
   #unused = new Set();
+  /** @type {Set<{ connection: Connection, mayLeave: () => boolean, reject: (error: Error) => void }>} The commands that may go to another node. */
+  #impatient = new Set();
+  /** How many commands wait for their replies. */
+  #waiting = 0;
   #timer;
   #onTick;
 
@@ -73,14 +78,21 @@ class Pool {
 
   /**
    * @param {import('./connection.js').Word[]} words
-   * @param {{ lane?: Lane, patience?: number, signal?: AbortSignal }} [options] `patience`: how long the command itself may wait.
+   * @param {{ lane?: Lane, patience?: number, signal?: AbortSignal, mayLeave?: () => boolean }} [options]
+   *   `patience`: how long the command itself may wait. `mayLeave`: whether it is to fail early if the node is silent.
    * @returns {Promise<any>}
    */
-  async ask(words, { lane = 'control', patience = 0, signal } = {}) {
+  async ask(words, { lane = 'control', patience = 0, signal, mayLeave } = {}) {
     if (this.failure) throw this.failure;
     this.idle = 0;
     const connection = this.#pick(lane);
-    const reply = connection.ask(words, this.#settings.replyTimeout + patience);
+    let reply = connection.ask(words, this.#settings.replyTimeout + patience);
+    const waiter = mayLeave && { connection, mayLeave, reject: /** @type {(error: Error) => void} */ (() => {}) };
+    if (waiter) {
+      reply = new Promise((resolve, reject) => reply.then(resolve, (waiter.reject = reject)));
+      this.#impatient.add(waiter);
+    }
+    this.#waiting++;
     try {
       // Only closing the connection ends a blocking command, and a shared connection must stay open.
       return await (lane === 'blocking' ? abortable(reply, signal) : reply);
@@ -90,6 +102,9 @@ class Pool {
       // The node may be gone, and a fresh handshake finds out.
       else if (error instanceof ConnectionFailed && !error.timedOut && this.#all().every(({ load }) => load === 0)) this.close();
       throw error;
+    } finally {
+      this.#waiting--;
+      if (waiter) this.#impatient.delete(waiter);
     }
   }
 
@@ -148,7 +163,18 @@ class Pool {
     } else if (control.load === 0 && control.silence >= HEARTBEAT && busy.some(({ silence }) => silence >= HEARTBEAT)) {
       control.ask(['HELLO'], this.#settings.replyTimeout).catch(() => {});
     }
+    if (control.load > 0 && control.silence >= HEARTBEAT) this.#leaveSilentNode();
     this.#onTick(this);
+  }
+
+  /** Fails the commands that another node can answer. A node that only waits for replicas still answers heartbeats, and is not left. */
+  #leaveSilentNode() {
+    const leaving = [...this.#impatient].filter(({ connection, mayLeave }) => connection.silence >= SILENCE && mayLeave());
+    if (leaving.length === 0) return;
+    const failure = new ConnectionFailed(`no reply in ${SILENCE} ms`, { timedOut: true, sent: true });
+    // Closing would fail the commands that cannot be sent again, although the node may still answer them.
+    if (this.#impatient.size === this.#waiting) this.close(failure);
+    else for (const { reject } of leaving) reject(failure);
   }
 
   close({ message, timedOut } = new ConnectionFailed('the client closed the connection')) {

@@ -11,6 +11,12 @@ const isUnknownForm = (error) => error instanceof Refused && /syntax error|wrong
 const isOutage = (error) =>
   error instanceof Unreachable || error instanceof ReplyLost || (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
 
+/** @param {unknown} error */
+const isNoReplicas = (error) => error instanceof Refused && error.code === 'NOREPL';
+
+/** Whether NOREPL came after the node had created the job, instead of at once. @param {unknown} error */
+const wasAdmitted = (error) => error instanceof Refused && /^NOREPL (Timeout|job removed)/.test(error.message);
+
 /**
  * @param {any} value
  * @returns {any}
@@ -88,4 +94,4 @@ function deadLetter(reply) {
   };
 }
 
-module.exports = { isUnknownForm, isOutage, pairs, fields, end, schedule, deadLetter };
+module.exports = { isUnknownForm, isOutage, isNoReplicas, wasAdmitted, pairs, fields, end, schedule, deadLetter };

@@ -6,7 +6,7 @@ export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null
   maxAttempts?: number | null;
   /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. The same as `retry`. */
   lease?: number | null;
-  /** How long enqueueing may wait for replicas. The same as `timeout`. */
+  /** The deadline of an enqueue, with connecting, failover and replication; 5 seconds by default, and 0 is none. The same as `timeout`. */
   enqueueTimeout?: number | null;
 };
 
@@ -14,6 +14,11 @@ export type EnqueueOptions = TaskOptions & {
   /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
 };
+
+export interface CallOptions {
+  /** Ends the wait. A command that was already sent may still take effect. */
+  signal?: AbortSignal;
+}
 
 /** A [Standard Schema](https://standardschema.dev), such as one of Zod, Valibot or ArkType. */
 export interface Schema<Input = unknown, Output = unknown> {
@@ -53,10 +58,10 @@ export type Replaceable<Marker, Real, Minimal> = 0 extends 1 & Marker ? Minimal 
 // Calls use the first overload of `enqueue` and `handle`. Mocking libraries take their types from the last.
 // Both have the type parameter, since TypeScript infers the parameters of a double only from overloads that agree in it.
 export interface QueueTask<Data, Result> extends Task<Data, Result> {
-  enqueue<Marker>(data: Data, options?: EnqueueOptions): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
-  enqueue<Marker>(data: Data, options?: EnqueueOptions): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(data: Data, options?: EnqueueOptions & CallOptions): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(data: Data, options?: EnqueueOptions & CallOptions): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
   /** Enqueues up to 10,000 jobs with one command, all or none. */
-  enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'>): Promise<JobHandle<Result>[]>;
+  enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'> & CallOptions): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
   /** The handle of a job that was enqueued earlier, by any process. */
@@ -67,7 +72,8 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
 export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   readonly queue: string;
   /** Where the job is now. It does not wait for the job. */
-  status(): Promise<TaskStatus>;
+  status(options?: CallOptions): Promise<TaskStatus>;
+  cancel(options?: CallOptions): Promise<void>;
 }
 
 export interface TaskStatus {

@@ -4,6 +4,7 @@
 
 /** The longest delay that `setTimeout` accepts; it fires at once for anything longer. */
 const MAX_DELAY = 2 ** 31 - 1;
+const STEP = 100;
 
 /**
  * @param {() => void} callback
@@ -71,6 +72,19 @@ async function atMost(promise, ms, signal) {
   }
 }
 
+/**
+ * Resolves to whether `promise` settles within `ms`. It counts short steps, so that a blocked event loop uses up little of the time.
+ *
+ * @param {Promise<unknown>} promise
+ * @param {number} ms
+ */
+async function settlesWithin(promise, ms) {
+  let isSettled = false;
+  const settled = promise.catch(() => {}).then(() => (isSettled = true));
+  for (let left = ms; left > 0 && !isSettled; left -= STEP) await atMost(settled, STEP);
+  return isSettled;
+}
+
 /** A first-in, first-out counting semaphore. */
 class Semaphore {
   #free;
@@ -107,4 +121,4 @@ class Semaphore {
   }
 }
 
-module.exports = { startTimer, sleep, abortable, atMost, Semaphore };
+module.exports = { startTimer, sleep, abortable, atMost, settlesWithin, Semaphore };

@@ -2,10 +2,11 @@
 
 'use strict';
 
+const { Deadline } = require('../deadline.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
-const { refuseUnknown } = require('../options.js');
+const { refuseUnknown, withCall } = require('../options.js');
 const { fields } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
 
@@ -17,6 +18,8 @@ const MAX_HISTORY = 5;
  * @typedef {Record<string, any>} Shown The reply to SHOW.
  */
 
+/** As for `Disque.wait`. */
+const DEFAULT_WAIT = 30_000;
 /** How long the other nodes get to answer, once the usual one has. */
 const OTHER_NODES = 1000;
 /** A dead letter is added just after its job has ended, so a look for it may have to be repeated after these pauses. */
@@ -27,13 +30,16 @@ const FINAL_STATES = { acknowledged: 'succeeded', distributed: 'succeeded', canc
 
 class TaskHandle {
   #disque;
+  #enqueueTimeout;
 
   /**
    * @param {import('../client.js').Disque} disque
    * @param {string} queue
    * @param {string} id
+   * @param {number | null} [enqueueTimeout] That of its task, which also limits the handle's calls.
    */
-  constructor(disque, queue, id) {
+  constructor(disque, queue, id, enqueueTimeout) {
+    this.#enqueueTimeout = enqueueTimeout;
     this.#disque = disque;
     this.id = id;
     this.queue = queue;
@@ -42,7 +48,8 @@ class TaskHandle {
   /** @param {{ timeout?: number, signal?: AbortSignal }} [options] */
   async result(options) {
     refuseUnknown(options, ['timeout', 'signal']);
-    const [{ state, reason, result }] = await this.#disque.wait(this.id, options);
+    const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, Number(options?.timeout ?? DEFAULT_WAIT));
+    const [{ state, reason, result }] = await this.#disque.wait(this.id, withCall(options, { deadline }));
     // The queues of a topic have their own copies, each with its own result.
     if (reason === 'distributed') return null;
     if (reason === 'acknowledged') {
@@ -51,42 +58,49 @@ class TaskHandle {
       }
       return JSON.parse(String(result));
     }
-    if (state === 'done') throw new JobFailed(this.id, reason, reason === 'dead' ? errorOf(await this.#awaitDeadLetter()) : undefined);
+    if (state === 'done') throw new JobFailed(this.id, reason, reason === 'dead' ? errorOf(await this.#awaitDeadLetter(deadline)) : undefined);
     // A cluster needs most of a second to find that no node knows a job, and until then it calls the job open.
     if (state === 'open') {
-      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], this.id).catch(() => ({ shown: null, hasAllAnswers: false }));
+      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], this.id, deadline).catch(() => ({ shown: null, hasAllAnswers: false }));
       if (shown || !hasAllAnswers) throw new TimedOut(`job ${this.id} has not ended yet`);
     }
-    const letter = await this.#deadLetter();
+    const letter = await this.#deadLetter(deadline);
     if (letter) throw new JobFailed(this.id, 'dead', errorOf(letter));
     throw new ResultExpired(`no node remembers job ${this.id}; a result is stored for the task's keep time, unless it is evicted at maxmemory`);
   }
 
-  /** @returns {Promise<TaskStatus>} */
-  async status() {
+  /**
+   * @param {{ signal?: AbortSignal }} [options]
+   * @returns {Promise<TaskStatus>}
+   */
+  async status(options) {
+    const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
     // An ID from a URL can be any text.
     if (!isJobId(this.id)) return { state: 'unknown', progress: null, attempt: 0, error: null };
-    const { shown } = await showAnywhere(this.#disque[CLUSTER], this.id, (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1);
+    const { shown } = await showAnywhere(this.#disque[CLUSTER], this.id, deadline, (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1);
     if (shown && !hasEnded(shown)) return openStatus(shown);
     const reason = shown?.ended;
     if (reason && reason !== 'dead') return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: 0, error: null };
-    const letter = await (reason ? this.#awaitDeadLetter() : this.#deadLetter());
+    const letter = await (reason ? this.#awaitDeadLetter(deadline) : this.#deadLetter(deadline));
     const attempt = Number(fields(letter?.['dead-letter'] ?? [])?.deliveries ?? 0);
     return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
   }
 
-  async cancel() {
-    await this.#disque.cancel(this.id);
+  /** @param {{ signal?: AbortSignal }} [options] */
+  async cancel(options) {
+    await this.#disque[CLUSTER].send(['CANCEL', this.id], { repeatable: true, deadline: Deadline.ofTask(this.#enqueueTimeout, options?.signal) });
   }
 
-  async #deadLetter() {
+  /** @param {Deadline} deadline */
+  async #deadLetter(deadline) {
     // A user who may not read the dead-letter queue still learns of the failure.
-    return (await showAnywhere(this.#disque[CLUSTER], deadLetterId(this.id)).catch(() => undefined))?.shown;
+    return (await showAnywhere(this.#disque[CLUSTER], deadLetterId(this.id), deadline).catch(() => deadline.signal?.throwIfAborted()))?.shown;
   }
 
-  async #awaitDeadLetter() {
-    let letter = await this.#deadLetter();
-    for (const pause of DEAD_LETTER_PAUSES) letter ??= await sleep(pause).then(() => this.#deadLetter());
+  /** @param {Deadline} deadline */
+  async #awaitDeadLetter(deadline) {
+    let letter = await this.#deadLetter(deadline);
+    for (const pause of DEAD_LETTER_PAUSES) letter ??= await sleep(pause).then(() => this.#deadLetter(deadline));
     return letter;
   }
 }
@@ -128,12 +142,13 @@ function openStatus(shown) {
  *
  * @param {import('../cluster.js').Cluster} cluster
  * @param {string} id
+ * @param {Deadline} deadline
  * @param {(shown: Shown) => boolean} [isConclusive]
  * @returns {Promise<{ shown: Shown | null, hasAllAnswers: boolean }>}
  */
-async function showAnywhere(cluster, id, isConclusive = () => true) {
+async function showAnywhere(cluster, id, deadline, isConclusive = () => true) {
   const words = ['SHOW', id, 'WORKER', 'HISTORY'];
-  const { reply, node } = await cluster.exchange(() => words, { repeatable: true });
+  const { reply, node } = await cluster.exchange(() => words, { repeatable: true, deadline });
   let shown = fields(reply);
   const others = cluster.nodes(node).filter((other) => other !== node);
   let missing = others.length;
@@ -148,7 +163,8 @@ async function showAnywhere(cluster, id, isConclusive = () => true) {
       });
       Promise.allSettled(answers).then(resolve);
     });
-    await atMost(asked, OTHER_NODES);
+    await atMost(asked, OTHER_NODES, deadline.signal);
+    deadline.signal?.throwIfAborted();
   }
   return { shown, hasAllAnswers: missing === 0 };
 }

@@ -2,6 +2,7 @@
 
 'use strict';
 
+const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
 const { headline } = require('../failure-text.js');
 const { refuseGenerator } = require('../handlers.js');
@@ -150,7 +151,7 @@ class TaskRunner {
   /** This wants clear signs, since a plain job would otherwise be kept from running. @param {Job} job */
   async #wasEnqueuedAsTask(job) {
     const shown = job[STATE].node && (await showJob(this.#context.disque, job));
-    return !shown || signsOfTask(shown) > 1;
+    return !shown || String(shown.key).startsWith(RESEND_PREFIX) || signsOfTask(shown) > 1;
   }
 
   /**

@@ -4,9 +4,11 @@
 
 const { isDeepStrictEqual } = require('node:util');
 
+const { canResend } = require('../adding.js');
+const { Deadline } = require('../deadline.js');
 const { CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
-const { warnOnce } = require('../options.js');
+const { warnOnce, withCall } = require('../options.js');
 const { Then } = require('../then.js');
 const { queueName, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
@@ -22,7 +24,7 @@ const { applySchema, checkSchema } = require('./schema.js');
  * @typedef {import('./body.js').Member} Member
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
  * @typedef {import('./data.js').Change} Change
- * @typedef {{ jsons: string[], changes: Change[][], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
+ * @typedef {{ jsons: string[], changes: Change[][], options: Options, members?: Member[], deadline?: Deadline }} Request What a caller asks to enqueue.
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
@@ -63,7 +65,7 @@ class Task {
    * @param {Options} [options]
    */
   async enqueue(data, options) {
-    const { bodies, options: adding } = await this.#prepare(this.#request([data], options));
+    const { bodies, options: adding } = await this.#prepare(this.#call([data], options));
     if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
     return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
   }
@@ -74,7 +76,7 @@ class Task {
    */
   async enqueueMany(items, options) {
     if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items))) throw new TypeError('enqueueMany needs a list of data');
-    const { bodies, options: adding } = await this.#prepare(this.#request([...items], options));
+    const { bodies, options: adding } = await this.#prepare(this.#call([...items], options));
     /** @type {string[]} */
     const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ?? this.#disque.addMany(this.queue, bodies, adding));
     return ids.map((id) => this.handle(id));
@@ -85,28 +87,41 @@ class Task {
    * @param {Options} [options]
    */
   successor(data, options) {
-    const request = this.#request([data], options);
+    const request = this.#request([data], options, ['after']);
     const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), withPlainDefaults(request.options));
     return Object.assign(then, { [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) => this.#prepare(request, predecessorQueue) });
   }
 
   /** @param {string} id */
   handle(id) {
-    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id);
+    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options.timeout);
+  }
+
+  /**
+   * A request whose caller waits for it. Its deadline begins now.
+   *
+   * @param {unknown[]} items
+   * @param {Options} [options]
+   * @returns {Request}
+   */
+  #call(items, options) {
+    const request = this.#request(items, options, ['after', 'signal']);
+    return { ...request, deadline: Deadline.ofTask(request.options.timeout, options?.signal) };
   }
 
   /**
    * Serializes the data at once, since the caller may change it afterwards.
    *
    * @param {unknown[]} items
-   * @param {Options} [options]
+   * @param {Options | undefined} options
+   * @param {string[]} others The options that are not the job's.
    * @returns {Request}
    */
-  #request(items, options) {
+  #request(items, options, others) {
     return {
       jsons: items.map((data) => exactJson(data)),
       changes: items.map((data) => findChanges(data)),
-      options: mergeOptions(this.#options, readOptions(this.queue, options, ['after']), this.#declared),
+      options: mergeOptions(this.#options, readOptions(this.queue, options, others), this.#declared),
       members: options?.after == null ? undefined : membersOf(options.after),
     };
   }
@@ -117,13 +132,23 @@ class Task {
    * @param {Request} request
    * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
    */
-  async #prepare({ jsons, changes, options, members }, predecessorQueue) {
+  async #prepare({ jsons, changes, options, members, deadline }, predecessorQueue) {
     for (const [at, json] of jsons.entries()) if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
     if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options: withPlainDefaults(options) };
-    const barriers = options.group == null ? [] : await this.#joinGroup(options, predecessorQueue);
+    const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
-    const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
-    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: adding };
+    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: await this.#addOptions(this.queue, options, deadline) };
+  }
+
+  /**
+   * @param {string} queue
+   * @param {Options} stated
+   * @param {Deadline | undefined} deadline
+   * @returns {Promise<Options>}
+   */
+  async #addOptions(queue, stated, deadline) {
+    const policy = await this.#disque[POLICIES].of(queue, deadline);
+    return withCall(withDefaults(stated, policy), { deadline, mayResend: canResend(stated, policy) });
   }
 
   /**
@@ -157,10 +182,11 @@ class Task {
    * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
    *
    * @param {Options} options
+   * @param {Deadline | undefined} deadline
    * @param {string} [predecessorQueue]
    * @returns {Promise<Member[]>}
    */
-  async #joinGroup({ group, barrier }, predecessorQueue) {
+  async #joinGroup({ group, barrier }, deadline, predecessorQueue) {
     const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
     groupsByClient.set(this.#disque, groups);
     if (!barrier) {
@@ -175,10 +201,7 @@ class Task {
       warnOnce('DISQUE_MISLEADING_OPTION', text);
     }
     /** @type {(queue: string) => Promise<Member>} */
-    const addBarrier = async (queue) => {
-      const options = withDefaults(mergeOptions({}, { group, barrier }, {}), await this.#disque[POLICIES].of(queue));
-      return [queue, await this.#disque.add(queue, BARRIER_BODY, options)];
-    };
+    const addBarrier = async (queue) => [queue, await this.#disque.add(queue, BARRIER_BODY, await this.#addOptions(queue, { group, barrier }, deadline))];
     return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
   }
 }
