@@ -428,7 +428,7 @@ export class Worker extends EventEmitter {
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
-  /** Makes a task of this worker periodic. `run` sets its schedule in the cluster, and deletes those that its tasks no longer have. */
+  /** Makes a task of this worker periodic. While it runs, the newest version of the application keeps the cluster's schedules as it declares them. */
   schedule<Data>(task: Task<Data, unknown>, options: PeriodicOptions<Data>): this;
   /** Called and awaited by `run` before it fetches the first job. If the hook rejects, so does `run`. */
   onStart(hook: () => unknown): this;

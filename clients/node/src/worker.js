@@ -26,6 +26,7 @@ const { isOutage } = require('./replies.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
+const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
 const { CLEANUP } = require('./time-limit.js');
@@ -233,7 +234,7 @@ class Worker extends EventEmitter {
   async #serve(hurry) {
     const endFetch = new AbortController();
     const fetching = this.#loop(endFetch.signal);
-    if (this.#supervisor?.appliesSchedules !== false) this.#applySchedules(this.#stopping.signal);
+    if (!this.#supervisor?.isIsolator) this.#reconcileSchedules(this.#stopping.signal);
     await abortable(fetching, this.#stopping.signal).catch(() => {});
     const graceEnd = performance.now() + this.grace;
     // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
@@ -243,16 +244,22 @@ class Worker extends EventEmitter {
   }
 
   /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
-  async #applySchedules(stopping) {
+  async #reconcileSchedules(stopping) {
     const { tasks } = this.#queues();
-    while (tasks.length > 0 && !stopping.aborted) {
+    const reconciler = new Reconciler(this.disque, this.#supervisor?.isFirstStart ?? true);
+    for (let pause = 0, failures = 0; tasks.length > 0 && !stopping.aborted; await sleep(pause, stopping)) {
+      // A retiring process may have older code than its replacement.
+      if (this.#supervisor?.isRetiring) return;
+      const { isStart } = reconciler;
       try {
-        await this.#periodic.apply(this.disque, tasks);
-        return this.#supervisor?.send({ type: 'scheduled' });
+        pause = await reconciler.round(this.#periodic.declared, tasks);
+        failures = 0;
+        if (isStart) this.#supervisor?.send({ type: 'scheduled' });
       } catch (error) {
-        if (['MISCONF', 'OOM'].includes(error?.code)) this.#tell(error);
-        else if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
-        await sleep(LONGEST_PAUSE, stopping);
+        if (stopping.aborted) return;
+        if (isStart && (isPermanent(error) || !(error instanceof DisqueError))) return this.#fail(error);
+        if (failures++ === 0 && !isOutage(error)) this.#tell(error);
+        pause = LONGEST_PAUSE;
       }
     }
   }

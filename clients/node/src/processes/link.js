@@ -59,6 +59,7 @@ class SupervisorLink {
   quota;
   /** Whether the start hooks have run. */
   hasStarted = false;
+  isRetiring = false;
   #disque;
   #maxTasks;
   #maxMemory;
@@ -82,12 +83,13 @@ class SupervisorLink {
    * @param {import('./worker-process.js').ProcessSettings} settings
    * @param {import('../client.js').Disque} disque
    */
-  constructor({ maxTasks = Infinity, maxMemory, appliesSchedules, isIsolator, threadFile }, disque) {
+  constructor({ maxTasks = Infinity, maxMemory, isFirstStart, isIsolator, threadFile }, disque) {
     this.quota = this.#maxTasks = maxTasks;
     this.#maxMemory = maxMemory;
     this.#disque = disque;
     this.threadFile = threadFile;
-    this.appliesSchedules = appliesSchedules;
+    /** Whether no process of this supervisor has set the schedules yet. */
+    this.isFirstStart = isFirstStart;
     /** An isolator fetches nothing. It runs the suspects that the supervisor hands over, one at a time. */
     this.isIsolator = isIsolator;
   }
@@ -105,6 +107,7 @@ class SupervisorLink {
       case 'retire':
       case 'resume':
         this.quota = order.type === 'retire' ? 0 : Infinity;
+        this.isRetiring = order.type === 'retire';
         this.#isWorn = true;
         return this.#worker?.wake();
       case 'isolation':

@@ -36,7 +36,7 @@ class Supervisor {
   #losses = [];
   /** Whether any worker has started. Until then, a process that ends shows a mistake in the application. */
   #hasStarted = false;
-  /** Replacement processes do not set schedules, since newer workers elsewhere may have changed them. */
+  /** Whether a process has set the schedules. A replacement changes them only if it knows that its version is the newest. */
   #hasScheduled = false;
   /** Whether new processes wait for a pause to end, or with `--reload` for a change. */
   #isPaused = false;
@@ -133,7 +133,7 @@ class Supervisor {
   #spawn(role) {
     const isIsolator = role === 'isolator';
     const isExtra = this.#processes.size >= this.#settings.processes;
-    const settings = { ...this.#settings, appliesSchedules: !this.#hasScheduled && !isIsolator, isIsolator, threadFile: THREAD_FILE, known: this.#known };
+    const settings = { ...this.#settings, isFirstStart: !this.#hasScheduled && !isIsolator, isIsolator, threadFile: THREAD_FILE, known: this.#known };
     /** @type {WorkerProcess} */
     const child = new WorkerProcess(settings, { onReport: (report) => this.#onReport(child, report), onJobEnd: (job) => this.#onJobEnd(job) });
     this.#processes.add(child);

@@ -14,7 +14,7 @@ const { giveBack } = require('./leftovers.js');
 const { KEEPER_FD } = require('./protocol.js');
 
 /**
- * @typedef {{ appliesSchedules: boolean, isIsolator: boolean, threadFile: string, known: import('../portable.js').KnownNode[] }} Role
+ * @typedef {{ isFirstStart: boolean, isIsolator: boolean, threadFile: string, known: import('../portable.js').KnownNode[] }} Role
  * @typedef {import('./cli.js').Settings & Role} ProcessSettings
  * @typedef {import('./link.js').Report} Report
  * @typedef {import('./leftovers.js').Leftover} Leftover

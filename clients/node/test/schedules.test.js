@@ -1,0 +1,70 @@
+// Running workers keep the cluster's schedules as the newest of them declares them.
+
+import assert from 'node:assert/strict';
+import { mkdtempSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, test } from 'node:test';
+
+import { Worker } from '../src/index.js';
+import { eventually } from './servers.js';
+import { single } from './setup.js';
+import { serve } from './workers.js';
+
+const names = async (disque) => (await disque.schedules()).map(({ name, paused }) => name.replace('disque-task:q:', '') + (paused ? ' paused' : '')).sort();
+const hasSchedules = (disque, ...expected) => eventually(async () => String(await names(disque)) === String(expected), `the schedules are ${expected}`);
+
+/** Runs a version of the application, and resolves to it when it has begun a round. */
+async function deploy(t, address, ...schedules) {
+  const worker = new Worker(address);
+  const task = worker.task('q', () => {});
+  for (const name of schedules) worker.schedule(task, { name, cron: '@yearly' });
+  const list = t.mock.method(worker.disque, 'schedules');
+  serve(t, worker);
+  const rounds = (count) => eventually(() => list.mock.callCount() >= count, `it has begun ${count} rounds`);
+  await rounds(1);
+  return { worker, rounds };
+}
+
+describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
+  test('they return after the server has lost its data, and a pause stays', async (t) => {
+    const { server, address, disque } = await single(t);
+    await disque.setSchedule('disque-task:q:b', { cron: '@yearly', queue: 'q', body: 'null' });
+    await disque.pauseSchedule('disque-task:q:b');
+    await deploy(t, address, 'a', 'b');
+    await eventually(async () => (await disque.schedule('disque-task:q:b')).options.dedup, 'both are set');
+    await hasSchedules(disque, 'a', 'b paused');
+    await server.remove();
+    server.dir = mkdtempSync(join(tmpdir(), 'disque-node-'));
+    await server.start();
+    await hasSchedules(disque, 'a', 'b paused');
+  });
+
+  test('an old version that restarts leaves those of a newer one alone', async (t) => {
+    const { address, disque } = await single(t);
+    const old = await deploy(t, address, 'kept');
+    await hasSchedules(disque, 'kept');
+    await deploy(t, address, 'added', 'kept');
+    await hasSchedules(disque, 'added', 'kept');
+    await old.worker.stop();
+    const restarted = await deploy(t, address, 'kept');
+    const deletions = t.mock.method(restarted.worker.disque, 'deleteSchedule');
+    await restarted.rounds(2);
+    assert.deepEqual([await names(disque), deletions.mock.callCount()], [['added', 'kept'], 0]);
+  });
+
+  test('an old version takes over from a newer one that has long been silent', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.setSchedule('disque-task:q:added', { cron: '@yearly', queue: 'q', body: 'null' });
+    await disque.add('q.schedules', { owner: 'newer', first_seen: { newer: 1 } }, { key: 'owner', delay: 600_000, ttl: 700_000 });
+    await deploy(t, address);
+    await hasSchedules(disque);
+  });
+
+  test('without the permission for the record, a worker sets them once', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@connection', '+@consume', '+cron');
+    await deploy(t, `disque://worker:secret@${address}`, 'a');
+    await hasSchedules(disque, 'a');
+  });
+});
