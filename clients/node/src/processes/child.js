@@ -5,7 +5,7 @@
 const { resolve } = require('node:path');
 const { pathToFileURL } = require('node:url');
 
-const { endSubprocesses, killOwnGroup } = require('./descendants.js');
+const { killOwnGroup } = require('./descendants.js');
 const { IS_LOADING, PROTOCOL, SERVE, onOrder, sendReport } = require('./protocol.js');
 
 /** How often the process shows its supervisor that its event loop runs. */
@@ -56,8 +56,6 @@ async function main() {
   }
   // This waits for the earlier reports too.
   await sendReport(hasSucceeded ? { type: 'stopped' } : { type: 'fail' });
-  // The supervisor kills the group anyway, but as process 1 it could not reap what it kills.
-  if (process.ppid === 1) await endSubprocesses();
   // Only this ends a handler that ignores its signal.
   process.exit(hasSucceeded ? 0 : 1);
 }

@@ -6,8 +6,8 @@
 const { existsSync } = require('node:fs');
 const { parseArgs } = require('node:util');
 
-const { leaveProcessOneToShell } = require('./descendants.js');
 const { serveHealth } = require('./health.js');
+const { runBelowShell } = require('./process-one.js');
 const { Supervisor } = require('./supervisor.js');
 const { watchSources } = require('./watch.js');
 
@@ -132,7 +132,8 @@ async function main() {
     console.log(USAGE);
     return 0;
   }
-  leaveProcessOneToShell();
+  const status = await runBelowShell();
+  if (status !== undefined) return status;
   const supervisor = new Supervisor(settings);
   if (settings.health && !(await serveHealth(settings.health, supervisor))) return 1;
   if (settings.reload) watchSources('.', (file) => supervisor.reload(file));
