@@ -10,7 +10,7 @@ const { randomBytes } = require('node:crypto');
 const { Refused, ReplyLost } = require('./errors.js');
 const { isNoReplicas, isUnknownForm, wasAdmitted } = require('./replies.js');
 const { atMost } = require('./timing.js');
-const { milliseconds } = require('./words.js');
+const { duration, milliseconds } = require('./words.js');
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
@@ -20,27 +20,33 @@ const { milliseconds } = require('./words.js');
  * @property {number} timeout
  * @property {Word[]} options
  * @property {'own' | 'generated' | 'none'} key
+ * @property {number} [window] That of a generated key.
  * @property {import('./deadline.js').Deadline} [deadline]
  */
 
 const RESEND_PREFIX = 'disque-resend:';
-/** The seconds for which the key outlasts a job that ends early. */
-const WINDOW = 60;
-/** No resend begins later than this after the first sending, since the key may be free again. */
-const LATEST_RESEND = 1000 * (WINDOW - 5);
+/** The time for which the key outlasts a job that ends early. */
+const WINDOW = 60_000;
+/** No resend begins later than this before the end of the window, since the key may be free again. */
+const MARGIN = 5000;
 /** How long the cancellation of a job that lacks replicas may take. */
 const CANCEL_WAIT = 500;
 
 /**
- * Whether a generated key would find the job that a lost command has added, and change nothing else. A prepared job takes its key
- * only at the commit, and the only replica of a job that runs at most once may be on the lost node.
+ * Returns the window of a generated key, or nothing if the key would not find the job that a lost command has added. A prepared job
+ * takes its key only at the commit, and the only replica of a job that runs at most once may be on the lost node.
  *
  * @param {Record<string, any>} options
  * @param {import('./policies.js').SetFields} policy
  */
-function canResend({ key, window, replace, prepared, retry }, policy) {
-  if (key != null || window != null || prepared != null || replace) return false;
-  return retry == null ? policy.retry === undefined || policy.retry === 'default' || milliseconds(policy.retry) > 0 : retry > 0;
+function resendWindow(options, policy) {
+  const { key, window, replace, prepared } = options;
+  /** @type {(name: string) => number | undefined} */
+  const durationOf = (name) => options[name] ?? (/^\d/.test(policy[name] ?? '') ? milliseconds(String(policy[name])) : undefined);
+  if (key != null || window != null || prepared != null || replace || Number(durationOf('retry')) === 0) return undefined;
+  // An outcome lasts as long as its window, which must therefore not be longer than `keep`.
+  const length = Math.min(WINDOW, durationOf('keep') || WINDOW);
+  return length > MARGIN ? length : undefined;
 }
 
 /**
@@ -74,15 +80,15 @@ async function addJob(cluster, adding) {
  * @param {Adding} adding
  * @param {import('./cluster.js').Sendings} sendings
  */
-async function send(cluster, { job, timeout, options, key: kind, deadline }, sendings) {
+async function send(cluster, { job, timeout, options, key: kind, window = WINDOW, deadline }, sendings) {
   const key = kind === 'generated' ? RESEND_PREFIX + randomBytes(12).toString('base64url') : undefined;
   /** @type {number | undefined} */
   let firstSentAt;
   const build = () => {
     const isResend = firstSentAt !== undefined;
     firstSentAt ??= performance.now();
-    if (key && sendings.loss && performance.now() - firstSentAt > LATEST_RESEND) throw sendings.loss;
-    const keyWords = key ? ['DEDUP', key, 'WINDOW', WINDOW, ...(isResend ? ['WITHSTATE'] : [])] : [];
+    if (key && sendings.loss && performance.now() - firstSentAt > window - MARGIN) throw sendings.loss;
+    const keyWords = key ? ['DEDUP', key, 'WINDOW', duration(window), ...(isResend ? ['WITHSTATE'] : [])] : [];
     return ['ADDJOB', ...job, isResend && deadline ? deadline.fit(timeout) : timeout, ...keyWords, ...options];
   };
   try {
@@ -95,4 +101,4 @@ async function send(cluster, { job, timeout, options, key: kind, deadline }, sen
   }
 }
 
-module.exports = { RESEND_PREFIX, canResend, addJob };
+module.exports = { RESEND_PREFIX, resendWindow, addJob };

@@ -160,9 +160,9 @@ class Disque {
   async add(queue, body, options) {
     options = checked(options, ADD_OPTIONS);
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
-    const generated = call?.mayResend ? 'generated' : 'none';
+    const generated = call?.window ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
-    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: jobOptions(options), key, deadline: this.#deadline(timeout, call) };
+    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: jobOptions(options), key, ...call, deadline: this.#deadline(timeout, call) };
     return tracing.tracer.send({ queue, attributes }, async (attributes) => this.#add(adding, attributeOptions({ attributes })));
   }
 

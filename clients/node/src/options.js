@@ -22,7 +22,7 @@ function given(options) {
  *
  * @template {object} T
  * @param {T | null | undefined} options
- * @param {{ deadline?: import('./deadline.js').Deadline, mayResend?: boolean }} call
+ * @param {{ deadline?: import('./deadline.js').Deadline, window?: number }} call
  */
 const withCall = (options, call) => Object.defineProperty({ ...options }, CALL, { value: call });
 

@@ -64,8 +64,8 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
 
   test('a job is not resent if its key could not find it', async (t) => {
     const { nodes, disque } = await scripted(t, { add: drop });
-    for (const options of [{ lease: 0 }, { prepared: 1000 }]) await assert.rejects(disque.task('q').enqueue(1, options), ReplyLost);
-    assert.deepEqual(nodes[0].commands.map(keyOf), [undefined, undefined]);
+    for (const options of [{ lease: 0 }, { prepared: 1000 }, { keep: 5000 }]) await assert.rejects(disque.task('q').enqueue(1, options), ReplyLost);
+    assert.deepEqual(nodes[0].commands.map(keyOf), [undefined, undefined, undefined]);
   });
 
   test('a refusal after a lost reply does not claim that nothing was added', async (t) => {

@@ -4,7 +4,7 @@
 
 const { isDeepStrictEqual } = require('node:util');
 
-const { canResend } = require('../adding.js');
+const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
@@ -148,7 +148,7 @@ class Task {
    */
   async #addOptions(queue, stated, deadline) {
     const policy = await this.#disque[POLICIES].of(queue, deadline);
-    return withCall(withDefaults(stated, policy), { deadline, mayResend: canResend(stated, policy) });
+    return withCall(withDefaults(stated, policy), { deadline, window: resendWindow(stated, policy) });
   }
 
   /**
