@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import socket
 import struct
 import threading
@@ -213,6 +214,10 @@ class BlockingWire:
     def _await_reply(
         self, connection: redis.Connection, request: Request, limit: float, is_alive: Callable[[], Call[bool]] | None
     ) -> None:
+        # The socket's own timeout saves two system calls, each of which lets another thread take the GIL.
+        if limit == self.reply_timeout and not is_alive:
+            self.receive(connection, request, None)
+            return
         until, wait = time.monotonic() + limit, request.blocks + SILENCE / 2
         while is_alive and time.monotonic() + wait < until:
             if self.receive(connection, request, wait):
@@ -231,14 +236,16 @@ class BlockingWire:
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
 
-    def receive(self, connection: redis.Connection, request: Request, timeout: float) -> bool:
-        """Finish the request with the next reply, if one begins to arrive in time."""
+    def receive(self, connection: redis.Connection, request: Request, timeout: float | None) -> bool:
+        """Finish the request with the next reply, if one begins to arrive in time. `None` is the socket's timeout."""
         try:
-            if not connection.can_read(timeout=timeout):
+            if timeout is not None and not connection.can_read(timeout=timeout):
                 return False
             request.finish(connection.read_response(disconnect_on_error=False))
         except ERROR_REPLIES as error:
             request.finish(error=translate(error))
+        except redis.TimeoutError:
+            raise ConnectionFailed(f"no reply in {self.reply_timeout:.3g} s") from None
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
         return True
@@ -252,9 +259,18 @@ class BlockingWire:
     def is_stale(self, connection: redis.Connection) -> bool:
         # No reply is due, so anything readable is the end of the stream.
         try:
-            return bool(connection.can_read(timeout=0))
+            return _may_be_readable(connection._sock) and bool(connection.can_read(timeout=0))
         except (redis.RedisError, OSError):
             return True
 
     def drop(self, connection: redis.Connection) -> None:
         connection.disconnect()  # type: ignore[no-untyped-call]
+
+
+def _may_be_readable(stream: socket.socket | None) -> bool:
+    """This takes one system call, where `can_read` takes three."""
+    if stream is None or stream.fileno() < 0 or not hasattr(select, "poll"):
+        return True
+    readable = select.poll()
+    readable.register(stream, select.POLLIN)
+    return bool(readable.poll(0))
