@@ -7,6 +7,8 @@ from servers import PATIENCE, eventually
 BLOCKER = """
 @task
 def block(name):
+    note("waiting")
+    yield from until("block")
     note("started", name, os.getpid())
     while not os.path.exists(name):
         time.sleep(0.01)
@@ -20,9 +22,11 @@ class Asyncio(test_bystanders.Threads):
     def test_a_job_whose_lease_ends_unread_behind_a_blocked_loop_runs_only_elsewhere(self):
         # The open GETJOB outlasts a slow test.
         self.command(code=BLOCKER + "disque._async_slots.WAIT = 15\ndisque._process.WAIT = 0.5")
-        self.start_job("report", "first")
-        eventually(lambda: (self.disque.queue("report") or {}).get("blocked") == 2, "two GETJOB are open")
-        blocker, _ = self.start_job("block", "a")
+        blocker = self.enqueue("block", "a")
+        self.line("waiting")
+        eventually(lambda: (self.disque.queue("report") or {}).get("blocked"), "GETJOB is open")
+        self.release("block")
+        self.line("started a")
         late = self.enqueue("report", "late", max_attempts=5, lease=1)
         [job] = self.disque.fetch("report", timeout=PATIENCE)
         self.disque.ack(job.id)

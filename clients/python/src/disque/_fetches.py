@@ -1,69 +1,110 @@
-"""Decides which queues a GETJOB may name, so that a worker process leases no job that it cannot start."""
+"""Decides when a worker process sends GETJOB, for which queues and for how many jobs.
+
+It leases no job that it cannot start: an open fetch reserves its slots, and its places within the limits of its queues.
+One fetch is open at a time, and the slots that become free meanwhile share the next. A second one opens only for queues
+that the first has left out.
+"""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._delivery import Delivery
 from ._registry import Functions
 from .jobs import Job
 
-QueueFilter = Callable[[str], bool]
+#: The most jobs of one GETJOB. If the process dies before it has read the reply, they wait for their leases to end.
+LARGEST_BATCH = 16
+
+
+class Limit(NamedTuple):
+    """How many jobs may run at once: of one queue, or with `None`, of all tasks that need a thread."""
+
+    queue: str | None
+    size: int
 
 
 @dataclass(eq=False)
 class Fetch:
-    """A GETJOB for one job."""
-
     queues: list[str]
+    count: int
+    limits: set[Limit]
+    #: The queues for which no other fetch is needed while this one is open.
+    covered: list[str]
     #: In an isolator, the suspect that takes the place of the GETJOB.
     jobs: list[Job] = field(default_factory=list)
     began_at: float = field(default_factory=time.monotonic)
 
 
 class Fetches:
-    """An open fetch reserves a place in each of its queues that has a `concurrency`. The caller holds a lock."""
+    """The caller holds a lock."""
 
     def __init__(self, functions: Functions[Any]) -> None:
         self._functions = functions
-        self._limits = functions._concurrency
+        self.slots = 0
+        #: In an asyncio worker, how many of the slots may run plain functions, if not all.
+        self.threads: int | None = None
         self.open: set[Fetch] = set()
-        #: By queue, the places that fetches have reserved or jobs have taken.
-        self._taken: Counter[str] = Counter()
-        self._reserved: dict[Fetch, list[str]] = {}
-        self._holders: set[Delivery] = set()
+        #: The jobs that take a slot, with the limits that they count against.
+        self._holders: dict[Delivery, list[Limit]] = {}
+        #: The places that jobs have taken or fetches have reserved.
+        self._taken: Counter[Limit] = Counter()
+        #: It grows only while there is a backlog, so that a few jobs spread over all processes.
+        self._batch = 1
 
-    def available(self, is_wanted: QueueFilter | None) -> list[str]:
-        """The queues of which another job could start, in the order in which to serve them."""
+    @property
+    def reserved(self) -> int:
+        return sum(fetch.count for fetch in self.open)
+
+    def plan(self, most: float) -> Fetch | None:
+        """A fetch for at most so many jobs, if one could start that no open fetch would get."""
+        has_limits = self.threads or self._functions._concurrency
+        if self.open and not has_limits:
+            return None
+        if (wanted := int(min(self._batch, self.slots - len(self._holders) - self.reserved, most))) < 1:
+            return None
         queues = self._functions._fetch_order()
-        if self._limits:
-            queues = [each for each in queues if each not in self._limits or self._taken[each] < self._limits[each]]
-        return list(filter(is_wanted, queues)) if is_wanted else queues
-
-    def are_awaited(self, queues: list[str]) -> bool:
-        """Whether open fetches would get the next job of each of these queues."""
-        return not set(queues).difference(*(fetch.queues for fetch in self.open))
+        if not has_limits:
+            return Fetch(queues, wanted, set(), queues)
+        by_queue = {queue: self._limits_of(queue) for queue in queues}
+        queues = [queue for queue in queues if all(self._room(limit) > 0 for limit in by_queue[queue])]
+        if not set(queues).difference(*(fetch.covered for fetch in self.open)):
+            return None
+        limits = {limit for queue in queues for limit in by_queue[queue]}
+        count = min([wanted, *map(self._room, limits)])
+        # A small limit must not slow down the other queues, so they get another fetch.
+        return Fetch(queues, count, limits, [queue for queue in queues if count == wanted or by_queue[queue]])
 
     def begin(self, fetch: Fetch) -> None:
         self.open.add(fetch)
-        if self._limits:
-            self._reserved[fetch] = [queue for queue in fetch.queues if queue in self._limits]
-            self._taken.update(self._reserved[fetch])
+        for limit in fetch.limits:
+            self._taken[limit] += fetch.count
 
-    def end(self, fetch: Fetch, delivery: Delivery | None) -> None:
+    def end(self, fetch: Fetch, deliveries: list[Delivery]) -> None:
         self.open.remove(fetch)
-        if self._limits:
-            self._taken.subtract(self._reserved.pop(fetch, ()))
-            if delivery and delivery.job.queue in self._limits:
-                self._holders.add(delivery)
-                self._taken[delivery.job.queue] += 1
+        for limit in fetch.limits:
+            self._taken[limit] -= fetch.count
+        for delivery in deliveries:
+            self._holders[delivery] = self._limits_of(delivery.job.queue) if fetch.limits else []
+            for limit in self._holders[delivery]:
+                self._taken[limit] += 1
+        if len(deliveries) < fetch.count:
+            self._batch = 1
+        else:
+            self._batch = min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
 
     def release(self, delivery: Delivery) -> None:
-        """Free the job's place, if it still has one."""
-        if delivery in self._holders:
-            self._holders.remove(delivery)
-            self._taken[delivery.job.queue] -= 1
+        """Free the job's slot, if it still has one."""
+        for limit in self._holders.pop(delivery, ()):
+            self._taken[limit] -= 1
+
+    def _room(self, limit: Limit) -> int:
+        return limit.size - self._taken[limit]
+
+    def _limits_of(self, queue: str) -> list[Limit]:
+        concurrency, task = self._functions._concurrency.get(queue), self._functions._tasks.get(queue)
+        limits = [Limit(queue, concurrency)] if concurrency else []
+        return [*limits, Limit(None, self.threads)] if self.threads and task and task._needs_thread else limits

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from . import _conversion
+from . import _async_client, _conversion, client
 from ._core import Core, completion, renewal
 from ._nodes import Address
 from ._options import AddOptions, Duration
@@ -17,6 +17,9 @@ from ._results import JsonResult
 from ._work import log
 from .errors import DisqueError
 from .jobs import Job
+
+#: The methods as this package defines them. Calling one would only lead back to the `Core`.
+_ORIGINALS = {each for kind in (client.Disque, _async_client.Disque) for each in vars(kind).values() if callable(each)}
 
 
 class WorkerCore(Core):
@@ -30,6 +33,13 @@ class WorkerCore(Core):
 
     def _through(self, direct: Call[T], name: str, *arguments: object, **options: object) -> Call[T]:
         method = getattr(self._client, name)
+        if getattr(method, "__func__", None) in _ORIGINALS:
+            return direct
+        return self._call(direct, method, name, arguments, options)
+
+    def _call(
+        self, direct: Call[T], method: Any, name: str, arguments: Sequence[object], options: Mapping[str, object]
+    ) -> Call[T]:
         try:
             signature = self._signatures.get(name) or self._signatures.setdefault(name, _conversion.signature(method))
             signature.bind(*arguments, **options)

@@ -17,7 +17,7 @@ from . import _batches, _child, _orphans, _procfs, _rules
 from ._child import Isolation, Message, StopRequests
 from ._core import Core
 from ._delivery import Delivery, Outcome
-from ._fetches import Fetch, Fetches, QueueFilter
+from ._fetches import Fetch, Fetches
 from ._job_table import Key, Record
 from ._nodes import Node
 from ._orphans import Orphan
@@ -25,9 +25,9 @@ from ._protocol import Call
 from ._reconciler import Reconciler
 from ._registry import Functions
 from ._reporter import Reporter
-from ._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, log
+from ._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, log, next_pause
 from .cancellation import JobAborted
-from .errors import WorkerStuck
+from .errors import AccessDenied, DisqueError, WorkerStuck
 from .jobs import Job
 
 D = TypeVar("D", bound=Delivery)
@@ -50,7 +50,7 @@ class WorkerProcess:
         self.reporter = Reporter(self._requests)
         self._lock = threading.Lock()
         self._fetches = Fetches(functions)
-        self._fetched = 0
+        self._fetched = self._fetch_failures = 0
         #: The jobs whose code is running, and those of them that have outlasted their time limit and `CLEANUP`.
         self._running: set[Delivery] = set()
         self._hung: set[Delivery] = set()
@@ -72,50 +72,41 @@ class WorkerProcess:
         self._stuck_since = math.inf
         self._long_running_queues: set[str] = set()
         self._polled_at = self._released_at = time.monotonic()
-        self._next_fetch_warning = 0.0
+        self._next_fetch = self._next_fetch_warning = 0.0
         self._reconciler = Reconciler(functions._schedules)
         self._reconciler.is_start = not self.is_supervised
 
-    def needs_fetch(self, is_wanted: QueueFilter | None = None) -> bool:
-        """Whether a job could start that no open fetch would get."""
-        with self._lock:
-            return self._may_fetch() and not self._fetches.are_awaited(self._fetches.available(is_wanted))
+    def set_capacity(self, slots: int, threads: int | None = None) -> None:
+        """How many jobs may run at once, and how many of them may be plain functions in an asyncio worker."""
+        self._fetches.slots, self._fetches.threads = slots, threads
 
-    def begin_fetch(self, is_wanted: QueueFilter | None = None, *, only_if_needed: bool) -> Fetch | None:
-        """Return a fetch if one more job may be fetched now. Call `end_fetch` with its reply.
-
-        `only_if_needed` lets an idle worker wait with as few GETJOB as cover its queues.
-        """
+    def needs_fetch(self) -> bool:
         with self._lock:
-            if not (self._may_fetch() and (queues := self._fetches.available(is_wanted))):
-                return None
-            if only_if_needed and self._fetches.are_awaited(queues):
-                return None
-            self._fetches.begin(fetch := Fetch(queues, [self._handed_over.pop()] if self._is_isolator else []))
+            return self._plan_fetch() is not None
+
+    def begin_fetch(self) -> Fetch | None:
+        """Return a fetch if one is to be sent now. Run `fetch` with it."""
+        with self._lock:
+            if fetch := self._plan_fetch():
+                fetch.jobs = [self._handed_over.pop()] if self._is_isolator else []
+                self._fetches.begin(fetch)
             return fetch
 
-    def end_fetch(self, fetch: Fetch, jobs: list[Job] | None, kind: type[D]) -> D | None:
-        """`jobs` is `None` if the fetch has failed. Call `settled` when the returned job is no longer held."""
-        delivery = kind(jobs[0], self._functions) if jobs else None
-        if delivery:
-            self.reporter.add(delivery)
-            self._functions._record_turn(delivery.job.queue)
-            delivery.may_have_expired = delivery.fetched_at > fetch.began_at + WAIT + IDLE_POLL
-        if delivery and fetch.jobs:
-            self.reporter.send("received", key=delivery.key)
-        self.reporter.report_connection(is_connected=jobs is not None)
-        with self._lock:
-            self._fetches.end(fetch, delivery)
-            self._fetched += bool(delivery)
-        if delivery and self._has_limits and self._fetched >= (self._functions.max_tasks or math.inf):
-            self._ask_for_replacement(f"it has fetched {self._fetched} jobs", pause=True)
-        return delivery
-
-    def log_fetch_error(self, error: Exception) -> None:
-        """Every fetching thread or task meets the same outage, so most repeats are left out."""
-        if time.monotonic() >= self._next_fetch_warning:
-            self._next_fetch_warning = time.monotonic() + FETCH_WARNING_INTERVAL
-            log.warning("no jobs can be fetched: %s", error)
+    def fetch(self, core: Core, fetch: Fetch, timeout: float, kind: type[D]) -> Call[list[D]]:
+        """Call `settled` for each job when it is no longer held. Raises `AccessDenied`."""
+        jobs = None
+        try:
+            jobs = fetch.jobs or (yield from core.fetch(fetch.queues, fetch.count, timeout, None))
+        except AccessDenied:
+            raise
+        except DisqueError as error:
+            if time.monotonic() >= self._next_fetch_warning:
+                self._next_fetch_warning = time.monotonic() + FETCH_WARNING_INTERVAL
+                log.warning("no jobs can be fetched: %s", error)
+        finally:
+            deliveries = [self._accept(kind(job, self._functions), fetch) for job in jobs or ()]
+            self._end_fetch(fetch, list(deliveries), has_failed=jobs is None)
+        return deliveries
 
     def merge(self, running: Delivery, again: Delivery) -> None:
         """A job that this process holds was delivered to it again."""
@@ -204,13 +195,31 @@ class WorkerProcess:
             _child.end_group_if_orphaned(self._requests)
             _child.exit_now(0)
 
-    def _may_fetch(self) -> bool:
-        if self._alone or self.is_retiring or self._is_paused:
-            return False
+    def _plan_fetch(self) -> Fetch | None:
+        if self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch:
+            return None
         if self._is_isolator:
-            return bool(self._handed_over) and not self._fetches.open
+            return self._fetches.plan(1) if self._handed_over and not self._fetches.open else None
         max_tasks = self._has_limits and self._functions.max_tasks
-        return not max_tasks or self._fetched + len(self._fetches.open) < max_tasks
+        return self._fetches.plan(max_tasks - self._fetched - self._fetches.reserved if max_tasks else math.inf)
+
+    def _accept(self, delivery: D, fetch: Fetch) -> D:
+        self.reporter.add(delivery)
+        self._functions._record_turn(delivery.job.queue)
+        delivery.may_have_expired = delivery.fetched_at > fetch.began_at + WAIT + IDLE_POLL
+        if fetch.jobs:
+            self.reporter.send("received", key=delivery.key)
+        return delivery
+
+    def _end_fetch(self, fetch: Fetch, deliveries: list[Delivery], *, has_failed: bool) -> None:
+        self.reporter.report_connection(is_connected=not has_failed)
+        with self._lock:
+            self._fetches.end(fetch, deliveries)
+            self._fetched += len(deliveries)
+            self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
+            self._next_fetch = time.monotonic() + next_pause(self._fetch_failures)
+        if deliveries and self._has_limits and self._fetched >= (self._functions.max_tasks or math.inf):
+            self._ask_for_replacement(f"it has fetched {self._fetched} jobs", pause=True)
 
     def _on_message(self, core: Core, message: Message) -> None:
         match message["kind"]:

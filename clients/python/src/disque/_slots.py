@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -15,10 +16,10 @@ from ._process import WorkerProcess
 from ._protocol import Call
 from ._registry import Functions
 from ._threads import stack_of
-from ._work import IDLE_POLL, WAIT, is_at_most_once, next_pause
+from ._work import IDLE_POLL, WAIT, is_at_most_once
 from .cancellation import JobAborted, Reason
 from .client import Disque
-from .errors import AccessDenied, DisqueError
+from .errors import AccessDenied
 from .jobs import Job
 
 
@@ -27,16 +28,17 @@ class LockedDelivery(Delivery):
         super().__init__(job, functions)
         #: Held while the lease is renewed.
         self.lock = threading.Lock()
-        self.thread = threading.current_thread()
         self.is_overdue = False
-        self.enter_thread()
+
+    def enter_thread(self) -> None:
+        super().enter_thread()
+        self.thread = threading.current_thread()
 
 
 class Slots:
-    """Each slot is a thread that fetches one job at a time. Whoever removes a job from `_running` settles it.
+    """Each slot is a thread that runs one job at a time. Whoever removes a job from `_running` settles it.
 
-    A slot that has finished a job fetches the next. The others are spare, and fetch only if no open GETJOB would get a
-    job that could start.
+    A free slot takes a job that has arrived, or fetches jobs for all free slots, or else waits.
     """
 
     def __init__(
@@ -63,8 +65,10 @@ class Slots:
         #: Threads whose handlers have passed their time limit and not returned yet.
         self._overdue: set[threading.Thread] = set()
         self._closed = threading.Event()
-        self._spare = threading.Condition()
-        self._spare_count = 0
+        #: Free slots wait for it. It guards the number of open fetches, and the jobs that no slot has taken yet.
+        self._free = threading.Condition(threading.Lock())
+        self._fetching = 0
+        self._arrived: deque[LockedDelivery] = deque()
         #: Cleared while the worker's loop rests, and set by the next job.
         self._has_jobs = threading.Event()
         self.failure: BaseException | None = None
@@ -85,9 +89,10 @@ class Slots:
         self._overdue = {thread for thread in self._overdue if thread.is_alive()}
         self._slots &= self._threads
         if self._is_fetching():
-            for _ in range(min(size, 2 * size - len(self._overdue)) - len(self._slots)):
+            self._process.set_capacity(slots := min(size, 2 * size - len(self._overdue)))
+            for _ in range(slots - len(self._slots)):
                 self._slots.add(self._start("disque-slot", self._serve))
-        self._wake_spare()
+        self._wake_free_slots()
 
     def rest(self, poll: float) -> None:
         """Wait until `maintain` is due: `poll` seconds, or longer if no job has come since the last call."""
@@ -108,7 +113,7 @@ class Slots:
         """Give back the jobs that are still running."""
         self._stopping.set()
         self._closed.set()
-        self._wake_spare()
+        self._wake_free_slots()
         with self._lock:  # From here on, no slot starts a job.
             running = list(self._running.values())
         for delivery in running:
@@ -166,48 +171,54 @@ class Slots:
         self._settling.discard(delivery)
         self._process.settled(delivery)
 
-    def _wake_spare(self) -> None:
-        with self._spare:
+    def _wake_free_slots(self) -> None:
+        with self._free:
             if not self._is_fetching():
-                self._spare.notify_all()
-            elif self._spare_count and self._process.needs_fetch():
-                self._spare.notify()
-
-    def _begin_fetch(self, *, is_spare: bool) -> Fetch | None:
-        """Wait until this slot may fetch. Return `None` once the worker has stopped fetching."""
-        with self._spare:
-            while self._is_fetching():
-                if fetch := self._process.begin_fetch(only_if_needed=is_spare):
-                    return fetch
-                self._spare_count, is_spare = self._spare_count + 1, True
-                self._spare.wait()
-                self._spare_count -= 1
-        return None
+                self._free.notify_all()
+            elif self._process.needs_fetch():
+                self._free.notify()
 
     def _serve(self) -> None:
-        failures, delivery = 0, None
-        while fetch := self._begin_fetch(is_spare=delivery is None):
-            jobs = None
-            try:
-                jobs = fetch.jobs or self._disque.fetch(*fetch.queues, timeout=WAIT)
-                failures = 0
-            except AccessDenied as error:
-                self.failure = error
-                return self._stopping.set()
-            except DisqueError as error:
-                self._process.log_fetch_error(error)
-                failures += 1
-            finally:
-                delivery = self._process.end_fetch(fetch, jobs, LockedDelivery)
-            if failures:
-                self._stopping.wait(next_pause(failures))
-            elif delivery and not self._handle(delivery):
-                return
+        while (delivery := self._next_job()) and self._handle(delivery):
+            pass
+
+    def _next_job(self) -> LockedDelivery | None:
+        """Return `None` once no more jobs will come."""
+        with self._free:
+            while not self._arrived:
+                if self._is_fetching() and (fetch := self._process.begin_fetch()):
+                    self._fetch(fetch)
+                elif self._is_fetching() or self._fetching:
+                    self._free.wait()
+                else:
+                    return None
+            return self._arrived.popleft()
+
+    def _fetch(self, fetch: Fetch) -> None:
+        """The caller holds `_free`, which this releases meanwhile."""
+        deliveries: list[LockedDelivery] = []
+        self._fetching += 1
+        if fetch.limits and self._process.needs_fetch():
+            self._free.notify()
+        self._free.release()
+        try:
+            deliveries = self._disque._run(self._process.fetch(self._core, fetch, WAIT, LockedDelivery))
+        except AccessDenied as error:
+            self.failure = error
+            self._stopping.set()
+        finally:
+            self._free.acquire()
+            self._fetching -= 1
+            self._arrived.extend(deliveries)
+            # This slot takes one of the jobs, so one of those that wake up is left for the next fetch.
+            self._free.notify(len(deliveries))
+            if not self._is_fetching():
+                self._free.notify_all()
 
     def _handle(self, delivery: LockedDelivery) -> bool:
         """Return whether this thread is still a slot."""
         job = delivery.job
-        self._wake_spare()
+        delivery.enter_thread()
         if not self._has_jobs.is_set():
             self._has_jobs.set()
         with self._lock:
@@ -220,7 +231,7 @@ class Slots:
         if running is None:
             self._disque._run(delivery.put_back(self._core))
             self._process.settled(delivery)
-            return False
+            return True
         outcome = self._disque._run(self._process.prepare(self._core, delivery)) or self._run(delivery)
         if not self._remove(delivery):
             return False

@@ -110,7 +110,6 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                     cleanup.push_async_callback(lambda hook: _handlers.resolve(hook()), hook)
                 slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, process)
                 cleanup.push_async_callback(slots.close)
-                slots.start(self.tasks, self.threads)
                 log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self._queues()))
                 await self._until_drained(slots, requests, process)
         if slots.failure:
@@ -146,13 +145,13 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     async def _until_drained(self, slots: AsyncSlots, requests: StopRequests, process: WorkerProcess) -> None:
         while not (requests.stop or (process.is_retiring and slots.is_idle())):
-            slots.maintain(self.tasks)
+            slots.maintain(self.tasks, self.threads)
             await asyncio.sleep(POLL if slots.had_jobs() else IDLE_POLL)
             self._poll(requests)
         self._stopping.set()
         until = time.monotonic() + self.grace
         while not (slots.is_idle() or requests.force) and time.monotonic() < until:
-            slots.maintain(self.tasks)
+            slots.maintain(self.tasks, self.threads)
             await asyncio.sleep(POLL)
             self._poll(requests)
 
