@@ -5,6 +5,7 @@ Importing pydantic takes a tenth of a second, so this module is imported only fo
 
 from __future__ import annotations
 
+import functools
 import json
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -111,13 +112,14 @@ def _unknown_fields(value: Any, data: Any) -> Iterator[str]:
     for part, fields in _objects(value, data):
         if isinstance(part, Mapping):  # Only a TypedDict drops keys.
             known = part.keys() if len(part) < len(fields) else fields.keys()
-        elif _handles_other_keys(type(part)):
+        elif _handles_other_keys(part.__class__):
             continue
         else:
             known = set().union(*_keys(part).values())  # type: ignore[assignment]
         yield from sorted(map(str, fields.keys() - known - _marked(fields) - {UNSET}))
 
 
+@functools.lru_cache(1024)
 def _handles_other_keys(kind: Any) -> bool:
     """Whether the class states what becomes of keys that are not its fields, or has code that may read them."""
     config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
@@ -148,10 +150,14 @@ def _objects(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
             yield from _objects(part, its_data)
 
 
-def _keys(record: Any) -> dict[str, set[Any]]:
+def _keys(record: Any) -> Mapping[str, set[Any]]:
     """For each field of a model or dataclass, the keys that it may have in JSON."""
-    kind = type(record)
-    if isinstance(record, pydantic.BaseModel):
+    return _keys_of_class(record.__class__)
+
+
+@functools.lru_cache(1024)
+def _keys_of_class(kind: Any) -> Mapping[str, set[Any]]:
+    if issubclass(kind, pydantic.BaseModel):
         fields = {**kind.model_computed_fields, **kind.model_fields}
     else:
         fields = {name: field.default for name, field in kind.__dataclass_fields__.items()}

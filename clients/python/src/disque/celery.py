@@ -385,7 +385,7 @@ class Transport(virtual.Transport):
         asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
     )
 
-    #: What Celery's retry settings apply to. As with Redis, a task whose reply was lost may then be sent twice.
+    #: What Celery's retry settings apply to. A task that fails with `ReplyLost` despite its resends may then be sent twice.
     recoverable_connection_errors = (ConnectionFailed, Unreachable, ReplyLost, Leaving, Loading)
     #: Whatever ends a consumer, which then connects again.
     connection_errors = (*virtual.Transport.connection_errors, *recoverable_connection_errors, redis.RedisError, OSError)
