@@ -42,6 +42,12 @@ def fail():
     raise KeyError("k")
 
 
+@task
+@disque.django.options(enqueue_timeout=0.1)
+def hasty():
+    pass
+
+
 def with_database(function):
     return functools.wraps(function)(lambda *args, **kwargs: function(*args, database="db", **kwargs))
 
@@ -161,12 +167,12 @@ class Results(BackendTest):
         self.assertIn("cancelled", echo.get_result(id).errors[0].traceback)
 
     def test_every_call_has_the_deadline_of_the_options(self):
-        self.configure(enqueue_timeout=0.1)
+        self.configure(enqueue_timeout=100 * PATIENCE)
         id = echo.enqueue(1).id
         self.enter(mock.patch.multiple(self.backend.disque._core.pool, reply_timeout=100 * PATIENCE))
         self.node.process.send_signal(signal.SIGSTOP)
         os.waitpid(self.node.process.pid, os.WUNTRACED)
-        self.assertRaises(disque.ReplyLost, echo.enqueue, 1)
+        self.assertRaises(disque.ReplyLost, hasty.enqueue)
         for call in (echo.enqueue, echo.get_result, self.backend.status, self.backend.cancel):
             self.assertRaisesRegex(disque.Unreachable, "not answered lately", call, id)
 

@@ -188,13 +188,14 @@ class _Outbox:
         self._backend = backend
         self._result = result
         self._batch = batch
+        self._timeout = backend._settings.of(result.task).enqueue_timeout
         self._is_legacy = False
 
     def send(self, prepared: float | None = None) -> str:
         backend, task = self._backend, self._result.task
         # A member that was rolled back has no ID.
         members = [Member(each.task.queue_name, each.id) for each in self._batch or () if each.id]
-        with deadline(backend._settings.enqueue_timeout):
+        with deadline(self._timeout):
             self._is_legacy = backend._records.may_have_legacy_readers()
             body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
             label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
@@ -202,7 +203,7 @@ class _Outbox:
             return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
 
     def commit(self, id: str) -> None:
-        with deadline(self._backend._settings.enqueue_timeout):
+        with deadline(self._timeout):
             self._backend._producer.commit(id)
 
     def cancel(self, id: str) -> None:
@@ -211,7 +212,7 @@ class _Outbox:
     def announce(self, result: TaskResult) -> None:
         if self._is_legacy:
             # A worker may have written a later state.
-            with deadline(self._backend._settings.enqueue_timeout):
+            with deadline(self._timeout):
                 self._backend._runner.store(result, is_legacy=True, replace=False)
         task_enqueued.send(type(self._backend), task_result=result)
 

@@ -78,6 +78,7 @@ def options(
     time_limit: Duration | None = None,
     lease: Duration | None = None,
     result_ttl: Duration | None = None,
+    enqueue_timeout: Duration | None = None,
     concurrency: int | None = None,
     retry_on: ExceptionTypes | None = None,
     give_up_on: ExceptionTypes | None = None,
@@ -92,6 +93,7 @@ def options(
         "time_limit": time_limit,
         "lease": lease,
         "result_ttl": result_ttl,
+        "enqueue_timeout": enqueue_timeout,
     }
     given: dict[str, Any] = {name: value for name, value in named.items() if value is not None}
     Options(**given)
