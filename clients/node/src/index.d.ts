@@ -256,7 +256,7 @@ export interface RunningJob<T = any> extends Job<T> {
  */
 export class Disque {
   constructor(nodes?: string | string[], options?: DisqueOptions);
-  /** Adds a job and resolves to its ID. Objects become JSON. Never sends a job twice: after `ReplyLost` nobody knows. */
+  /** Adds a job and resolves to its ID. Objects become JSON. It never adds a job twice, so after `ReplyLost` the job may exist or not. */
   add(queue: string, body: Body, options?: AddOptions): Promise<string>;
   /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. */
   addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'window' | 'replace'>): Promise<string[]>;
@@ -396,7 +396,7 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   concurrency?: number;
   /** How long handlers may go on after `stop`; what is under way then is given back. */
   grace?: number;
-  /** How long a job whose data the schema rejects waits for a newer worker before it is dead-lettered; an hour by default. */
+  /** How long a job whose data the schema rejects, or does not know in full, waits for a newer worker before it is dead-lettered; an hour by default. */
   deployWindow?: number;
   /** Goes before the queue of each task, such as `shop:`. The queues of `handle` stay as they are written. */
   queuePrefix?: string;

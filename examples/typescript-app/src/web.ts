@@ -8,7 +8,7 @@ import { z } from 'zod';
 
 import { closeRun, invoiceSchema, startRun, worker } from './tasks.js';
 
-const requestSchema = z.array(invoiceSchema.extend({ dueAt: z.coerce.date() })).max(10_000);
+const requestSchema = z.array(invoiceSchema.extend({ dueAt: z.coerce.date() }).strict()).max(10_000);
 
 async function answer(request: IncomingMessage): Promise<[status: number, body: unknown]> {
   if (request.method === 'POST' && request.url === '/runs') {
