@@ -32,6 +32,17 @@ const MARGIN = 5000;
 /** How long the cancellation of a job that lacks replicas may take. */
 const CANCEL_WAIT = 500;
 
+const KEY_LENGTH = 16;
+/** Random characters for the next keys. Asking for many at once costs about as much as asking for one key's. */
+let randomText = '';
+
+function generateKey() {
+  randomText ||= randomBytes(3072).toString('base64url');
+  const key = RESEND_PREFIX + randomText.slice(0, KEY_LENGTH);
+  randomText = randomText.slice(KEY_LENGTH);
+  return key;
+}
+
 /**
  * Returns the window of a generated key, or nothing if the key would not find the job that a lost command has added. A prepared job
  * takes its key only at the commit, and the only replica of a job that runs at most once may be on the lost node.
@@ -81,7 +92,7 @@ async function addJob(cluster, adding) {
  * @param {import('./cluster.js').Sendings} sendings
  */
 async function send(cluster, { job, timeout, options, key: kind, window = WINDOW, deadline }, sendings) {
-  const key = kind === 'generated' ? RESEND_PREFIX + randomBytes(12).toString('base64url') : undefined;
+  const key = kind === 'generated' ? generateKey() : undefined;
   /** @type {number | undefined} */
   let firstSentAt;
   const build = () => {
