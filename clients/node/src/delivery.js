@@ -93,6 +93,8 @@ class Delivery {
   #task;
   /** @type {NodeJS.Timeout | undefined} For the warning that there is no time limit. */
   #timer;
+  /** @type {TimeLimit | undefined} */
+  #limit;
   /** @type {Ending | undefined} */
   #ending;
   /** Whether its code has not stopped at the time limit, under a supervisor. */
@@ -161,6 +163,7 @@ class Delivery {
       );
     });
     clearTimeout(this.#timer);
+    this.#limit?.cancel();
     this.#outcome = outcome;
     const { supervisor, keeper } = this.#context;
     this.#lease.stop();
@@ -192,6 +195,7 @@ class Delivery {
       onHung: () => this.#onHung(),
       ownsSubprocesses: supervisor !== undefined,
     });
+    this.#limit = limit;
     return keeper.run(this, timeLimit, () => handler((inner) => limit.guard(inner))).finally(() => limit.end());
   }
 

@@ -52,6 +52,11 @@ class TimeLimit {
     }
   }
 
+  /** For a job that was given back while its code runs. The hooks of an overdue one must still learn if it hangs. */
+  cancel() {
+    if (!this.#isOverdue) clearTimeout(this.#timer);
+  }
+
   /** Ends the limit when the hooks have ended. An overdue attempt has failed, whatever they have made of it. */
   end() {
     clearTimeout(this.#timer);

@@ -1,6 +1,7 @@
 // What workers and handles say about jobs: errors, dead letters and states.
 
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { test } from 'node:test';
 
@@ -59,4 +60,15 @@ test('hooks see a time limit once, whether or not the task stops', async (t) => 
   release.resolve();
   await worker.stop();
   assert.deepEqual(seen, [['obeys', 'time-limit'], ['hangs', 'time-limit']]);
+});
+
+test('a job that is given back at a shutdown leaves no timer of its limit', async (t) => {
+  const { address, disque } = await single(t);
+  await disque.add('q', 'x');
+  const code = `
+    import { Worker } from '${new URL('../src/index.js', import.meta.url)}';
+    const worker = new Worker('${address}', { grace: 0, timeLimit: 600_000 });
+    await worker.handle('q', () => new Promise(() => worker.stop())).run();`;
+  const child = spawn(process.execPath, ['--input-type=module', '--eval', code], { stdio: 'ignore', timeout: 60_000, killSignal: 'SIGKILL' });
+  assert.deepEqual(await once(child, 'exit'), [0, null]);
 });
