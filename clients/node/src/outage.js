@@ -11,6 +11,8 @@ const { SILENCE, nameOf } = require('./views.js');
 
 /** How long calls wait for the first probes. */
 const FIRST_WAIT = 100;
+/** An address that takes this long to fail counts as silent, as when packets are dropped or DNS does not answer. */
+const SLOW_FAILURE = 1000;
 /** An outage is forgotten after this time without a call. */
 const FORGET_AFTER = 10_000;
 
@@ -65,8 +67,9 @@ class Outage {
   /** Connects again and again while the address is silent. Never rejects. @param {Address} address */
   async #probe(address) {
     while (!this.isOver) {
+      const began = performance.now();
       const error = await this.#greet(address).then(() => undefined, (error) => error);
-      if (error instanceof ConnectionFailed && error.timedOut) continue;
+      if (error instanceof ConnectionFailed && (error.timedOut || performance.now() - began > SLOW_FAILURE)) continue;
       if (error instanceof ConnectionFailed || error?.code === 'LOADING') return;
       // The next call reports any other error, such as a wrong password.
       this.#onAnswer(address);
