@@ -88,6 +88,7 @@ class Supervisor {
     this.#hasStarted = this.#hasScheduled = this.#isPaused = false;
     // The new code may name another cluster.
     this.#known = [];
+    this.#inPlaceUntil = -Infinity;
     this.#update();
   }
 
