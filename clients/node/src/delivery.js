@@ -196,7 +196,12 @@ class Delivery {
       ownsSubprocesses: supervisor !== undefined,
     });
     this.#limit = limit;
-    return keeper.run(this, timeLimit, () => handler((inner) => limit.guard(inner))).finally(() => limit.end());
+    /** @type {Guard} */
+    const guard = (inner) => {
+      keeper.markPastHooks(this);
+      return limit.guard(inner);
+    };
+    return keeper.run(this, timeLimit, () => handler(guard)).finally(() => limit.end());
   }
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */

@@ -5,7 +5,7 @@
 
 /** Jobs beyond this number at a time are not listed. */
 const ROWS = 1024;
-const COLUMNS = 5;
+const COLUMNS = 6;
 const ID_BYTES = 40;
 const HEADER_BYTES = 16;
 /** The most time that is added to a job's limit, so that a task which blocks again and again cannot keep a hung job alive. */
@@ -34,6 +34,8 @@ class JobTable {
     this.credits = column(3);
     /** The end of the lease that the thread has obtained, or 0. */
     this.leaseEnds = column(4);
+    /** 1 once the hooks have called the handler of a job with a time limit. */
+    this.pastHooks = column(5);
     this.ids = Buffer.from(memory, HEADER_BYTES + COLUMNS * 8 * ROWS);
   }
 
@@ -53,7 +55,7 @@ class JobTable {
    * @param {number} serial
    */
   fill(row, id, serial) {
-    this.tokens[row] = this.deadlines[row] = this.credits[row] = this.leaseEnds[row] = 0;
+    this.tokens[row] = this.deadlines[row] = this.credits[row] = this.leaseEnds[row] = this.pastHooks[row] = 0;
     this.ids.write(id, row * ID_BYTES, ID_BYTES, 'latin1');
     this.serials[row] = serial;
   }

@@ -77,7 +77,8 @@ class Block {
     this.#isAllowed = isAllowed;
     if (!workerData.supervision) return;
     const isOverdue = !isAllowed && !timesLeft.includes(Infinity);
-    this.#report(isOverdue ? { type: 'overdue', ids: candidates.map((row) => table.id(row)) } : { type: 'blocked', isWithinLimit });
+    const jobs = candidates.map((row) => ({ id: table.id(row), isInHook: table.pastHooks[row] === 0 }));
+    this.#report(isOverdue ? { type: 'overdue', jobs } : { type: 'blocked', isWithinLimit });
   }
 
   /** Without its supervisor, a blocked process could never be stopped. @param {import('./processes/link.js').Report} report */

@@ -106,6 +106,12 @@ class LeaseKeeper {
     }
   }
 
+  /** @param {object} job */
+  markPastHooks(job) {
+    const row = this.#rows.get(job);
+    if (row !== undefined) this.#table.pastHooks[row] = 1;
+  }
+
   /** Returns the milliseconds that a job has beyond its time limit, because other jobs have blocked the event loop. @param {object} job */
   extraTime(job) {
     const row = this.#rows.get(job);

@@ -44,6 +44,8 @@ const SPIN_WINDOW = 500;
 const LONGEST_SUSPECT_WAIT = 300_000;
 /** How long the start hooks may go on after a stop. */
 const START_AFTER_STOP = 3000;
+/** For how long hooks that were entered again are watched for blocking the event loop. */
+const HOOK_WATCH = 10_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', 'queuePrefix', ...CLIENT_OPTIONS];
@@ -427,7 +429,13 @@ class Worker extends EventEmitter {
 
   /** Lets the hooks see an error that no running hook can: that of a hung job, or of one whose process has died. */
   async #showToHooks(error, job) {
-    await this.#call(() => Promise.reject(error), job).catch((thrown) => thrown !== error && thrown?.cause !== error && this.#tell(thrown, job));
+    const show = () => this.#call(() => Promise.reject(error), job).catch((thrown) => thrown !== error && thrown?.cause !== error && this.#tell(thrown, job));
+    if (!this.#supervisor) return show();
+    // A hook may be what has blocked the last process. It then gets a time limit like a job, so that this process is replaced soon.
+    const [{ keeper }, entry] = [this.#context, { id: job.id, token: 0 }];
+    keeper.keep(entry);
+    await atMost(keeper.run(entry, CLEANUP, show), HOOK_WATCH);
+    keeper.drop(entry);
   }
 
   /** Reports a job of a process that has died. */

@@ -144,6 +144,15 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
     assert.ok(app.log.includes(`job ${crash.id} of crash is dead-lettered: ProcessDied`));
   });
 
+  test('a hook that blocks is not entered again for the job whose process it has ended', async (t) => {
+    const app = await supervise(t, `
+      worker.around((job, next) => { while (job.queue === 'blocks'); return next(); });
+      worker.task('blocks', () => {}, { timeLimit: 50 });`);
+    await assert.rejects((await app.enqueue('blocks')).result(PATIENT), /time limit/);
+    await app.pid();
+    assert.equal(app.log.match(/process \d+ was killed/g).length, 1);
+  });
+
   test('health checks follow the start, the cluster and the stop', async (t) => {
     const app = await supervise(t, `worker.onStart(() => until('start')).onStop(() => until('stop'));`, '--health-port', '127.0.0.1:0');
     await app.logged('health checks are served');

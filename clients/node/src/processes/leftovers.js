@@ -15,6 +15,7 @@ const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter, serverLimit } = r
  * @property {boolean} [isAlone] It ran without other jobs.
  * @property {boolean} [isHung] It ignored its time limit.
  * @property {boolean} [isOverdue] It blocked the event loop beyond its time limit.
+ * @property {boolean} [isInHook] It may have blocked the event loop before its hooks called its handler.
  * @property {boolean} [isLikelyCause] It is to run alone next.
  * @typedef {import('./link.js').HeldJob & Findings} Leftover Its queue is empty if the process has not read it.
  * @typedef {{ queue: string, ending: import('../delivery.js').Ending, loss?: import('./link.js').Loss }} Returned
@@ -42,8 +43,8 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   if (count === 0 || !shown) return undefined;
   const isDead = dead || (isCounted && shown.isLastAttempt);
   if (isDead) logDeadLetter(job, reason);
-  // The hooks have already seen the error of a hung job, and an isolator may end before its job begins.
-  const loss = isHung || (isIsolator && !isAlone) ? undefined : { row: shown.row, message, isCounted: isCounted || dead, isOverdue };
+  // The hooks have already seen the error of a hung job, a hook that blocks would do so again, and an isolator may end before its job begins.
+  const loss = isHung || job.isInHook || (isIsolator && !isAlone) ? undefined : { row: shown.row, message, isCounted: isCounted || dead, isOverdue };
   return { queue, loss, ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned' };
 }
 

@@ -43,7 +43,7 @@ const RELEASE_DELAY = 20;
  *   | { type: 'alone', id: string }
  *   | { type: 'hung', id: string }
  *   | { type: 'blocked', isWithinLimit: boolean }
- *   | { type: 'overdue', ids: string[] }
+ *   | { type: 'overdue', jobs: { id: string, isInHook: boolean }[] }
  *   | { type: 'isolate', suspect: Suspect }
  *   | { type: 'worn', why: string }
  *   | { type: 'stopped' }

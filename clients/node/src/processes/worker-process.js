@@ -177,7 +177,7 @@ class WorkerProcess {
         this.hasHung = true;
         return this.#wearOut(`job ${report.id} of ${job?.queue} ignores its time limit`);
       case 'overdue':
-        return this.#onOverdue(report.ids);
+        return this.#onOverdue(report.jobs);
       case 'worn':
         return this.#wearOut(report.why);
       case 'stopped':
@@ -200,16 +200,16 @@ class WorkerProcess {
 
   /** @param {string} why */
   #wearOut(why) {
-    log(`process ${this.pid} is to end, since ${why}`);
+    if (!this.isWorn) log(`process ${this.pid} is to end, since ${why}`);
     this.isWorn = true;
   }
 
-  /** @param {string[]} ids The jobs that may be what blocks the event loop. All are beyond their time limits. */
-  #onOverdue(ids) {
+  /** @param {{ id: string, isInHook: boolean }[]} candidates The jobs that may be what blocks the event loop. All are beyond their time limits. */
+  #onOverdue(candidates) {
     if (this.#killed) return;
-    const jobs = ids.flatMap((id) => this.#jobs.get(id) ?? []);
-    for (const job of jobs) Object.assign(job, { isLikelyCause: true, isOverdue: ids.length === 1 });
-    this.#kill(`its event loop was blocked beyond the time limit of job ${ids[0]} of ${jobs[0]?.queue}`, false);
+    for (const { id, isInHook } of candidates) Object.assign(this.#jobs.get(id) ?? {}, { isInHook, isLikelyCause: true, isOverdue: candidates.length === 1 });
+    const [{ id }] = candidates;
+    this.#kill(`its event loop was blocked beyond the time limit of job ${id} of ${this.#jobs.get(id)?.queue ?? 'another process'}`, false);
   }
 
   /** A handler without a time limit may block for as long as the `retry` of its job allows. */
