@@ -102,6 +102,8 @@ def tests_to_run(old, module):
         return (ROOT / path).is_file() and read(ROOT / path) == read(old / path)
 
     support = [path for folder in (module.parent, CERTIFICATES) for path in (old / folder).rglob("*") if path.is_file()]
+    # Only the module that names a TypeScript program compiles it.
+    support = [path for path in support if path.suffix != ".ts" or f"'{path.name}'" in (old / module).read_text()]
     if not (ROOT / module).is_file() or not all(is_same(p.relative_to(old)) for p in support if not is_module(p)):
         return None
     split = python_tests if module.suffix == ".py" else node_tests
