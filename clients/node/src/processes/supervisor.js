@@ -16,7 +16,7 @@ const RESTART_PAUSES = [1000, 30_000];
 /** As many processes may retire at a time as should work, and at least so many. Further worn ones keep working. */
 const FEWEST_RETIRING = 4;
 /** How long processes are replaced in place after an extra one could not start. */
-const IN_PLACE = 600_000;
+const IN_PLACE = 60_000;
 /** How many jobs of dead processes wait at most for a process whose hooks can be told. */
 const MAX_LOSSES = 1000;
 /** A bundle lacks the file of the lease keeper's thread. */
