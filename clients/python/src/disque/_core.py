@@ -202,16 +202,13 @@ class Core:
             return 0
         if result is None and (current := completion.get()) and list(ids) == [current[0]]:
             result = current[1]
-        words: list[Word] = ["ACKJOB", *ids, *_fence(token)]
-        words += ["RESULT", result] if result is not None else []
-        return int((yield from self.command(words, repeatable=True)))
+        return int((yield from self.command(ack_words(ids, token, result), repeatable=True)))
 
     def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
         """ACKJOB THEN. The server adds one successor however often it is sent."""
         if then._prepare:
             then.body, then._prepare = (yield from then._prepare(self)), None
-        words: list[Word] = ["ACKJOB", id, *_fence(token)]
-        words += ["RESULT", result] if result is not None else []
+        words = ack_words([id], token, result)
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
             options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
             words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
@@ -342,6 +339,11 @@ def _merge_waits(pool: Pool, requests: Sequence[Request]) -> Call[None]:
 
 def _like(request: Request, words: Sequence[Word], longer: float = 0.0) -> Request:
     return Request(words, request.limit + longer, request.deadline, is_repeatable=True, blocks=request.blocks)
+
+
+def ack_words(ids: Sequence[str], token: int, result: str | bytes | None) -> list[Word]:
+    words: list[Word] = ["ACKJOB", *ids, *_fence(token)]
+    return words if result is None else [*words, "RESULT", result]
 
 
 def _fence(token: int) -> list[Word]:

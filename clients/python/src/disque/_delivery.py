@@ -15,11 +15,12 @@ from functools import partial
 from typing import Any, Literal, NamedTuple
 
 from . import _batches, _procfs, _results, _rules
-from ._core import Core
+from ._core import Core, ack_words
 from ._job_table import Key
 from ._lease import Lease
 from ._options import seconds
-from ._protocol import Call
+from ._overrides import WorkerCore
+from ._protocol import Call, Request
 from ._registry import Functions
 from ._results import Then
 from ._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
@@ -204,6 +205,15 @@ class Delivery:
                 if attempt == 0:
                     log.warning("the outcome of job %s is recorded once a node answers: %s", self.job.id, error)
             yield "sleep", SETTLE_RETRY
+
+    def plain_acknowledgement(self, core: WorkerCore, outcome: Outcome) -> Request | None:
+        """An ACKJOB that does all that `settle` would, if there is one. The job must be too young for a renewal."""
+        is_plain = outcome.error is None and not outcome.is_elsewhere and not isinstance(outcome.result, Then)
+        is_young = self.latest is self.job and time.monotonic() < self.fetched_at + FIRST_RENEWAL
+        if not (is_plain and is_young) or (self._rules and self._rules.records_results) or core.has_own_ack():
+            return None
+        words = ack_words([self.job.id], self.lease.token, self._result(outcome.result))
+        return Request(words, core.pool.reply_timeout, is_repeatable=True)
 
     def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
         if not self._has_warned:

@@ -32,14 +32,16 @@ class WorkerCore(Core):
         self._signatures: dict[str, inspect.Signature] = {}
 
     def _through(self, direct: Call[T], name: str, *arguments: object, **options: object) -> Call[T]:
-        method = getattr(self._client, name)
-        if getattr(method, "__func__", None) in _ORIGINALS:
-            return direct
-        return self._call(direct, method, name, arguments, options)
+        return self._call(direct, name, arguments, options) if self._is_overridden(name) else direct
 
-    def _call(
-        self, direct: Call[T], method: Any, name: str, arguments: Sequence[object], options: Mapping[str, object]
-    ) -> Call[T]:
+    def has_own_ack(self) -> bool:
+        return self._is_overridden("ack") or self._is_overridden("complete")
+
+    def _is_overridden(self, name: str) -> bool:
+        return getattr(getattr(self._client, name), "__func__", None) not in _ORIGINALS
+
+    def _call(self, direct: Call[T], name: str, arguments: Sequence[object], options: Mapping[str, object]) -> Call[T]:
+        method = getattr(self._client, name)
         try:
             signature = self._signatures.get(name) or self._signatures.setdefault(name, _conversion.signature(method))
             signature.bind(*arguments, **options)

@@ -39,6 +39,9 @@ class Verdict(NamedTuple):
 
 
 class TaskRules:
+    #: Whether `may_succeed` and `on_success` do anything.
+    records_results = False
+
     def __init__(self, declared: JobOptions, retry_rule: RetryRule | None = None) -> None:
         self._declared = declared
         self._retry_rule = retry_rule or RetryRule()

@@ -5,15 +5,16 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch
 from ._overrides import WorkerCore
 from ._process import WorkerProcess
-from ._protocol import Call
+from ._protocol import Call, Request
 from ._registry import Functions
 from ._threads import stack_of
 from ._work import IDLE_POLL, WAIT, is_at_most_once
@@ -35,10 +36,17 @@ class LockedDelivery(Delivery):
         self.thread = threading.current_thread()
 
 
+class Finished(NamedTuple):
+    delivery: LockedDelivery
+    outcome: Outcome
+    request: Request
+
+
 class Slots:
     """Each slot is a thread that runs one job at a time. Whoever removes a job from `_running` settles it.
 
-    A free slot takes a job that has arrived, or fetches jobs for all free slots, or else waits.
+    A free slot takes a job that has arrived, or acknowledges the short jobs that have finished, or fetches jobs for all
+    free slots, or else waits. So one thread can do a batch of short jobs with two round trips and no thread switch.
     """
 
     def __init__(
@@ -65,10 +73,13 @@ class Slots:
         #: Threads whose handlers have passed their time limit and not returned yet.
         self._overdue: set[threading.Thread] = set()
         self._closed = threading.Event()
-        #: Free slots wait for it. It guards the number of open fetches, and the jobs that no slot has taken yet.
+        #: Free slots wait for it. It guards the following attributes.
         self._free = threading.Condition(threading.Lock())
-        self._fetching = 0
         self._arrived: deque[LockedDelivery] = deque()
+        self._finished: list[Finished] = []
+        #: How many slots do each of these.
+        self._fetching = self._acknowledging = self._waiting = 0
+        self._is_waking = False
         #: Cleared while the worker's loop rests, and set by the next job.
         self._has_jobs = threading.Event()
         self.failure: BaseException | None = None
@@ -173,10 +184,10 @@ class Slots:
 
     def _wake_free_slots(self) -> None:
         with self._free:
-            if not self._is_fetching():
+            if self._is_fetching():
+                self._pass_on_work()
+            else:
                 self._free.notify_all()
-            elif self._process.needs_fetch():
-                self._free.notify()
 
     def _serve(self) -> None:
         while (delivery := self._next_job()) and self._handle(delivery):
@@ -186,34 +197,71 @@ class Slots:
         """Return `None` once no more jobs will come."""
         with self._free:
             while not self._arrived:
-                if self._is_fetching() and (fetch := self._process.begin_fetch()):
+                if self._may_acknowledge():
+                    self._acknowledge_finished()
+                elif self._is_fetching() and (fetch := self._process.begin_fetch()):
                     self._fetch(fetch)
                 elif self._is_fetching() or self._fetching:
+                    self._waiting += 1
                     self._free.wait()
+                    self._waiting, self._is_waking = self._waiting - 1, False
                 else:
+                    self._free.notify_all()
                     return None
-            return self._arrived.popleft()
+            delivery = self._arrived.popleft()
+            self._pass_on_work()
+            return delivery
 
-    def _fetch(self, fetch: Fetch) -> None:
-        """The caller holds `_free`, which this releases meanwhile."""
-        deliveries: list[LockedDelivery] = []
-        self._fetching += 1
-        if fetch.limits and self._process.needs_fetch():
+    def _may_acknowledge(self) -> bool:
+        return bool(self._finished) and self._acknowledging < self._core.pool.connections
+
+    def _pass_on_work(self) -> None:
+        """Wake one slot if there is more to do, which then wakes the next. The caller holds `_free`."""
+        can_wake = self._waiting and not self._is_waking
+        if can_wake and (self._arrived or self._may_acknowledge() or self._process.needs_fetch()):
+            self._is_waking = True
             self._free.notify()
+
+    @contextmanager
+    def _unlocked(self) -> Iterator[None]:
+        """Release `_free` while this slot waits for the server."""
+        self._pass_on_work()
         self._free.release()
         try:
-            deliveries = self._disque._run(self._process.fetch(self._core, fetch, WAIT, LockedDelivery))
+            yield
+        finally:
+            self._free.acquire()
+
+    def _fetch(self, fetch: Fetch) -> None:
+        self._fetching += 1
+        try:
+            with self._unlocked():
+                deliveries = self._disque._run(self._process.fetch(self._core, fetch, WAIT, LockedDelivery))
+            self._arrived.extend(deliveries)
         except AccessDenied as error:
             self.failure = error
             self._stopping.set()
         finally:
-            self._free.acquire()
             self._fetching -= 1
-            self._arrived.extend(deliveries)
-            # This slot takes one of the jobs, so one of those that wake up is left for the next fetch.
-            self._free.notify(len(deliveries))
-            if not self._is_fetching():
-                self._free.notify_all()
+
+    def _acknowledge_finished(self) -> None:
+        """Send the acknowledgements in one round trip. One that fails takes the usual way, which handles all errors."""
+        batch, self._finished = self._finished, []
+        self._acknowledging += 1
+        try:
+            with self._unlocked():
+                self._disque._run(self._core.pool.exchange([each.request for each in batch]))
+        finally:
+            self._acknowledging -= 1
+        for delivery, _, request in batch:
+            if not request.error:
+                delivery.settled_as = "succeeded"
+                self._settling.discard(delivery)
+                self._process.settled(delivery)
+        for delivery, outcome, request in batch:
+            if request.error:
+                with self._unlocked():
+                    self._settle(delivery, outcome)
 
     def _handle(self, delivery: LockedDelivery) -> bool:
         """Return whether this thread is still a slot."""
@@ -235,7 +283,12 @@ class Slots:
         outcome = self._disque._run(self._process.prepare(self._core, delivery)) or self._run(delivery)
         if not self._remove(delivery):
             return False
-        self._settle(delivery, outcome)
+        if request := delivery.plain_acknowledgement(self._core, outcome):
+            self._settling.add(delivery)
+            with self._free:
+                self._finished.append(Finished(delivery, outcome, request))
+        else:
+            self._settle(delivery, outcome)
         # A hung thread has been replaced.
         return delivery.thread in self._slots or not delivery.is_overdue
 

@@ -62,6 +62,8 @@ class Runner(TaskRules):
     So a thread that runs on after its time limit cannot change the result.
     """
 
+    records_results = True
+
     def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
         super().__init__({})
         self._sender = sender
