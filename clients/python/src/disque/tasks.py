@@ -53,6 +53,8 @@ class Task(Generic[P, R_co]):
         self._producer = producer
         self._conversion = Conversion(function)
         self._signature = self._conversion.signature
+        kinds = {parameter.kind for parameter in self._signature.parameters.values()}
+        self._is_variadic = bool(kinds & {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD})
         self._needs_thread = not inspect.iscoroutinefunction(function)
         self._batch: list[Member] | None = None
         #: All tasks of its worker, by queue.
@@ -186,8 +188,10 @@ class Task(Generic[P, R_co]):
 
     def _arguments(self, job: Job) -> inspect.BoundArguments:
         named = self._named_arguments(job)
+        given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
+        if len(named) == len(self._signature.parameters) and not self._is_variadic:
+            return given  # Nothing is missing, and binding is slow.
         with self._fitting():
-            given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
             if self._conversion.is_decorated and self._decorator_takes(given):
                 return given  # A default would collide with an argument that the decorator supplies.
             given.apply_defaults()
