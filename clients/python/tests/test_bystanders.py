@@ -64,13 +64,13 @@ class Threads(CommandTest):
             self.assert_ran_once(handle, name)
 
     def test_a_job_that_holds_the_gil_within_its_limit_finishes_and_so_do_the_others(self):
-        self.command(code=BLOCKERS)
+        self.command(code=BLOCKERS + "disque._frozen.WARN_AFTER = 0")
         mail, _ = self.start_job("mail", "mail", lease=3)
         computation, _ = self.start_job("compute", "sum", lease=3)
         self.release("mail")
         self.assert_ran_once(computation, "sum")
         self.assert_ran_once(mail, "mail")
-        self.assertEqual(self.matching("WARNING") + self.matching("ERROR"), [])
+        self.line("has been blocked for 0 s by a job of compute")
 
     def test_a_job_that_holds_the_gil_beyond_its_limit_is_the_only_one_to_fail(self):
         self.command(code=BLOCKERS)

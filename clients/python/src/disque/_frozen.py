@@ -9,12 +9,14 @@ from typing import NamedTuple
 from . import _procfs
 from ._job_table import Record
 from ._supervised import Child
-from ._work import LONGEST_FREEZE
+from ._work import LONGEST_FREEZE, log
 
 #: Seconds without a heartbeat after which a process counts as frozen, and the supervisor renews its leases.
 FROZEN_AFTER = 0.4
 #: A process is killed only if it is frozen for so many seconds, also after the time limit of the job that blocks it.
 KILL_AFTER = 5.0
+#: Seconds after which a frozen process is logged.
+WARN_AFTER = 10.0
 #: More seconds after the grace period, in which a process is silent because it gives its jobs back.
 CLOSING = 10.0
 #: A thread that has used this share of a core is computing. One that waits for the GIL uses far less.
@@ -34,6 +36,7 @@ class Freeze:
         self._child = child
         self.since = child.table.heartbeat
         self._sampled_at = now
+        self._has_warned = False
         self._cpu_times = {record.thread: self._cpu_time(record) for record in child.table.records()}
 
     def judge(self, now: float) -> Kill | None:
@@ -54,6 +57,9 @@ class Freeze:
         has_failed_to_exit = child.is_retiring and self.since + child.grace + CLOSING < limit
         if not blockers and (has_lasted or has_failed_to_exit):
             return Kill("its last job", [])
+        if blockers and not self._has_warned and now > self.since + WARN_AFTER and not child.signalled:
+            self._has_warned, queues = True, " or ".join(sorted({record.queue for record in blockers}))
+            log.warning("worker process %d has been blocked for %g s by a job of %s", child.pid, WARN_AFTER, queues)
         return None
 
     def _possible_blockers(self, records: list[Record], now: float) -> list[Record]:
