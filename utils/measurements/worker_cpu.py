@@ -117,7 +117,7 @@ def measure(setup: Setup, tasks: int, directory: str) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--tasks", type=int, default=10_000)
+    parser.add_argument("--tasks", type=int, default=5_000)
     parser.add_argument("--only", action="append", choices=SETUPS)
     options = parser.parse_args()
     results: dict[str, list[tuple[float, float]]] = {name: [] for name in options.only or SETUPS}
