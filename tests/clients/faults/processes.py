@@ -48,6 +48,25 @@ def free_port():
     raise AssertionError("no port is free")
 
 
+def process_ids():
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def kill_programs(variable, directory):
+    """Kill a cell's programs and their descendants, which have its directory in this environment variable.
+
+    A signal to their process group would miss worker processes, which lead groups of their own.
+    """
+    mark, has_found = f"{variable}={directory}\0".encode(), True
+    while has_found:
+        has_found = False
+        for pid in process_ids():
+            with contextlib.suppress(OSError):
+                if mark in pathlib.Path(f"/proc/{pid}/environ").read_bytes():
+                    os.kill(pid, signal.SIGKILL)
+                    has_found = True
+
+
 def read_reply(file):
     line = file.readline()
     kind, rest = line[:1], line[1:-2]
@@ -161,8 +180,7 @@ class Program:
         os.write(self.process.stdin.fileno(), f"{line}\n".encode())
 
     def kill(self):
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.kill()
         self.process.wait()
         self.process.stdin.close()
 
@@ -174,6 +192,7 @@ class Cell(contextlib.ExitStack):
         super().__init__()
         self.name, self.command, self.directory = name, command, directory
         self.count = 0
+        self.callback(kill_programs, "FAULTS_DIR", directory)
 
     def start(self, nodes, *, tls=False, retry=RETRY, balanced=False, role="work"):
         self.nodes = start_cluster(self, self.directory, nodes, tls=tls, is_hidden=balanced)

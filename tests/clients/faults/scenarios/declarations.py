@@ -92,4 +92,4 @@ def paused_schedule(stage):
     wait_for_ticks(stage, "deleted", 3)
     # A job may have been added just before the pause.
     assert len(stage.events("started", "paused")) <= ticks + 1, "the paused schedule ticks"
-    assert schedule(stage, "paused")["paused"]
+    assert schedule(stage, "paused")["state"] == b"paused"

@@ -47,7 +47,7 @@ def check_one_job_each(stage, jobs):
 
 
 def lose_cluster(stage, fault, server=None):
-    stage.start({"mail": {"enqueue_timeout": 1}, "report": {}}, nodes=3, server=server, enqueue_timeout=1)
+    stage.start({"mail": {}, "report": {}}, nodes=3, server=server, enqueue_timeout=1)
     stage.worker()
     report, mail = enqueue_eventually(stage, "report", "hold"), enqueue_eventually(stage, "mail")
     stage.wait("started", report)

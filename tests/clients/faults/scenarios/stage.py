@@ -6,13 +6,12 @@ import json
 import os
 import pathlib
 import select
-import signal
 import subprocess
 import time
 from typing import NamedTuple
 
 from kinds import PROGRAMS
-from processes import PATIENCE, start_cluster, wait_until
+from processes import PATIENCE, kill_programs, process_ids, start_cluster, wait_until
 from runner import Skipped
 
 
@@ -48,21 +47,24 @@ def fields(reply):
     return {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
 
 
-def process_states():
-    """Return the state and the parent of every process, by its ID."""
-    states = {}
-    for path in pathlib.Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            state, parent = (path / "stat").read_text().rpartition(")")[2].split()[:2]
-            states[int(path.name)] = state, int(parent)
-    return states
+def process_status(pid):
+    """Return the name, the state and the parent of a process. One that does not exist has the state X."""
+    try:
+        name, _, rest = pathlib.Path(f"/proc/{pid}/stat").read_text().partition("(")[2].rpartition(")")
+    except OSError:
+        return "", "X", 0
+    state, parent = rest.split()[:2]
+    return name, state, int(parent)
 
 
 def is_running(pid):
-    try:
-        return pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
+    return process_status(pid)[1] not in "ZX"
+
+
+def children(parent):
+    """Return the name and the state of each child of a process, by its ID."""
+    statuses = {pid: process_status(pid) for pid in process_ids()}
+    return {pid: status[:2] for pid, status in statuses.items() if status[2] == parent}
 
 
 def as_process_one():
@@ -80,7 +82,7 @@ class Stage(contextlib.ExitStack):
         self._numbers = itertools.count(1)
         self._events = directory / "events.log"
         self._events.touch()
-        self.callback(self._kill_programs)
+        self.callback(kill_programs, "SCENARIO_DIR", directory)
 
     def start(self, tasks, *, nodes=1, server=None, **application):
         """Start the servers, and declare the application. The task `probe` is always there."""
@@ -192,14 +194,3 @@ class Stage(contextlib.ExitStack):
         self.enter_context(process)
         self.callback(process.kill)
         return process
-
-    def _kill_programs(self):
-        """Kill the descendants of this stage's programs, which its directory in their environment identifies."""
-        mark, has_found = f"SCENARIO_DIR={self.directory}\0".encode(), True
-        while has_found:
-            has_found = False
-            for path in pathlib.Path("/proc").glob("[0-9]*"):
-                with contextlib.suppress(OSError):
-                    if mark in (path / "environ").read_bytes():
-                        os.kill(int(path.name), signal.SIGKILL)
-                        has_found = True

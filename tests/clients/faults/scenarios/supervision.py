@@ -7,7 +7,7 @@ import re
 import signal
 
 from processes import PATIENCE, free_port, wait_until
-from stage import as_process_one, fields, is_running, process_states, scenario
+from stage import as_process_one, children, fields, is_running, scenario
 
 #: Seconds that no scenario lasts.
 FOREVER = 600
@@ -126,7 +126,7 @@ def blocking_beyond_own_limit(stage):
     """A task that blocks beyond its own limit fails. The job beside it does not use up its only attempt."""
     stage.start({"loop": {"time_limit": 1, "max_attempts": 1}, "report": {"time_limit": FOREVER, "max_attempts": 1}})
     stage.worker()
-    report, loop = stage.begin("report", "hold"), stage.begin("loop", f"block:{FOREVER}")
+    report, loop = stage.begin("report", "hold"), stage.begin("loop", "spin")
     stage.check_end(loop, "failed")
     stage.release(report)
     stage.check_end(report, "succeeded")
@@ -187,18 +187,33 @@ def supervisor_is_killed(stage):
     wait_until(lambda: not is_running(spawned.pid) and not subprocesses(stage, video), "no process is left")
 
 
-@scenario("supervisor")
-def process_one(stage):
-    """As process 1, the worker leaves no zombies of the orphans that tasks make, and still stops on SIGTERM."""
-    stage.start({"script": {}, "report": {}})
+def check_no_zombies(stage, leave_orphans):
+    """Run the worker as process 1, where it must also still stop gracefully on SIGTERM."""
+    stage.start({"script": {"time_limit": 1, "max_attempts": 2}, "shell": {}, "report": {}})
     wrapper = stage.worker(wrapper=as_process_one())
-    [first] = [pid for pid, (_, parent) in process_states().items() if parent == wrapper.pid]
+    [first] = children(wrapper.pid)
+    leave_orphans()
     report = stage.begin("report", "hold")
-    stage.finish_once(*[stage.enqueue("script", "orphan") for _ in range(5)])
-    wait_until(lambda: ("Z", first) not in process_states().values(), "no zombie is left")
+
+    def has_leftovers():
+        return any(name == "sleep" or state == "Z" for name, state in children(first).values())
+
+    wait_until(lambda: not has_leftovers(), "no orphan or zombie is left")
     os.kill(first, signal.SIGTERM)
     stage.finish_once(report)
     stage.check_clean_exit(wrapper)
+
+
+@scenario("supervisor")
+def time_limit_as_process_one(stage):
+    """The subprocesses that end at a time limit leave no zombies."""
+    check_no_zombies(stage, lambda: stage.check_end(stage.enqueue("script", f"spawn:{FOREVER}"), "failed", starts=2))
+
+
+@scenario("supervisor")
+def orphans_as_process_one(stage):
+    """The orphans that healthy tasks make leave no zombies."""
+    check_no_zombies(stage, lambda: stage.finish_once(*[stage.enqueue("shell", "orphan") for _ in range(5)]))
 
 
 @scenario("supervisor")
@@ -357,6 +372,6 @@ def unique_names(stage):
     for _ in range(2):
         stage.worker(wrapper=as_process_one())
         reports.append(stage.begin("report", "hold"))
-        names.add(fields(stage.nodes[0].ask("SHOW", reports[-1].id))["worker-name"])
+        names.add(fields(stage.nodes[0].ask("SHOW", reports[-1].id, "WORKER"))["worker-name"])
     assert len(names) == 2, f"both workers are named {names}"
     stage.finish_once(*reports)

@@ -31,7 +31,7 @@ function convert(options) {
 
 const order = (name, steps) => ({ name, steps, ...(app.has_new_field && { added: 'new' }) });
 // Like an object schema of Zod or Valibot, this one drops the fields that it does not know.
-const validate = ({ name, steps, added }) => ({ value: { name, steps, ...(app.has_new_field && { added }) } });
+const validate = (data) => ({ value: { name: data.name, steps: data.steps, ...(app.has_new_field && { added: data.added }) } });
 const schema = { '~standard': { version: 1, vendor: 'scenarios', validate } };
 
 async function run({ name, steps, added }, job) {
@@ -42,7 +42,9 @@ async function run({ name, steps, added }, job) {
 
 export const worker = new Worker(app.url, convert({ slots: app.slots, grace: app.grace, queue_prefix: app.queue_prefix }));
 const tasks = {};
-for (const [name, options] of Object.entries(app.tasks)) tasks[name] = worker.task(name, run, { ...convert(options), schema });
+for (const [name, options] of Object.entries(app.tasks)) {
+  tasks[name] = worker.task(name, run, { ...convert({ ...options, enqueue_timeout: app.enqueue_timeout }), schema });
+}
 for (const { task, name, every, steps } of app.schedules ?? []) {
   worker.schedule(tasks[task], { name, every: milliseconds(every), data: order(name, steps) });
 }

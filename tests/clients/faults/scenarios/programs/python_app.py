@@ -17,7 +17,10 @@ else:
     worker = disque.Worker(APP["url"], threads=APP["slots"], **settings)
 
 function = steps.run_async if IS_ASYNC else steps.run
-tasks = {name: worker.task(queue=name, **steps.task_options(own))(function) for name, own in APP["tasks"].items()}
+tasks = {
+    name: worker.task(queue=name, **steps.task_options(own), **steps.given("enqueue_timeout"))(function)
+    for name, own in APP["tasks"].items()
+}
 for each in APP.get("schedules", []):
     order = steps.order(each["name"], each["steps"])
     worker.schedule(tasks[each["task"]], name=each["name"], every=each["every"], args=[order])

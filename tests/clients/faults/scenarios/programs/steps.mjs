@@ -24,6 +24,7 @@ const STEPS = {
   release: (name) => writeFileSync(`${directory}/${name}`, ''),
   hang: () => sleep(2 ** 30),
   block: (seconds) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * seconds),
+  spin: () => /^(a+)+b$/.test('a'.repeat(100)),
   fail: () => Promise.reject(new Transient('this may pass')),
   reject: () => Promise.reject(new Permanent('this will not pass')),
   crash: () => process.kill(process.pid, 'SIGKILL'),

@@ -6,6 +6,7 @@ import ctypes
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import subprocess
@@ -84,6 +85,8 @@ def waits(name, steps, block):
                 block(float(value))
             case "hold-gil":
                 hold_gil(float(value))
+            case "spin":
+                re.fullmatch("(a+)+b", "a" * 100)
             case "fail":
                 raise Transient("this may pass")
             case "reject":
