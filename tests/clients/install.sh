@@ -1,7 +1,7 @@
 # Installs what the suites of tests/clients/run need. That script sources this file.
 
 # What old programs need may become impossible to install; all others must be there.
-readonly DISPENSABLE=" django-q django cargo "
+readonly DISPENSABLE=" django-q newest oldest newer-node cargo "
 mkdir "$work/missing"
 
 # provide NEED REASON COMMAND...: if the command fails, records the reason for the suites that name this need.
@@ -78,28 +78,44 @@ make_and_keep() {
     "${@:2}" && rm -rf ".venv/kept/$1" && cp --archive "$work/$1" ".venv/kept/$1"
 }
 
-# Our own package is installed as its README says, from a copy: building leaves files in the source.
-own_python_package() {
-    local dir=.venv/disque-client copy=$work/python
-    [ -x "$dir/bin/python" ] || python3 -m venv "$dir"
-    cp -r ../../clients/python "$copy"
-    "$dir/bin/pip" install --quiet --disable-pip-version-check \
-        --constraint requirements/disque-client.txt "$copy[celery,opentelemetry,reload]" gevent opentelemetry-sdk pytest uvicorn >&2
+# python_environment DIRECTORY VERSION: takes that Python from the PATH or pyenv, and else from conda-forge.
+python_environment() {
+    [[ $("$1/bin/python" --version 2>&1) != "Python $2."* ]] || return 0
+    rm -rf "$1"
+    PYENV_VERSION=$2 "python$2" -m venv "$1" 2>/dev/null && return
+    rm -rf "$1"
+    micromamba create --quiet --yes --prefix "$here/$1" -c conda-forge "python=$2" pip >&2
 }
 
-# django.tasks needs Python 3.12, which comes from conda-forge if the machine's is older.
-own_django_package() {
-    local dir=.venv/django
-    if [ ! -x "$dir/bin/python" ]; then
-        if python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; then
-            python3 -m venv "$dir"
-        else
-            micromamba create --quiet --yes --prefix "$here/$dir" -c conda-forge python=3.12 pip >&2 || return 1
-        fi
-    fi
-    cp -r ../../clients/python "$work/django"
-    "$dir/bin/python" -m pip install --quiet --disable-pip-version-check \
-        --constraint requirements/disque-client.txt "$work/django[django]" >&2
+# install_own_package ENVIRONMENT MORE-EXTRAS CONSTRAINTS: installs our package as its README says, with what its tests need.
+install_own_package() {
+    # Building leaves files in the source.
+    local copy=$work/python-$1
+    cp -r ../../clients/python "$copy"
+    ".venv/$1/bin/python" -m pip install --quiet --disable-pip-version-check \
+        --constraint "$3" "$copy[celery,opentelemetry,reload$2]" gevent opentelemetry-sdk pytest uvicorn >&2
+}
+
+own_package_on_default_python() {
+    [ -x .venv/disque-client/bin/python ] || python3 -m venv .venv/disque-client
+    install_own_package disque-client "" requirements/disque-client.txt
+}
+
+own_package_on_newest_python() {
+    python_environment .venv/newest "$NEWEST_PYTHON" && install_own_package newest ,django requirements/disque-client.txt
+}
+
+own_package_on_oldest_python() {
+    # For each package, the first of its lines counts.
+    awk -F == '!seen[$1]++' requirements/oldest.txt requirements/disque-client.txt >"$work/oldest.txt"
+    python_environment .venv/oldest "$OLDEST_PYTHON" && install_own_package oldest "" "$work/oldest.txt"
+}
+
+# own_python_package ENVIRONMENT REASON FUNCTION: installs our package there, unless that has today's.
+own_python_package() {
+    local sum
+    sum="$(checksum ../../clients/python requirements/{disque-client,oldest}.txt) $OLDEST_PYTHON $NEWEST_PYTHON"
+    provide "$1" "$2" unless_current ".venv/$1/installed.sum" "$sum" "$3"
 }
 
 # An application outside the checkout, with the Node package as `npm pack` ships it.
@@ -111,7 +127,7 @@ node_application() {
 
 # Only the source package of Kombu has its tests.
 kombu_tests() {
-    .venv/bin/pip download --quiet --disable-pip-version-check --no-deps --no-binary kombu --dest "$work/kombu" \
+    .venv/disque-client/bin/pip download --quiet --disable-pip-version-check --no-deps --no-binary kombu --dest "$work/kombu" \
         --constraint requirements/disque-client.txt kombu >&2 &&
         tar --extract --file "$work"/kombu/kombu-*.tar.gz --directory "$work/kombu" --strip-components 1 --wildcards '*/t/*'
 }
@@ -121,19 +137,20 @@ own_node_package() {
     (cd "$work/$1" && npm install --silent --no-save --no-package-lock "${@:3}" "@redis/client@$2") >&2
 }
 
+newer_node() {
+    [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
+}
+
 node_clients() {
     cmp --silent package-lock.json node_modules/installed.json && return
     npm ci --silent && cp package-lock.json node_modules/installed.json
 }
 
 install_our_packages() {
-    local python node
-    python=$(checksum ../../clients/python requirements/disque-client.txt)
+    local node
     node="$(checksum ../../clients/node node-application) $REDIS_CLIENT $(node --version 2>&1 || true)"
-    provide django "Django cannot be installed: it needs Python 3.12, or micromamba" \
-        unless_current .venv/django/installed.sum "$python" own_django_package &
-    provide disque-client "pip cannot install clients/python" \
-        unless_current .venv/disque-client/installed.sum "$python" own_python_package &
+    own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
+    own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
     if is_selected packages; then
         provide node-application "npm cannot install node-application" kept_folder application "$node" node_application
@@ -142,7 +159,8 @@ install_our_packages() {
 }
 
 install_extended() {
-    python_sets oldest
+    own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
+    provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0
     provide kombu-tests "pip cannot download the source of Kombu" kombu_tests

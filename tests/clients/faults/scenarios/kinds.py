@@ -9,7 +9,7 @@ PROGRAMS = HERE / "programs"
 # `tests/clients/run --only packages --install` installs today's packages here.
 INSTALLED = HERE.parents[1] / ".venv"
 PYTHON = os.environ.get("DISQUE_PYTHON", INSTALLED / "disque-client/bin/python")
-DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "django/bin/python")
+DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "newest/bin/python")
 NODE_PACKAGE = pathlib.Path(os.environ.get("DISQUE_NODE_PACKAGE", INSTALLED / "kept/node")).resolve()
 
 
