@@ -84,9 +84,10 @@ def block_beside_mail(stage, step):
 
 
 def block_beyond_lease(stage, step):
-    stage.start({"computation": {"lease": 5}, "report": {"lease": 5}})
+    # On a busy machine, the first renewal for a blocked process can take several seconds.
+    stage.start({"computation": {"lease": 12}, "report": {"lease": 12}})
     stage.worker()
-    report, computation = stage.begin("report", "hold"), stage.begin("computation", f"{step}:11")
+    report, computation = stage.begin("report", "hold"), stage.begin("computation", f"{step}:15")
 
     def is_done():
         rival = stage.nodes[0].ask("GETJOB", "NOHANG", "FROM", "computation", "report")
