@@ -26,7 +26,7 @@ class Threads(WorkerTest):
     def test_a_queue_prefix_applies_to_tasks_only(self):
         self.worker = self.package.Worker(self.node.address, queue_prefix="shop:")
         task = self.worker.task(queue="send")(lambda: disque.current_job().queue)
-        self.worker.task(queue="other")(print)
+        self.worker.task(queue="other")(lambda: None)
         self.worker.on("plain")(lambda job: job.queue)
         self.worker.select(["send", "shop:other", "plain"], exclude=["other"])
         self.start()
