@@ -5,6 +5,7 @@ import threading
 import disque
 from disque import asyncio as aio
 from servers import PATIENCE, eventually
+from support import statistic
 from workers import WorkerTest
 
 
@@ -68,6 +69,18 @@ class Threads(WorkerTest):
         release.release(4)
         self.assertEqual([each.result(PATIENCE) for each in videos], [True] * 6)
         self.assertRaises(ValueError, self.worker.task, concurrency=0)
+
+    def test_free_slots_share_a_fetch_also_beside_a_task_with_a_concurrency(self):
+        release = threading.Event()
+        self.worker.threads = self.worker.tasks = 64
+        self.worker.task(queue="video", concurrency=1)(lambda: None)
+        handles = self.worker.task(queue="q")(lambda: release.wait()).enqueue_many([()] * 70)
+        self.start()
+        self.addCleanup(release.set)
+        eventually(lambda: self.disque.length("q") == 6, "all slots are taken")
+        self.assertLess(statistic(self.disque, "commandstats", "cmdstat_getjob"), 48)
+        release.set()
+        self.assertEqual([each.result(PATIENCE) for each in handles], [True] * 70)
 
     def test_each_dead_letter_is_logged_once(self):
         def give_up():
