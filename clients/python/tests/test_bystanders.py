@@ -21,6 +21,11 @@ def mail(name):
 def spin(name):
     re.match("(a+)+b", "a" * 100)  # It never releases the GIL.
     yield
+
+@task(time_limit=0.1)
+def deadlock(name):
+    ctypes.PyDLL(None).sleep(600)
+    yield
 """
 SUBPROCESS = """
 @task(time_limit=0.3)
@@ -79,6 +84,13 @@ class Threads(CommandTest):
         self.assertRaisesRegex(disque.JobFailed, "time-limit", culprit.result, PATIENCE)
         self.line("hook spin JobAborted")
         self.line("hook report ProcessDied")
+        self.release("a")
+        report.result(PATIENCE)
+
+    def test_a_job_that_holds_the_gil_without_computing_is_found_too(self):
+        self.command(code=BLOCKERS)
+        report, _ = self.start_job("report", "a")
+        self.assertRaisesRegex(disque.JobFailed, "time-limit", self.enqueue("deadlock").result, PATIENCE)
         self.release("a")
         report.result(PATIENCE)
 

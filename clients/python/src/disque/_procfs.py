@@ -18,6 +18,16 @@ def cpu_time(pid: int, thread: int) -> float:
     return _seconds(fields[_USER_TIME]) + _seconds(fields[_SYSTEM_TIME]) if fields else 0.0
 
 
+def wake_ups(pid: int, thread: int) -> int:
+    """How often a thread has waited for something."""
+    _, found, rest = _read(f"{pid}/task/{thread}/status").partition(b"\nvoluntary_ctxt_switches:")
+    return int(rest.split()[0]) if found else 0
+
+
+def waits_for_lock(pid: int, thread: int) -> bool:
+    return b"futex" in _read(f"{pid}/task/{thread}/wchan")
+
+
 def group_members_since(started_at: float) -> list[int]:
     """The other processes of the group that this one leads, if they started after this time on the monotonic clock."""
     if sys.platform != "linux" or not os.path.isdir("/proc/self"):
@@ -46,9 +56,13 @@ def _live_member(pid: int) -> list[bytes]:
 
 
 def _stat(path: str) -> list[bytes]:
-    with suppress(OSError), open(f"/proc/{path}/stat", "rb") as file:
-        return file.read().rpartition(b")")[2].split()
-    return []
+    return _read(f"{path}/stat").rpartition(b")")[2].split()
+
+
+def _read(path: str) -> bytes:
+    with suppress(OSError), open(f"/proc/{path}", "rb") as file:
+        return file.read()
+    return b""
 
 
 def _seconds(ticks: bytes) -> float:
