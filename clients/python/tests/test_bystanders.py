@@ -1,5 +1,8 @@
 """One task's trouble harms no other job of its worker."""
 
+import contextlib
+import http.client
+
 import disque
 from programs import CommandTest, is_alive
 from servers import PATIENCE, eventually, free_port
@@ -34,6 +37,13 @@ def convert(name):
     note("started", name, child.pid)
     while True:
         yield 0.01
+"""
+REPORTING_IMPORTS = """
+import sys, threading
+def report_import(event, arguments, supervisor=os.getpid()):
+    if event == "import" and os.getpid() == supervisor and threading.current_thread() is not threading.main_thread():
+        note("a thread imports", arguments[0])
+sys.addaudithook(report_import)
 """
 LISTENING = """
 listener = []
@@ -102,6 +112,19 @@ class Threads(CommandTest):
         self.assertRaisesRegex(disque.JobFailed, "time-limit", handle.result, PATIENCE)
         self.assertFalse(is_alive(int(self.matching("started a")[1].split()[-1])), self.lines)
         self.assertEqual(self.matching("hook "), ["hook convert JobAborted"] * 2)
+
+    def test_no_thread_of_the_supervisor_imports_while_it_may_fork(self):
+        """A process that is forked during an import inherits the module's lock, and hangs when it needs the module."""
+        port = free_port()
+        self.command("--health-port", f"127.0.0.1:{port}", code=REPORTING_IMPORTS)
+        report, _ = self.start_job("report", "a")
+        self.assertRaisesRegex(disque.JobFailed, "ProcessDied", self.enqueue("crash").result, PATIENCE)
+        self.release("a")
+        report.result(PATIENCE)
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)) as health:
+            health.request("GET", "/metrics")
+            self.assertEqual(health.getresponse().status, 200)
+        self.assertEqual(self.matching("a thread imports"), [])
 
     def test_an_application_with_its_own_port_is_replaced_in_place(self):
         self.command(code=LISTENING.replace("PORT", str(free_port())))

@@ -6,11 +6,14 @@ group in the terminal's session, it can still read the terminal, as a debugger d
 
 from __future__ import annotations
 
+import codecs
 import os
 import signal
 import sys
 import weakref
 from collections.abc import Callable, Sequence
+
+import redis
 
 from . import _child, _inherited
 from ._child import Channel, StopRequests, log
@@ -37,6 +40,7 @@ def spawning(command: Sequence[str]) -> Starter:
 
 def forking(work: Callable[[StopRequests], None]) -> Starter:
     """Each process is a copy of this one, without the application's connections."""
+    _import_for_connections()
     _inherited.close_django_connections()
     if peers := _inherited.connections():
         log.warning(
@@ -67,6 +71,16 @@ def forking(work: Callable[[StopRequests], None]) -> Starter:
         work(requests)
 
     return start
+
+
+def _import_for_connections() -> None:
+    """Import now what the lease keeper's thread would at its first connection.
+
+    A process that is forked during an import inherits the module's lock, and then hangs in each of its own connections.
+    """
+    codecs.lookup("idna")
+    # This does not connect, but reads the version of redis-py from the package's metadata.
+    redis.Connection()  # type: ignore[no-untyped-call, unused-ignore]
 
 
 def _disown_inherited_resources() -> None:
