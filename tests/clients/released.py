@@ -24,6 +24,11 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
     ("b9bbd65", "test_worker.py"): {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
     },
+    ("2d50b9f3", "task-types.test.js"): {
+        "a Date needs a schema, and earlier uses of tasks compile": (
+            "it expects an error for a Date that is sent to a task elsewhere, which may have a schema or be Python's"
+        ),
+    },
     ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.
@@ -97,6 +102,8 @@ def tests_to_run(old, module):
         return (ROOT / path).is_file() and read(ROOT / path) == read(old / path)
 
     support = [path for folder in (module.parent, CERTIFICATES) for path in (old / folder).rglob("*") if path.is_file()]
+    # Only the module that names a TypeScript program compiles it.
+    support = [path for path in support if path.suffix != ".ts" or f"'{path.name}'" in (old / module).read_text()]
     if not (ROOT / module).is_file() or not all(is_same(p.relative_to(old)) for p in support if not is_module(p)):
         return None
     split = python_tests if module.suffix == ".py" else node_tests

@@ -1,47 +1,46 @@
-// Node discovery, failover, and the rules for sending a command again.
+// Sends commands to a cluster: their deadlines, and the rules for sending one again. router.js chooses the node.
 
 'use strict';
 
 const { ConnectionFailed } = require('./connection.js');
+const { DeadlinePassed } = require('./deadline.js');
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
-const { Gateways } = require('./gateways.js');
 const { addresses } = require('./nodes.js');
 const { given } = require('./options.js');
-const { isUnavailable, Pool } = require('./pool.js');
+const { Outage } = require('./outage.js');
+const { isUnavailable } = require('./pool.js');
 const { RawCommands } = require('./raw-commands.js');
-const { Semaphore, abortable, sleep } = require('./timing.js');
+const { isNoReplicas, wasAdmitted } = require('./replies.js');
+const { BALANCED_ATTEMPTS, Router, isAuthenticationError } = require('./router.js');
+const { Semaphore, abortable } = require('./timing.js');
 const { validateTls } = require('./tls.js');
+const { nameOf } = require('./views.js');
 
 /**
  * @typedef {import('./connection.js').Address} Address
  * @typedef {import('./connection.js').Word} Word
+ * @typedef {import('./pool.js').Pool} Pool
  * @typedef {object} SendOptions
  * @property {import('./pool.js').Lane} [lane]
  * @property {number} [patience] How long the command itself may wait.
  * @property {boolean} [repeatable] Whether the command may be sent again after its reply was lost.
  * @property {AbortSignal} [signal]
  * @property {Address} [prefer] The node to use while it is reachable.
+ * @property {Deadline} [deadline]
+ * @property {Sendings} [sendings] Is filled in.
+ * @typedef {import('./deadline.js').Deadline} Deadline
+ * @typedef {object} Sendings What has happened to a command that has failed.
+ * @property {string} [command]
+ * @property {Address} [node] Where it was last sent.
+ * @property {Error} [loss] The `ReplyLost` of a sending that got no reply.
+ * @property {boolean} [hasMoved] Whether the client has gone to a better-connected node after a NOREPL.
  */
 
 /** How often a command is sent at most. */
 const ATTEMPTS = 3;
-/** How many connections to a load balancer may lead to a node that is leaving before the client gives up on it. */
-const BALANCED_ATTEMPTS = 10;
-/** For this long, a node that failed is tried after all others. */
-const PENALTY = 60_000;
-/** Connections to a node other than the current one are closed after this time without use. */
-const IDLE = 10_000;
 /** A blocking command that gets no connection of its own polls at this interval, waiting `POLL_WAIT` each time. */
 const POLL_INTERVAL = 1000;
 const POLL_WAIT = 2;
-
-/** @param {Address} address */
-const nameOf = ({ host, port }) => `${host}:${port}`;
-/** A seed and an announced address can be the same node, so failures are recorded by ID too. @param {Address} address */
-const keysOf = (address) => [nameOf(address), ...(address.id ? [address.id] : [])];
-
-/** @param {unknown} error */
-const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
 
 /**
  * @param {string} name
@@ -53,43 +52,27 @@ function positive(name, value) {
 }
 
 class Cluster {
-  /** @type {Address[]} */
-  #seeds;
-  /** @type {Address[]} The members according to the last HELLO, best first. */
-  #members = [];
-  /** @type {Map<string, number>} When nodes last failed. */
-  #failures = new Map();
-  /** @type {Map<string, Pool>} */
-  #pools = new Map();
-  /** @type {Pool | undefined} */
-  #current;
-  #checkedAt = -Infinity;
-  /** @type {Promise<Pool> | undefined} All callers share one search. */
-  #choosing;
   /** @type {import('./connection.js').Settings} */
   #settings;
-  #gateways = new Gateways();
-  /** @type {Map<string, Promise<Pool>>} Concurrent commands to one node share a search. */
-  #reaching = new Map();
-  #rounds;
-  #refresh;
+  #router;
   #blocking;
   #raw;
-  #active = 0;
-  #isClosed = false;
+  #calls = { active: 0, urgent: 0, isClosed: false };
+  #lastReplyAt = -Infinity;
+  /** @type {Outage | undefined} */
+  #outage;
 
   /**
    * @param {string | string[]} nodes
    * @param {import('./index.d.ts').DisqueOptions} options
    */
   constructor(nodes, options) {
-    const { connectTimeout = 3000, replyTimeout = 5000, rounds = 6, refresh = 10_000, poolSize = 8, maxBlocking = 64 } = options;
+    const { connectTimeout = 3000, replyTimeout = 5000, poolSize = 8, maxBlocking = 64 } = options;
     const tls = typeof options.tls === 'object' && options.tls ? given(options.tls) : {};
     if (options.tls) validateTls(tls);
-    this.#seeds = addresses(nodes).map((seed) => ({ ...seed, tls: seed.tls || Boolean(options.tls) }));
-    this.#settings = { connectTimeout, replyTimeout, poolSize, tls, seedHosts: this.#seeds.map(({ host }) => host) };
-    this.#rounds = rounds;
-    this.#refresh = refresh;
+    const seeds = addresses(nodes).map((seed) => ({ ...seed, tls: seed.tls || Boolean(options.tls) }));
+    this.#settings = { connectTimeout, replyTimeout, poolSize, tls, seedHosts: seeds.map(({ host }) => host) };
+    this.#router = new Router(seeds, this.#settings, options, this.#calls);
     this.#blocking = new Semaphore(positive('maxBlocking', maxBlocking));
     this.#raw = new RawCommands(positive('poolSize', poolSize));
   }
@@ -98,22 +81,17 @@ class Cluster {
     return this.#settings.replyTimeout;
   }
 
-  get isProxied() {
-    return this.#gateways.isProxied;
+  get isPersistent() {
+    return this.#router.isPersistent;
   }
 
-  /** The members according to the last HELLO. */
   get members() {
-    return this.#members;
+    return this.#router.members;
   }
 
-  /**
-   * Adds nodes that another client with the same settings has discovered. They are tried after the other seeds.
-   *
-   * @param {{ host: string, port: number }[]} nodes
-   */
+  /** @param {{ host: string, port: number }[]} nodes */
   addSeeds(nodes) {
-    this.#seeds.push(...nodes.map(({ host, port }) => ({ ...this.#seeds[0], host, port })));
+    this.#router.addSeeds(nodes);
   }
 
   /** Names the connections that are opened from now on. @param {string} name */
@@ -140,20 +118,21 @@ class Cluster {
   }
 
   /**
-   * Sends an idempotent command that waits until `deadline`. If all connections for such commands stay in use, it waits
-   * only briefly, so the caller must repeat it until the deadline.
+   * Sends an idempotent command that waits until a time. If all connections for such commands stay in use, it waits
+   * only briefly, so the caller must repeat it until then.
    *
    * @param {(wait: number) => Word[]} build
-   * @param {number} deadline On the clock of `performance.now()`.
+   * @param {number} until On the clock of `performance.now()`.
    * @param {AbortSignal} [signal]
+   * @param {Deadline} [deadline]
    */
-  async block(build, deadline, signal) {
-    const left = () => Math.max(1, Math.ceil(deadline - performance.now()));
+  async block(build, until, signal, deadline) {
+    const left = () => Math.max(1, Math.ceil(until - performance.now()));
     if (!(await this.#blocking.acquire(Math.min(POLL_INTERVAL, left()), signal))) {
-      return this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal });
+      return this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal, deadline });
     }
     try {
-      return await this.exchange(() => build(left()), { lane: 'blocking', patience: left(), repeatable: true, signal });
+      return await this.exchange(() => build(left()), { lane: 'blocking', patience: left(), repeatable: true, signal, deadline });
     } finally {
       this.#blocking.release();
     }
@@ -161,37 +140,133 @@ class Cluster {
 
   /**
    * Sends a command, and again at another node if that is safe: it was not sent, was refused by a node that is leaving or
-   * loading, or is repeatable.
+   * loading, or by one that lacks replicas while another reaches more members, or is repeatable.
    *
    * @param {() => Word[]} build
    * @param {SendOptions} [options]
    * @returns {Promise<{ reply: any, node: Address }>}
    */
   async exchange(build, options = {}) {
-    const { repeatable = false, signal, prefer } = options;
-    this.#active++;
+    const { signal, prefer, deadline, sendings = {} } = options;
+    this.#calls.active++;
+    if (deadline) this.#calls.urgent++;
     try {
       for (let attempt = 1; ; attempt++) {
         signal?.throwIfAborted();
-        const pool = this.#ready(prefer) ?? (await abortable(this.#route(attempt === 1 ? prefer : undefined), signal));
+        if (deadline && this.#outage?.isOver === false) await this.#failDuring(this.#outage, deadline);
+        const pool = this.#router.ready(prefer) ?? (await this.within(deadline, abortable(this.#router.route(attempt === 1 ? prefer : undefined), signal)));
         signal?.throwIfAborted();
-        const words = build();
+        deadline?.signal?.throwIfAborted();
+        const [words, sentAt] = [build(), performance.now()];
+        const command = (sendings.command = String(words[0]));
+        sendings.node = pool.address;
         try {
-          return { reply: await pool.ask(words, options), node: pool.address };
+          const reply = await this.#ask(pool, words, options);
+          return { reply, node: pool.address };
         } catch (error) {
-          if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) throw error;
-          this.#suspect(pool);
-          // HELLO does not show that a node cannot write.
-          if (error instanceof Refused && error.code === 'MISCONF') this.#recordFailure(pool.address);
-          const wasSent = error instanceof ConnectionFailed && error.sent;
-          const attempts = pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS;
-          if (attempt < attempts && (repeatable || !wasSent)) continue;
-          throw error instanceof ConnectionFailed ? publicError(error, pool.address, String(words[0])) : error;
+          if (error instanceof ConnectionFailed && error.sent) sendings.loss = publicError(error, pool.address, command);
+          if (isNoReplicas(error)) sendings.hasMoved = await this.#router.hasMovedSince(sentAt);
+          if (this.#isWorthRepeating(pool, error, attempt, { ...options, sendings })) continue;
+          throw error instanceof ConnectionFailed ? publicError(error, pool.address, command) : error;
         }
       }
+    } catch (error) {
+      if (deadline && error instanceof Unreachable) this.#beginOutage();
+      // Unreachable would say that nothing was added.
+      throw error instanceof Unreachable && sendings.command === 'ADDJOB' && sendings.loss ? sendings.loss : error;
     } finally {
+      if (deadline) this.#calls.urgent--;
       this.#leave();
     }
+  }
+
+  /**
+   * @param {Pool} pool
+   * @param {Word[]} words
+   * @param {SendOptions} options
+   */
+  async #ask(pool, words, options) {
+    const { deadline, repeatable } = options;
+    const asking = pool.ask(words, deadline && repeatable ? { ...options, mayLeave: () => this.#router.hasAlternativeTo(pool.address) } : options);
+    try {
+      const reply = await (deadline ? deadline.race(asking, () => this.#lastReplyAt) : asking);
+      this.#noteReply();
+      return reply;
+    } catch (error) {
+      if (error instanceof Refused) this.#noteReply();
+      if (!(error instanceof DeadlinePassed)) throw error;
+      this.#router.recordFailure(pool.address);
+      this.#router.suspect(pool);
+      this.#beginOutage();
+      const sent = !repeatable || words[0] === 'ADDJOB' || words[0] === 'CANCEL';
+      throw publicError(new ConnectionFailed(`no reply within the call's ${deadline?.length} ms`, { sent }), pool.address, String(words[0]));
+    }
+  }
+
+  /**
+   * Records what an error says about a node, and returns whether the command is to be sent again.
+   *
+   * @param {Pool} pool
+   * @param {unknown} error
+   * @param {number} attempt
+   * @param {SendOptions} options
+   */
+  #isWorthRepeating(pool, error, attempt, { repeatable, sendings }) {
+    if (isNoReplicas(error)) return attempt < ATTEMPTS && !wasAdmitted(error) && sendings?.hasMoved;
+    if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) return false;
+    this.#router.suspect(pool);
+    // HELLO does not show that a node cannot write.
+    if (error instanceof Refused ? error.code === 'MISCONF' : error instanceof ConnectionFailed && error.timedOut) this.#router.recordFailure(pool.address);
+    const wasSent = error instanceof ConnectionFailed && error.sent;
+    return attempt < (pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS) && (repeatable || !wasSent);
+  }
+
+  /**
+   * Waits for a step of a call that sends no job. Rejects with `Unreachable` at the deadline.
+   *
+   * @template T
+   * @param {Deadline | undefined} deadline
+   * @param {Promise<T>} step
+   */
+  async within(deadline, step) {
+    try {
+      return await (deadline ? deadline.race(step, () => this.#lastReplyAt) : step);
+    } catch (error) {
+      if (!(error instanceof DeadlinePassed)) throw error;
+      this.#beginOutage();
+      throw new Unreachable(`no node has answered within the call's ${deadline?.length} ms (${this.#router.known().map(nameOf).join(', ')})`);
+    }
+  }
+
+  #noteReply() {
+    this.#lastReplyAt = performance.now();
+    this.#endOutage();
+  }
+
+  #beginOutage() {
+    this.#router.distrustCurrent();
+    if (this.#outage?.isOver !== false && this.#calls.active > 0) this.#outage = new Outage(this.#router.known(), this.#settings, (node) => this.#router.forgetFailure(node));
+  }
+
+  #endOutage() {
+    this.#outage?.end();
+    this.#outage = undefined;
+  }
+
+  /**
+   * Throws unless a node is back. If all nodes refuse connections, only tasks fail at once; other calls go on to their rounds.
+   *
+   * @param {Outage} outage
+   * @param {Deadline} deadline
+   */
+  async #failDuring(outage, deadline) {
+    await abortable(outage.check(this.#router.known()), deadline.signal);
+    if (outage.isOver || !(outage.hasSilentAddress || (deadline.isOfTask && !this.isPersistent))) return;
+    throw new Unreachable(`no node could be reached (${this.#router.known().map(nameOf).join(', ')}); calls fail at once until one answers`);
+  }
+
+  compareViews() {
+    return this.#router.compareViews();
   }
 
   /**
@@ -203,11 +278,11 @@ class Cluster {
    * @returns {Promise<any>}
    */
   async sendTo(node, words, signal) {
-    this.#active++;
+    this.#calls.active++;
     try {
-      const pool = await this.#reach(node);
+      const pool = await this.#router.reach(node);
       signal?.throwIfAborted();
-      return await pool.ask(words).finally(() => pool.failure && this.#suspect(pool));
+      return await pool.ask(words).finally(() => pool.failure && this.#router.suspect(pool));
     } catch (error) {
       throw error instanceof ConnectionFailed ? publicError(error, node, String(words[0])) : error;
     } finally {
@@ -215,237 +290,34 @@ class Cluster {
     }
   }
 
-  /**
-   * One address for each known node. `first` and the current node lead, and nodes that failed recently come last.
-   *
-   * @param {Address} [first]
-   */
+  /** @param {Address} [first] */
   nodes(first) {
-    const all = [first, this.#current?.address, ...this.#members].filter((node) => node !== undefined);
-    const isSame = (/** @type {Address} */ a, /** @type {Address} */ b) => keysOf(a).some((key) => keysOf(b).includes(key));
-    return this.#healthyFirst(all.filter((node, at) => all.findIndex((other) => isSame(node, other)) === at));
+    return this.#router.nodes(first);
   }
 
   /** Like `nodes`, after asking the cluster. */
   async discover() {
     const { reply, node } = await this.exchange(() => ['HELLO'], { repeatable: true });
-    this.#learn(node, reply);
+    this.#router.learn(node, reply);
     return this.nodes(node);
   }
 
   /** Closes all connections once the commands under way have ended. */
   close() {
-    this.#isClosed = true;
-    if (this.#active > 0) return;
-    for (const pool of this.#pools.values()) pool.close();
-    this.#pools.clear();
+    this.#calls.isClosed = true;
+    if (this.#calls.active > 0) return;
+    this.#endOutage();
+    this.#router.closePools();
   }
 
   /** Keeps connections open again after `close`. */
   reopen() {
-    this.#isClosed = false;
+    this.#calls.isClosed = false;
   }
 
   #leave() {
-    this.#active--;
-    if (this.#isClosed) this.close();
-  }
-
-  /** @param {Address} node */
-  #hasFailed(node) {
-    return keysOf(node).some((key) => performance.now() - (this.#failures.get(key) ?? -Infinity) < PENALTY);
-  }
-
-  /** @param {Address} node */
-  #recordFailure(node) {
-    for (const [key, time] of this.#failures) if (performance.now() - time >= PENALTY) this.#failures.delete(key);
-    for (const key of keysOf(node)) this.#failures.set(key, performance.now());
-  }
-
-  /** @param {Address[]} nodes */
-  #healthyFirst(nodes) {
-    return nodes.toSorted((a, b) => Number(this.#hasFailed(a)) - Number(this.#hasFailed(b)));
-  }
-
-  /** The next command checks the node first. @param {Pool} pool */
-  #suspect(pool) {
-    if (pool === this.#current) this.#checkedAt = -Infinity;
-    if (pool.failure?.timedOut && this.#pools.get(nameOf(pool.address)) === pool) {
-      this.#recordFailure(pool.address);
-      pool.close(pool.failure);
-    }
-  }
-
-  /** The pool to use, if that needs no waiting. @param {Address} [prefer] */
-  #ready(prefer) {
-    const pool = this.#current;
-    const isFresh = pool && !pool.failure && performance.now() - this.#checkedAt < this.#refresh;
-    return isFresh && (!prefer || prefer === pool.address) ? pool : undefined;
-  }
-
-  /** @param {Address} [prefer] */
-  async #route(prefer) {
-    if (prefer && prefer !== this.#current?.address && !this.#hasFailed(prefer)) {
-      const pool = await this.#connect(prefer).catch(() => undefined);
-      if (pool) return pool;
-    }
-    return this.#ready() ?? (this.#choosing ??= this.#choose().finally(() => (this.#choosing = undefined)));
-  }
-
-  /** @param {Address} node */
-  #open(node) {
-    return new Pool(node, this.#settings, (ticking) => this.#maintain(ticking));
-  }
-
-  /** @param {Address} address */
-  #isMember(address) {
-    return this.#members.some((member) => nameOf(member) === nameOf(address));
-  }
-
-  /** Like `#connect`, but a member may also be reached through a seed. Only the pool's control lane is then sure to be at it. @param {Address} node */
-  #reach(node) {
-    const name = nameOf(node);
-    const seeds = this.#seeds.filter((seed) => !this.#isMember(seed) && (this.isProxied || !this.#hasFailed(seed)));
-    if (seeds.length === 0 || !this.#isMember(node)) return this.#connect(node);
-    const reaching = this.#reaching.get(name) ?? this.#connectAnyWay(node, seeds).finally(() => this.#reaching.delete(name));
-    this.#reaching.set(name, reaching);
-    return reaching;
-  }
-
-  /**
-   * @param {Address} node
-   * @param {Address[]} seeds
-   */
-  async #connectAnyWay(node, seeds) {
-    const throughSeeds = async () => {
-      const cluster = { seeds, size: this.#members.length, timeout: this.replyTimeout };
-      const pool = await this.#gateways.find(node, cluster, (address) => this.#open(address));
-      if (!pool) return undefined;
-      const other = this.#pools.get(nameOf(node));
-      if (other && !other.failure) pool.close();
-      else this.#pools.set(nameOf(node), pool);
-      return this.#connect(node);
-    };
-    const known = this.#pools.get(nameOf(node));
-    const searchesFirst = this.isProxied && (!known || known.failure !== undefined);
-    let pool = searchesFirst ? await throughSeeds() : undefined;
-    try {
-      pool ??= await this.#connect(node);
-    } catch (error) {
-      pool = !searchesFirst && error instanceof ConnectionFailed ? await throughSeeds() : undefined;
-      if (!pool) throw error;
-    }
-    this.#gateways.isProxied = pool.address.via !== undefined;
-    return pool;
-  }
-
-  /** @param {Address} node */
-  async #connect(node) {
-    let pool = this.#pools.get(nameOf(node));
-    try {
-      if (!pool || pool.failure) {
-        pool = this.#open(node);
-        this.#pools.set(nameOf(node), pool);
-      }
-      await pool.greeting;
-    } catch (error) {
-      if (this.#active > 0) this.#recordFailure(node);
-      throw error;
-    }
-    for (const key of keysOf(node)) this.#failures.delete(key);
-    return pool;
-  }
-
-  /** @param {Pool} pool */
-  #maintain(pool) {
-    if (pool.failure) this.#suspect(pool);
-    else if (pool !== this.#current && pool.idle >= IDLE) pool.close();
-    for (const [name, other] of this.#pools) if (other.failure && other.idle > 0) this.#pools.delete(name);
-  }
-
-  /** Tries all nodes, round after round, for as long as a caller waits. */
-  async #choose() {
-    /** @type {Map<string, Error>} */
-    const errors = new Map();
-    for (let round = 0; round < this.#rounds && this.#active > 0; round++) {
-      if (round > 0) await sleep(Math.min(25 * 2 ** round, 2000));
-      const pool = await this.#round(errors);
-      if (pool) {
-        this.#checkedAt = performance.now();
-        return (this.#current = pool);
-      }
-      const refusal = [...errors.values()].find((error) => error instanceof Refused && error.code !== 'LOADING');
-      if (refusal) throw refusal;
-    }
-    const reasons = [...errors].map(([name, error]) => `${name}: ${error.message}`).join('; ');
-    throw new Unreachable(`no node could be reached (${reasons}); is a server running there?`);
-  }
-
-  /**
-   * Tries each address once. A node that knows a better one is used only if the better ones fail.
-   *
-   * @param {Map<string, Error>} errors
-   */
-  async #round(errors) {
-    const visited = new Set();
-    /** @type {{ pool: Pool, priority: number } | undefined} */
-    let fallback;
-    while (this.#active > 0) {
-      const candidates = [...(this.#current ? [this.#current.address] : []), ...this.#members, ...this.#seeds];
-      const node = [...(this.isProxied ? this.#seeds : []), ...this.#healthyFirst(candidates)].find((candidate) => !visited.has(nameOf(candidate)));
-      if (!node) break;
-      visited.add(nameOf(node));
-      const open = this.#pools.get(nameOf(node));
-      try {
-        const pool = await this.#connect(node);
-        const { priority, isBest } = await this.#assess(pool, await (pool === open ? pool.ask(['HELLO']) : pool.greeting));
-        if (isBest) return pool;
-        if (!fallback || priority < fallback.priority) fallback = { pool, priority };
-      } catch (error) {
-        if (isAuthenticationError(error)) throw error;
-        if (open) this.#suspect(open);
-        errors.set(nameOf(node), /** @type {Error} */ (error));
-      }
-    }
-    return fallback?.pool;
-  }
-
-  /**
-   * Like `#learn`. An address that no node announces may be a load balancer, so it is asked again for a better node.
-   *
-   * @param {Pool} pool
-   * @param {any} reply
-   */
-  async #assess(pool, reply) {
-    let standing = this.#learn(pool.address, reply);
-    for (let attempt = 1; attempt < BALANCED_ATTEMPTS && !standing.isBest && !this.#isMember(pool.address); attempt++) {
-      try {
-        const other = await pool.reconnect();
-        if (other) standing = this.#learn(pool.address, other);
-      } catch {
-        break;
-      }
-    }
-    return standing;
-  }
-
-  /**
-   * Records the members that a node lists in its reply to HELLO.
-   *
-   * @param {Address} node
-   * @param {any} reply
-   */
-  #learn(node, reply) {
-    if (!Array.isArray(reply) || reply.length < 2) return { priority: 1, isBest: true };
-    node.id = String(reply[1]);
-    const listed = reply.slice(2).map(([id, host, port, priority]) => {
-      return { ...node, via: undefined, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
-    });
-    const priority = listed.find(({ id }) => id === node.id)?.priority ?? 1;
-    const members = listed.filter(({ host }) => host).sort((a, b) => a.priority - b.priority);
-    // A lone node may know itself by an address that clients cannot use.
-    this.#members = listed.length > 1 ? members : [];
-    return { priority, isBest: members.every((member) => member.priority >= priority) };
+    this.#calls.active--;
+    if (this.#calls.isClosed) this.close();
   }
 }
 

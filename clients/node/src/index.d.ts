@@ -256,7 +256,7 @@ export interface RunningJob<T = any> extends Job<T> {
  */
 export class Disque {
   constructor(nodes?: string | string[], options?: DisqueOptions);
-  /** Adds a job and resolves to its ID. Objects become JSON. Never sends a job twice: after `ReplyLost` nobody knows. */
+  /** Adds a job and resolves to its ID. Objects become JSON. It never adds a job twice, so after `ReplyLost` the job may exist or not. */
   add(queue: string, body: Body, options?: AddOptions): Promise<string>;
   /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. */
   addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'window' | 'replace'>): Promise<string[]>;
@@ -291,7 +291,7 @@ export class Disque {
     queue: string,
     options: TaskOptions & { schema: Schema<Data> },
   ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
-  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions): Replaceable<Marker, JsonTask<Data, Result>, Task<Data, Result>>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
@@ -377,6 +377,18 @@ export interface HandlerOptions {
   timeLimit?: number | ((job: Job) => number | undefined);
 }
 
+export type ErrorClass = abstract new (...args: any[]) => unknown;
+
+/** How a worker runs the jobs of one task. `retryOn` and `giveUpOn` do not apply to `TryAgain`, a time limit, a shutdown or a crash. */
+export interface RunOptions {
+  /** How many of its jobs run at a time in each process. The others stay in the queue. */
+  concurrency?: number;
+  /** Only errors of these classes are retried. Any other dead-letters the job at once. */
+  retryOn?: ErrorClass | readonly ErrorClass[];
+  /** Errors of these classes dead-letter the job at once, also if `retryOn` includes them. */
+  giveUpOn?: ErrorClass | readonly ErrorClass[];
+}
+
 export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   /** The longest time between lease renewals, which also detect a cancellation; 5 seconds by default. */
   renewInterval?: number;
@@ -384,8 +396,10 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   concurrency?: number;
   /** How long handlers may go on after `stop`; what is under way then is given back. */
   grace?: number;
-  /** How long a job whose data the schema rejects waits for a newer worker before it is dead-lettered; an hour by default. */
+  /** How long a job whose data the schema rejects, or does not know in full, waits for a newer worker before it is dead-lettered; an hour by default. */
   deployWindow?: number;
+  /** Goes before the queue of each task, such as `shop:`. The queues of `handle` stay as they are written. */
+  queuePrefix?: string;
 }
 
 /**
@@ -403,18 +417,18 @@ export class Worker extends EventEmitter {
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
-    options: TaskOptions & HandlerOptions & { schema: Schema<Input, Data> },
+    options: TaskOptions & HandlerOptions & RunOptions & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
-    options?: TaskOptions & HandlerOptions,
+    options?: TaskOptions & HandlerOptions & RunOptions,
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
-  /** Makes a task of this worker periodic. `run` sets its schedule in the cluster, and deletes those that its tasks no longer have. */
+  /** Makes a task of this worker periodic. While it runs, the newest version of the application keeps the cluster's schedules as it declares them. */
   schedule<Data>(task: Task<Data, unknown>, options: PeriodicOptions<Data>): this;
   /** Called and awaited by `run` before it fetches the first job. If the hook rejects, so does `run`. */
   onStart(hook: () => unknown): this;
@@ -422,7 +436,9 @@ export class Worker extends EventEmitter {
   onStop(hook: () => unknown): this;
   /** Works until `stop`, the signal, SIGTERM or SIGINT. It can run again afterwards. `only` and `exclude` choose among its queues. */
   run(options?: { signal?: AbortSignal; only?: string[]; exclude?: string[] }): Promise<void>;
-  stop(): void;
+  /** Resolves when `run` has ended, and never rejects. In a handler or hook it resolves at once, since the worker waits for those. */
+  stop<Marker>(): Replaceable<Marker, Promise<void>, void>;
+  stop<Marker>(): Replaceable<Marker, void, void>;
 }
 
 export class DisqueError extends Error {}
@@ -457,6 +473,11 @@ export type AbortReason = 'cancelled' | 'lease-lost' | 'time-limit' | 'shutdown'
 /** The `reason` of `job.signal`. */
 export class JobAborted extends DisqueError {
   readonly reason: AbortReason;
+}
+/** What `around` hooks and `error` listeners get, in another process of `disque-worker`, for a job whose process has died. */
+export class ProcessDied extends DisqueError {
+  /** Whether the job is known to be the cause, so that the crash counts as its failure. */
+  readonly isCounted: boolean;
 }
 /** The server could not store what a handler returned. The job was acknowledged without a result. */
 export class ResultDiscarded extends DisqueError {}

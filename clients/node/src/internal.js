@@ -10,6 +10,8 @@ const POLICIES = Symbol('policies');
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
 const ROUTE = Symbol('route');
+/** In the options of a call that a task makes: its `deadline`, and for `add` the `window` of a generated key. */
+const CALL = Symbol('call');
 /** The options and the schema of a task. */
 const DECLARATION = Symbol('declaration');
 /** A function of a task's successor, which resolves to the body and the options of its job. */
@@ -18,9 +20,6 @@ const PREPARE = Symbol('prepare');
 const SUPERVISOR = Symbol('supervisor');
 /** A method of `Worker` that returns a function to run a job without a server. */
 const RUN_HERE = Symbol('runHere');
-
-/** Set while `disque-worker` loads the application, which must not run a worker itself. */
-const SUPERVISED = { isLoading: false };
 
 /**
  * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
@@ -32,4 +31,4 @@ const SUPERVISED = { isLoading: false };
 /** @type {{ current?: TaskRecorder }} */
 const CAPTURE = {};
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, SUPERVISED, CAPTURE };
+module.exports = { CLUSTER, POLICIES, STATE, ROUTE, CALL, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, CAPTURE };

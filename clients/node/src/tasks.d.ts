@@ -6,7 +6,7 @@ export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null
   maxAttempts?: number | null;
   /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. The same as `retry`. */
   lease?: number | null;
-  /** How long enqueueing may wait for replicas. The same as `timeout`. */
+  /** The deadline of an enqueue, with connecting, failover and replication; 5 seconds by default, and 0 is none. The same as `timeout`. */
   enqueueTimeout?: number | null;
 };
 
@@ -14,6 +14,11 @@ export type EnqueueOptions = TaskOptions & {
   /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
 };
+
+export interface CallOptions {
+  /** Ends the wait. A command that was already sent may still take effect. */
+  signal?: AbortSignal;
+}
 
 /** A [Standard Schema](https://standardschema.dev), such as one of Zod, Valibot or ArkType. */
 export interface Schema<Input = unknown, Output = unknown> {
@@ -53,10 +58,10 @@ export type Replaceable<Marker, Real, Minimal> = 0 extends 1 & Marker ? Minimal 
 // Calls use the first overload of `enqueue` and `handle`. Mocking libraries take their types from the last.
 // Both have the type parameter, since TypeScript infers the parameters of a double only from overloads that agree in it.
 export interface QueueTask<Data, Result> extends Task<Data, Result> {
-  enqueue<Marker>(data: Data, options?: EnqueueOptions): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
-  enqueue<Marker>(data: Data, options?: EnqueueOptions): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(data: Data, options?: EnqueueOptions & CallOptions): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(data: Data, options?: EnqueueOptions & CallOptions): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
   /** Enqueues up to 10,000 jobs with one command, all or none. */
-  enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'>): Promise<JobHandle<Result>[]>;
+  enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'> & CallOptions): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
   /** The handle of a job that was enqueued earlier, by any process. */
@@ -67,12 +72,13 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
 export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   readonly queue: string;
   /** Where the job is now. It does not wait for the job. */
-  status(): Promise<TaskStatus>;
+  status(options?: CallOptions): Promise<TaskStatus>;
+  cancel(options?: CallOptions): Promise<void>;
 }
 
 export interface TaskStatus {
-  /** `unknown` means that no node remembers the job, usually because it ended longer ago than its `keep` time. */
-  state: 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
+  /** `unknown` means that no node remembers the job, usually because it ended longer ago than its `keep` time. A `prepared` job awaits its commit. */
+  state: 'prepared' | 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
   /** The latest text of `job.progress`, while the job runs. */
   progress: string | null;
   /** The number of attempts so far, without snoozes and failovers. It is 0 once the job has ended, unless it has failed. */
@@ -116,11 +122,20 @@ type HasDate<T, Depth extends unknown[] = []> = 0 extends 1 & T
           ? { [Key in keyof T]-?: HasDate<T[Key], [...Depth, 0]> }[keyof T]
           : false;
 
+type DatesAsText<T, Depth extends unknown[] = []> = T extends Date
+  ? string
+  : Depth['length'] extends 6
+    ? T
+    : T extends object
+      ? { [Key in keyof T]: DatesAsText<T[Key], [...Depth, 0]> }
+      : T;
+
 /** This type is `never`. The compiler's error about a use of it quotes the name of the property. */
 type DateNeedsSchema = { 'a Date arrives as text: give the task a schema': true } & { 'a Date arrives as text: give the task a schema': false };
 
-/** A task without a schema. It cannot be used if its data contains a `Date`, which would arrive as a string. */
-export type JsonTask<Data, Result> = true extends HasDate<Data> ? DateNeedsSchema : QueueTask<Data, Result>;
+/** A task without a schema. It cannot be used if its data contains a `Date` in a place where its type allows no string. */
+export type JsonTask<Data, Result> =
+  true extends HasDate<Data> ? ([DatesAsText<Data>] extends [Data] ? QueueTask<Data, Result> : DateNeedsSchema) : QueueTask<Data, Result>;
 
 // Without this, a declaration file exports all of its types.
 export {};

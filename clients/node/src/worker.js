@@ -5,25 +5,31 @@
 const { EventEmitter, setMaxListeners } = require('node:events');
 
 const { deliveryNumber } = require('./attempts.js');
+const { Callers } = require('./callers.js');
+const { Capacity } = require('./capacity.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { CLEANUP, Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
-const { DisqueError, Unreachable } = require('./errors.js');
+const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
+const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISED, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
-const { connectionName } = require('./leased-jobs.js');
+const { CONNECTION_NAME } = require('./leased-jobs.js');
 const { CLIENT_OPTIONS, checked, given } = require('./options.js');
 const { portableConnection } = require('./portable.js');
+const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
+const { serve } = require('./processes/serve.js');
 const { isOutage } = require('./replies.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
+const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
+const { CLEANUP } = require('./time-limit.js');
 const { abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
@@ -36,17 +42,23 @@ const LONGEST_PAUSE = 1000;
 const SPIN_WINDOW = 500;
 /** Without a supervisor, a suspect waits this long. Then it runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
 const LONGEST_SUSPECT_WAIT = 300_000;
+/** How long the start hooks may go on after a stop. */
+const START_AFTER_STOP = 3000;
+/** For how long hooks that were entered again are watched for blocking the event loop. */
+const HOOK_WATCH = 10_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
-const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', ...CLIENT_OPTIONS];
+const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', 'queuePrefix', ...CLIENT_OPTIONS];
 
 class Worker extends EventEmitter {
   #handlers = new Map();
   /** The `TaskRunner` for each queue of a task. */
   #tasks = new Map();
   #fetcher = new Fetcher();
-  /** The fetch that is under way, or was the last. */
-  #fetching;
+  #capacity = new Capacity();
+  /** The promises of the fetches that are under way. */
+  #fetches = new Set();
+  #fetchFailures = 0;
   #isolation = new Isolation();
   #periodic = new PeriodicTasks();
   #around = [];
@@ -57,16 +69,21 @@ class Worker extends EventEmitter {
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
   #deliveriesById = new Map();
-  #onFreeSlot = () => {};
+  /** Makes the fetch loop check whether it can ask for more jobs. */
+  #wake = () => {};
   #recent = { since: -Infinity, ids: new Set() };
   #stopping = new AbortController();
   #closing = new AbortController();
   #timeLimit;
+  #queuePrefix;
   #context;
   #connection;
   /** The `SupervisorLink`, in a process of `disque-worker`. */
   #supervisor;
   #failure;
+  #callers = new Callers();
+  /** Resolves when the latest `run` has ended. */
+  #ended = Promise.resolve();
 
   constructor(nodes, all) {
     super();
@@ -76,13 +93,16 @@ class Worker extends EventEmitter {
     this.grace = grace;
     this.disque = new Disque(nodes, options);
     this.#connection = portableConnection(nodes, options);
-    this.disque[CLUSTER].setName(connectionName(process.pid));
+    this.disque[CLUSTER].setName(CONNECTION_NAME);
     this.#timeLimit = checkTimeLimit(timeLimit);
+    this.#queuePrefix = given(all).queuePrefix ?? '';
+    if (typeof this.#queuePrefix !== 'string') throw new TypeError(`queuePrefix must be text, not ${typeof this.#queuePrefix}`);
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
     if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
     const keeper = new LeaseKeeper(this.#connection, this.disque[CLUSTER]);
-    this.#context = { disque: this.disque, report, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
+    const showToHooks = (error, job) => void this.#showToHooks(error, job);
+    this.#context = { disque: this.disque, report, showToHooks, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
 
@@ -96,10 +116,16 @@ class Worker extends EventEmitter {
     return this;
   }
 
-  task(queue, run, options) {
+  task(name, run, options) {
+    const queue = this.#queuePrefix ? this.#queuePrefix + queueName(name) : name;
     const task = new Task(this.disque, queue, options, 'worker');
-    const runner = new TaskRunner(run, task[DECLARATION], this.#context);
-    this.handle(queue, (job) => runner.handle(job), { timeLimit: given(options).timeLimit });
+    const { timeLimit, concurrency, retryOn, giveUpOn } = given(options);
+    if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency > 0)) {
+      throw new TypeError(`the concurrency of a task must be a positive whole number, not ${concurrency}`);
+    }
+    const runner = new TaskRunner(run, { ...task[DECLARATION], retryOn, giveUpOn }, this.#context);
+    this.handle(queue, (job) => runner.handle(job), { timeLimit });
+    if (concurrency !== undefined) this.#capacity.limit(queue, concurrency);
     this.#tasks.set(queue, runner);
     return task;
   }
@@ -125,6 +151,10 @@ class Worker extends EventEmitter {
     return this;
   }
 
+  get [SERVE]() {
+    return { protocol: PROTOCOL, serve: (settings) => serve(this, settings) };
+  }
+
   [RUN_HERE](queue) {
     const task = this.#tasks.get(queue);
     return task && ((job) => this.#call(() => task.handleInTest(job), job));
@@ -132,14 +162,16 @@ class Worker extends EventEmitter {
 
   stop() {
     this.#stopping.abort();
-    this.#onFreeSlot();
+    this.#wake();
+    // A handler or hook that waited for the end would wait for itself.
+    return this.#callers.isAwaited() ? Promise.resolve() : this.#ended;
   }
 
   async run(options) {
     const { signal, only, exclude, [SUPERVISOR]: supervisor } = checked(options, ['signal', 'only', 'exclude']);
-    if (SUPERVISED.isLoading) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
+    if (globalThis[IS_LOADING]) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
-    this.#isChosen = chooseQueues([...this.#handlers.keys()], only, exclude);
+    this.#isChosen = chooseQueues([...this.#handlers.keys()], this.#withPrefix(only), this.#withPrefix(exclude));
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
@@ -153,12 +185,16 @@ class Worker extends EventEmitter {
     const leaveSignals = onStopSignal(onSignal);
     this.disque[CLUSTER].reopen();
     this.#failure = undefined;
+    let onEnd;
+    this.#ended = new Promise((resolve) => (onEnd = resolve));
     this.#supervisor = this.#context.supervisor = supervisor;
+    supervisor?.attach({ wake: () => this.#wake(), hurry: () => hurry.abort(), onLoss: (error, job) => this.#onLoss(error, job) });
     try {
-      for (const hook of this.#startHooks) await hook();
-      supervisor?.send({ type: 'ready', connection: this.#connection, grace: this.grace });
+      if (!(await this.#runStartHooks(hurry.signal))) return;
+      this.#startKeeper();
+      supervisor?.send({ type: 'ready', connection: this.#connection, name: CONNECTION_NAME, grace: this.grace, queues: this.#served() });
       await this.#serve(hurry.signal);
-      for (const hook of this.#stopHooks) await (async () => hook())().catch((error) => this.#tell(error));
+      for (const hook of this.#stopHooks) await this.#callers.run(hook).catch((error) => this.#tell(error));
     } finally {
       leaveSignals();
       signal?.removeEventListener('abort', stop);
@@ -168,14 +204,39 @@ class Worker extends EventEmitter {
       // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
       await atMost(Promise.all(this.#slots.values()), CLEANUP);
       this.#reset();
+      onEnd();
     }
     if (this.#failure) throw this.#failure;
+  }
+
+  /** Resolves to false if a hook still runs some seconds after a stop. */
+  async #runStartHooks(hurry) {
+    let areDone = false;
+    const hooks = (async () => {
+      for (const hook of this.#startHooks) await this.#callers.run(hook);
+      areDone = true;
+    })();
+    await abortable(hooks, this.#stopping.signal).catch(() => atMost(hooks, START_AFTER_STOP, hurry));
+    return areDone;
+  }
+
+  #startKeeper() {
+    const { keeper } = this.#context;
+    if (this.#supervisor) keeper.supervise({ threadFile: this.#supervisor.threadFile, grace: this.grace });
+    const hasLimits = this.#served().some((queue) => this.#handlers.get(queue).timeLimit !== undefined);
+    if (hasLimits && (this.#supervisor || this.#tasks.size > 0)) keeper.trackJobs();
+  }
+
+  /** A task may be named without the prefix of its queue. */
+  #withPrefix(names) {
+    const isBare = (name) => !this.#handlers.has(name) && this.#tasks.has(this.#queuePrefix + name);
+    return names === undefined ? undefined : [names].flat().map((name) => (isBare(name) ? this.#queuePrefix + name : name));
   }
 
   async #serve(hurry) {
     const endFetch = new AbortController();
     const fetching = this.#loop(endFetch.signal);
-    if (this.#supervisor?.appliesSchedules !== false) this.#applySchedules(this.#stopping.signal);
+    if (!this.#supervisor?.isIsolator) this.#reconcileSchedules(this.#stopping.signal);
     await abortable(fetching, this.#stopping.signal).catch(() => {});
     const graceEnd = performance.now() + this.grace;
     // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
@@ -185,16 +246,22 @@ class Worker extends EventEmitter {
   }
 
   /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
-  async #applySchedules(stopping) {
+  async #reconcileSchedules(stopping) {
     const { tasks } = this.#queues();
-    while (tasks.length > 0 && !stopping.aborted) {
+    const reconciler = new Reconciler(this.disque, this.#supervisor?.isFirstStart ?? true);
+    for (let pause = 0, failures = 0; tasks.length > 0 && !stopping.aborted; await sleep(pause, stopping)) {
+      // A retiring process may have older code than its replacement.
+      if (this.#supervisor?.isRetiring) return;
+      const { isStart } = reconciler;
       try {
-        await this.#periodic.apply(this.disque, tasks);
-        return this.#supervisor?.send({ type: 'scheduled' });
+        pause = await reconciler.round(this.#periodic.declared, tasks);
+        failures = 0;
+        if (isStart) this.#supervisor?.send({ type: 'scheduled' });
       } catch (error) {
-        if (['MISCONF', 'OOM'].includes(error?.code)) this.#tell(error);
-        else if (!isOutage(error) && !stopping.aborted) return this.#fail(error);
-        await sleep(LONGEST_PAUSE, stopping);
+        if (stopping.aborted) return;
+        if (isStart && (isPermanent(error) || !(error instanceof DisqueError))) return this.#fail(error);
+        if (failures++ === 0 && !isOutage(error)) this.#tell(error);
+        pause = LONGEST_PAUSE;
       }
     }
   }
@@ -225,53 +292,77 @@ class Worker extends EventEmitter {
   async #loop(signal) {
     setMaxListeners(Infinity, signal);
     const stopping = this.#stopping.signal;
-    let failures = 0;
     while (!stopping.aborted) {
       const quota = this.#supervisor?.quota ?? Infinity;
-      if (quota === 0 && this.#slots.size === 0) return this.stop();
+      if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       const free = Math.min(BATCH, quota, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
-      if (free <= 0) {
-        await new Promise((resolve) => (this.#onFreeSlot = resolve));
+      const reservation = this.#capacity.reserve(this.#served(), free);
+      if (!reservation) {
+        await new Promise((resolve) => (this.#wake = resolve));
         continue;
       }
-      try {
-        this.#fetching = this.#fetcher.next(this.#queues(), free, (queues, count, mode) => this.#fetch(queues, count, mode, signal));
-        await this.#fetching.finally(() => this.#isolation.screened());
-        failures = 0;
-      } catch (error) {
-        if (signal.aborted) return;
-        // Waiting does not mend this.
-        if (isAuthenticationError(error)) return this.#fail(error);
-        this.#tell(error);
-        await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** failures++), stopping);
-      }
+      const fetching = this.#fetchReserved(reservation, signal, stopping).then(() => {
+        this.#capacity.release(reservation);
+        this.#fetches.delete(fetching);
+        this.#wake();
+      });
+      this.#fetches.add(fetching);
+    }
+    await Promise.all(this.#fetches);
+  }
+
+  /** Never rejects. After an error it pauses, and keeps the reservation meanwhile. */
+  async #fetchReserved({ queues, count }, signal, stopping) {
+    try {
+      await this.#fetcher.next(this.#queues([...queues]), count, (...request) => this.#fetch(...request, signal)).finally(() => this.#isolation.screened());
+      this.#fetchFailures = 0;
+    } catch (error) {
+      if (signal.aborted) return;
+      // Waiting does not mend this.
+      if (isAuthenticationError(error)) return this.#fail(error);
+      this.#supervisor?.reportFetch(!isOutage(error));
+      this.#tell(error);
+      await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** this.#fetchFailures++), stopping);
     }
   }
 
-  #queues() {
-    const queues = [...this.#handlers.keys()].filter(this.#isChosen);
+  #served() {
+    return [...this.#handlers.keys()].filter(this.#isChosen);
+  }
+
+  #queues(queues = this.#served()) {
     return { handlers: queues.filter((queue) => !this.#tasks.has(queue)), tasks: queues.filter((queue) => this.#tasks.has(queue)) };
   }
 
   /** Fetches and starts up to `count` jobs, and resolves to them. */
   async #fetch(queues, count, mode, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
-    const jobs = await (this.#supervisor?.isIsolator
-      ? this.#supervisor.takeSuspects(this.disque, WAIT)
-      : this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal }));
+    const { keeper } = this.#context;
+    const { blocks } = keeper;
+    let jobs = await (this.#supervisor?.isIsolator
+      ? this.#supervisor.takeSuspects(WAIT)
+      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal })));
+    if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
-    this.#supervisor?.shareNodes(this.disque[CLUSTER]);
     if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
     await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
 
+  /** A job that arrived while the event loop was blocked may be with another worker by now. */
+  async #stillLeased(jobs) {
+    const isLost = (error) => error instanceof Refused && ['STALE', 'ACKED', 'CANCELLED', 'NOJOB'].includes(error.code);
+    const areKept = await Promise.all(jobs.map((job) => !isAtLeastOnce(job.id) || job.working().then(() => true, (error) => !isLost(error))));
+    return jobs.filter((_, at) => areKept[at]);
+  }
+
   #start(job) {
     if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
     const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
     this.#deliveriesById.set(job.id, delivery);
+    this.#capacity.countRunning(job.queue, 1);
     this.#slots.set(delivery, this.#work(job, delivery));
   }
 
@@ -282,8 +373,9 @@ class Worker extends EventEmitter {
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
     this.#slots.delete(delivery);
+    this.#capacity.countRunning(job.queue, -1);
     this.#isolation.release(job);
-    this.#onFreeSlot();
+    this.#wake();
   }
 
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
@@ -294,14 +386,17 @@ class Worker extends EventEmitter {
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     if (isSuspect && this.#supervisor) {
-      await this.#supervisor.isolate(job, body);
-      delivery.handOver();
-      return { handler: async () => {} };
+      if (await this.#supervisor.isolate(job, body)) {
+        delivery.handOver();
+        return { handler: async () => {} };
+      }
+      this.#isolation.reserve(job);
     }
     const isAlone = this.#supervisor?.isIsolator || (isSuspect === true && (await this.#waitForOthers(delivery)));
     const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
-    return { handler: () => tracing.tracer.process(job, () => this.#call(handler, job)), timeLimit, isAlone };
+    const run = (guard) => tracing.tracer.process(job, () => this.#call(guard ? () => guard(() => handler(job)) : handler, job));
+    return { handler: run, timeLimit, isAlone };
   }
 
   /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */
@@ -313,7 +408,7 @@ class Worker extends EventEmitter {
 
   /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
-    await this.#fetching.catch(() => {});
+    await Promise.all(this.#fetches);
     const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
     await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
     return this.#slots.size === 1;
@@ -328,8 +423,26 @@ class Worker extends EventEmitter {
   async #call(handler, job) {
     let result;
     const innermost = async () => (result = refuseGenerator(await handler(job)));
-    await this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost)();
+    await this.#callers.run(this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost));
     return result;
+  }
+
+  /** Lets the hooks see an error that no running hook can: that of a hung job, or of one whose process has died. */
+  async #showToHooks(error, job) {
+    const show = () => this.#call(() => Promise.reject(error), job).catch((thrown) => thrown !== error && thrown?.cause !== error && this.#tell(thrown, job));
+    if (!this.#supervisor) return show();
+    // A hook may be what has blocked the last process. It then gets a time limit like a job, so that this process is replaced soon.
+    const [{ keeper }, entry] = [this.#context, { id: job.id, token: 0 }];
+    keeper.keep(entry);
+    await atMost(keeper.run(entry, CLEANUP, show), HOOK_WATCH);
+    keeper.drop(entry);
+  }
+
+  /** Reports a job of a process that has died. */
+  #onLoss(error, job) {
+    this.#tasks.get(job.queue)?.unpack(job);
+    if (this.listenerCount('error') > 0) this.#tell(error, job);
+    this.#showToHooks(error, job);
   }
 
   /** An 'error' event without a listener would end the process. */
@@ -344,8 +457,7 @@ class Worker extends EventEmitter {
 }
 
 /** Returns a function that tells whether a queue is served. */
-function chooseQueues(known, only, exclude) {
-  const [included, excluded] = [only, exclude].map((names) => (names === undefined ? undefined : [names].flat()));
+function chooseQueues(known, included, excluded) {
   const unknown = [...(included ?? []), ...(excluded ?? [])].find((queue) => !known.includes(queue));
   if (unknown !== undefined) throw new TypeError(`there is no task or handler for '${unknown}'; the queues are ${known.join(', ')}`);
   const isChosen = (queue) => (included?.includes(queue) ?? true) && !excluded?.includes(queue);

@@ -14,7 +14,21 @@ worker.task('a', (data: { at: Date }) => data.at.getTime()).enqueue({ at: new Da
 // @ts-expect-error It would arrive as a string.
 worker.task('b', (data: { list?: { at: Date | null }[] }, job) => [data, job.id]).enqueue({});
 // @ts-expect-error It would arrive as a string.
-new Disque().task<Date>('c').enqueue(new Date());
+worker.task('c', (data: { at: Date | string; until: Date | number }) => data).enqueue({ at: '', until: 1 });
+
+// It can if the function takes a string there too, or if the function is elsewhere: that may have a schema, or be Python's.
+await worker.task('d', (data: { at: Date | string; list?: (Date | string | null)[] }) => new Date(data.at)).enqueue({ at: new Date() });
+await worker.task('e', (data: { at: Date } | { at: string }) => new Date(data.at)).enqueue({ at: new Date() });
+type Nested = Date | string | Nested[] | { [key: string]: Nested };
+await worker.task('f', (data: Nested) => typeof data).enqueue([new Date()]);
+interface Dated {
+  readonly at: Date | string;
+  note?: unknown;
+  next?: Dated;
+  pair: readonly [Date | string, number];
+}
+await worker.task('g', (data: Dated) => typeof data).enqueue({ at: new Date(), pair: ['', 1] });
+await new Disque().task<Date>('h').enqueue(new Date());
 
 // With a schema, it arrives as a Date.
 const schema = z.object({ at: z.date(), copies: z.number().default(1) });
@@ -23,6 +37,10 @@ export const time: number = await (await remind.enqueue({ at: new Date() })).res
 // @ts-expect-error The schema wants a Date.
 await remind.enqueue({ at: 'today' });
 await new Disque().task('remind', { schema }).enqueue({ at: new Date() });
+
+worker.task('limited', () => {}, { concurrency: 2, retryOn: [RangeError, TypeError], giveUpOn: SyntaxError });
+// @ts-expect-error Only the task has that option.
+await remind.enqueue({ at: new Date() }, { concurrency: 2 });
 
 const report = worker.task('report', (_: void, job) => job.batch.length);
 await report.enqueue(undefined, { after: await remind.enqueueMany([{ at: new Date() }]) });
@@ -63,6 +81,14 @@ export class PlainWorker extends Worker {
     return super.task(queue, run, options);
   }
 }
+export class QuietWorker extends Worker {
+  override stop(): void {
+    super.stop();
+  }
+}
+export const stopped: Promise<void> = worker.stop();
+worker.stop = () => {};
+mock.method(worker, 'stop', () => {});
 export class PlainClient extends Disque {
   override task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): Task<Data, Result> {
     return super.task<Data, Result>(queue, options);

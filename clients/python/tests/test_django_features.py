@@ -58,8 +58,18 @@ def fail():
 
 
 @task
+@disque.django.options(attempts=2, backoff=0.01, retry_on=LookupError, give_up_on=IndexError)
+def choose(error):
+    raise {"key": KeyError, "index": IndexError, "value": ValueError}[error]
+
+
+@task
 def summarize():
     return [each.status for each in disque.django.current_batch()]
+
+
+def encode():
+    release.wait()
 
 
 def finished(result):
@@ -94,6 +104,27 @@ class Backend(WorkerTest):
             self.assertEqual(len(finished(fail.enqueue()).errors), 2)
             eventually(lambda: self.disque.length("shop.default.dead"), "it is dead-lettered")
             self.disque.cancel(self.disque.dead_letters("shop.default")[0].id)
+
+    def test_the_type_of_an_exception_decides_about_a_retry(self):
+        self.start()
+        results = [finished(choose.enqueue(error)) for error in ("key", "index", "value")]
+        self.assertEqual([len(result.errors) for result in results], [2, 1, 1])
+        self.assertIs(results[1].errors[0].exception_class, IndexError)
+
+    def test_a_task_with_a_concurrency_needs_its_own_queue(self):
+        backend = {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": {"url": self.node.address}}
+        self.enter(override_settings(TASKS={"default": {**backend, "QUEUES": ["default", "videos"]}}))
+        self.backend, limited = task_backends["default"], disque.django.options(concurrency=1)(task(encode))
+        with mock.patch.dict(globals(), encode=limited):
+            self.assertRaisesRegex(ValueError, "encode has concurrency=1, .* the queue 'default'", self.backend.worker)
+        self.enter(mock.patch.dict(globals(), encode=limited.using(queue_name="videos")))
+        videos = [encode.enqueue() for _ in range(3)]
+        self.start()
+        eventually(lambda: self.disque.length("videos") == 2, "one is running")
+        self.assertEqual(finished(repeat.enqueue("a", 2)).return_value, "aa")
+        self.assertEqual(self.disque.length("videos"), 2)
+        release.set()
+        self.assertEqual([finished(each).status for each in videos], ["SUCCESSFUL"] * 3)
 
     def test_a_result_may_be_larger_than_an_outcome(self):
         self.start()

@@ -48,6 +48,25 @@ def free_port():
     raise AssertionError("no port is free")
 
 
+def process_ids():
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def kill_programs(variable, directory):
+    """Kill a cell's programs and their descendants, which have its directory in this environment variable.
+
+    A signal to their process group would miss worker processes, which lead groups of their own.
+    """
+    mark, has_found = f"{variable}={directory}\0".encode(), True
+    while has_found:
+        has_found = False
+        for pid in process_ids():
+            with contextlib.suppress(OSError):
+                if mark in pathlib.Path(f"/proc/{pid}/environ").read_bytes():
+                    os.kill(pid, signal.SIGKILL)
+                    has_found = True
+
+
 def read_reply(file):
     line = file.readline()
     kind, rest = line[:1], line[1:-2]
@@ -63,12 +82,12 @@ def read_reply(file):
 
 
 class Node:
-    def __init__(self, directory, port, seeds, tls, is_hidden):
+    def __init__(self, directory, port, seeds, tls=False, is_hidden=False, options=()):
         self.port, self.tls = port, tls
         self.url = f"{'disques' if tls else 'disque'}://127.0.0.1:{port}"
         self.directory = directory / str(port)
         self.directory.mkdir()
-        self.options = ["--bind", "127.0.0.1", "--dir", self.directory, "--appendonly", "yes"]
+        self.options = ["--bind", "127.0.0.1", "--dir", self.directory, "--appendonly", "yes", *options]
         if is_hidden:
             self.options += hidden(port, free_port())
         if len(seeds) > 1:
@@ -107,8 +126,8 @@ class Node:
         except OSError:
             return False
 
-    def blocked_clients(self):
-        fields = self.ask("QSTAT", "first") or []
+    def blocked_clients(self, queue="first"):
+        fields = self.ask("QSTAT", queue) or []
         return dict(zip(fields[::2], fields[1::2], strict=True)).get(b"blocked", 0)
 
     def renewals(self):
@@ -117,6 +136,16 @@ class Node:
 
     def unfinished(self, queue):
         return self.ask("JSCAN", "BUSYLOOP", "QUEUE", queue, "STATE", "queued", "STATE", "active")[1]
+
+
+def start_cluster(cleanup, directory, count, **options):
+    """Return nodes that see each other. `cleanup` is the `ExitStack` that kills them."""
+    ports, nodes = [free_port() for _ in range(count)], []
+    for port in ports:
+        nodes.append(Node(directory, port, ports, **options))
+        cleanup.callback(nodes[-1].kill)
+    wait_until(lambda: all(node.sees(count - 1) for node in nodes), "the cluster is up")
+    return nodes
 
 
 class Program:
@@ -151,8 +180,7 @@ class Program:
         os.write(self.process.stdin.fileno(), f"{line}\n".encode())
 
     def kill(self):
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.kill()
         self.process.wait()
         self.process.stdin.close()
 
@@ -164,14 +192,11 @@ class Cell(contextlib.ExitStack):
         super().__init__()
         self.name, self.command, self.directory = name, command, directory
         self.count = 0
+        self.callback(kill_programs, "FAULTS_DIR", directory)
 
     def start(self, nodes, *, tls=False, retry=RETRY, balanced=False, role="work"):
-        ports = [free_port() for _ in range(nodes)]
-        self.nodes = []
-        for port in ports:
-            self.nodes.append(Node(self.directory, port, ports, tls, balanced))
-            self.callback(self.nodes[-1].kill)
-        wait_until(lambda: all(node.sees(nodes - 1) for node in self.nodes), "the cluster is up")
+        self.nodes = start_cluster(self, self.directory, nodes, tls=tls, is_hidden=balanced)
+        ports = [node.port for node in self.nodes]
         self.url = f"disque://{self.enter_context(Balancer(ports)).address}" if balanced else self.nodes[0].url
         self.producer = self.program("add", retry)
         self.worker = self.program(role, retry)

@@ -2,15 +2,19 @@
 
 'use strict';
 
+const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
+const { headline } = require('../failure-text.js');
 const { refuseGenerator } = require('../handlers.js');
 const { isAtLeastOnce } = require('../ids.js');
+const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { exactJson } = require('../json.js');
+const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
 const { snoozeUntilEnded } = require('./batch.js');
 const { decodeBody } = require('./body.js');
 const { TaskHandle } = require('./handle.js');
-const { afterFailure, hasOwnOptions, showJob } = require('./limits.js');
+const { hasOwnOptions, showJob } = require('./limits.js');
 const { applySchema } = require('./schema.js');
 
 /**
@@ -32,18 +36,22 @@ class TaskRunner {
   #run;
   #schema;
   #context;
+  #retryOn;
+  #giveUpOn;
 
   /**
    * @param {(data: any, job: Job) => unknown} run
-   * @param {import('./task.js').Declaration} declaration
+   * @param {import('./task.js').Declaration & { retryOn?: unknown, giveUpOn?: unknown }} declaration
    * @param {Context} context
    */
-  constructor(run, { options, schema }, context) {
+  constructor(run, { options, schema, retryOn, giveUpOn }, context) {
     if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
     this.options = options;
     this.#run = run;
     this.#schema = schema;
     this.#context = context;
+    this.#retryOn = errorClasses('retryOn', retryOn);
+    this.#giveUpOn = errorClasses('giveUpOn', giveUpOn);
   }
 
   /**
@@ -54,11 +62,16 @@ class TaskRunner {
    * @returns {Promise<boolean>} Whether there is a function to run.
    */
   async open(job) {
-    const { members, isBarrier } = unwrap(job);
-    const { disque } = this.#context;
-    if (members.length > 0) await snoozeUntilEnded(disque, job, members.map(([, id]) => id));
-    Object.assign(job, { batch: members.map(([queue, id]) => new TaskHandle(disque, queue, id)) });
+    const { members, isBarrier } = this.unpack(job);
+    if (members.length > 0) await snoozeUntilEnded(this.#context.disque, job, members.map(([, id]) => id));
     return !isBarrier;
+  }
+
+  /** The part of `open` that does not wait. @param {Job} job */
+  unpack(job) {
+    const content = unwrap(job);
+    Object.assign(job, { batch: content.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)) });
+    return content;
   }
 
   /** The task's handler. @param {Job} job */
@@ -86,9 +99,10 @@ class TaskRunner {
       const run = this.#run;
       returned = refuseGenerator(await run(data, job));
     } catch (error) {
+      job[STATE].isHopeless = this.#isHopeless(error);
       // A job with retry 0 never runs again. Its failure ends it.
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
-      throw new GiveUp(String(error), { cause: error });
+      throw new GiveUp(headline(error), { cause: error });
     }
     let result;
     try {
@@ -97,17 +111,21 @@ class TaskRunner {
       // The function has done its work, so the job must not run again.
       report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`));
     }
-    return returned instanceof Then ? Object.assign(Object.create(Then.prototype), returned, { result }) : result;
+    if (!(returned instanceof Then)) return result;
+    const prepare = /** @type {any} */ (returned)[PREPARE];
+    const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job.queue) } : {};
+    return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
+  }
+
+  /** Whether the task's options rule out a retry after its function has thrown this. @param {unknown} error */
+  #isHopeless(error) {
+    const matches = (/** @type {Function} */ type) => error instanceof type;
+    return Boolean(this.#giveUpOn?.some(matches)) || this.#retryOn?.some(matches) === false;
   }
 
   /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */
   leaseOf(job) {
     return hasOwnOptions(job) ? undefined : Number(this.options.retry) || undefined;
-  }
-
-  /** @param {Job} job */
-  afterFailure(job) {
-    return afterFailure(this.#context.disque, job, this.options);
   }
 
   /**
@@ -122,9 +140,18 @@ class TaskRunner {
       throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
     }
     if (!this.#schema) return data;
-    const { value, problem } = await applySchema(this.#schema, data);
-    if (problem) throw await onMismatch(`the body does not fit the task ${job.queue}: ${problem}`);
+    const { value, problem, loss } = await applySchema(this.#schema, job.text);
+    const why = `the body does not fit the task ${job.queue}: ${problem ?? loss}`;
+    if (problem || (loss && (await this.#wasEnqueuedAsTask(job)))) throw await onMismatch(why);
+    // The body of a plain job, such as a webhook's, often has more fields than its task wants.
+    if (loss) warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a plain job, although ${loss}`, `dropped ${job.queue}`);
     return value;
+  }
+
+  /** This wants clear signs, since a plain job would otherwise be kept from running. @param {Job} job */
+  async #wasEnqueuedAsTask(job) {
+    const shown = job[STATE].node && (await showJob(this.#context.disque, job));
+    return !shown || String(shown.key).startsWith(RESEND_PREFIX) || signsOfTask(shown) > 1;
   }
 
   /**
@@ -138,17 +165,34 @@ class TaskRunner {
     const { disque, deployWindow, report } = this.#context;
     if (!deployWindow || !isAtLeastOnce(job.id)) return new GiveUp(why);
     const shown = await showJob(disque, job);
-    const wasEnqueuedAsTask = !shown || shown['max-deliveries'] !== undefined || shown.ttl > ONE_DAY;
     const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown?.['last-error'] ?? '')?.[1] ?? '');
     // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
     const since = recorded || Date.now() - (shown ? 0 : job.additionalDeliveries * LONGEST_PAUSE);
     const waited = Date.now() - since;
-    if (!wasEnqueuedAsTask || waited >= deployWindow) return new GiveUp(why);
+    // A task leaves its options to a policy that sets them.
+    const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
+    const isPlainJob = shown && signsOfTask({ ...shown, keep: undefined }) === 0 && policy?.['max-deliveries'] === undefined;
+    if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded) report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
     const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
     return new Snooze(reason, { delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE });
   }
 }
+
+/**
+ * @param {string} name
+ * @param {unknown} option
+ * @returns {Function[] | undefined}
+ */
+function errorClasses(name, option) {
+  if (option === undefined) return undefined;
+  const types = /** @type {any[]} */ ([option].flat());
+  if (!types.every((type) => typeof type === 'function' && type.prototype)) throw new TypeError(`${name} must be an error class or a list of them`);
+  return types;
+}
+
+/** Counts the options of a job that a task would have given it. @param {import('./handle.js').Shown} shown */
+const signsOfTask = (shown) => [shown['max-deliveries'] !== undefined, shown.keep !== undefined, shown.ttl > ONE_DAY].filter(Boolean).length;
 
 /**
  * Replaces the body of a callback with its data, which hooks and `job.json()` expect there.

@@ -2,15 +2,20 @@
 
 'use strict';
 
+const { isDeepStrictEqual } = require('node:util');
+
+const { resendWindow } = require('../adding.js');
+const { Deadline } = require('../deadline.js');
 const { CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
-const { warnOnce } = require('../options.js');
+const { warnOnce, withCall } = require('../options.js');
 const { Then } = require('../then.js');
 const { queueName, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, encodeBody, membersOf } = require('./body.js');
+const { describePath, findChanges, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
-const { mergeOptions, readOptions, withDefaults } = require('./options.js');
+const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
 const { applySchema, checkSchema } = require('./schema.js');
 
 /**
@@ -18,8 +23,12 @@ const { applySchema, checkSchema } = require('./schema.js');
  * @typedef {import('./options.js').Options} Options
  * @typedef {import('./body.js').Member} Member
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
- * @typedef {{ jsons: string[], options: Options, members?: Member[] }} Request What a caller asks to enqueue.
+ * @typedef {import('./data.js').Change} Change
+ * @typedef {{ jsons: string[], changes: Change[][], options: Options, members?: Member[], deadline?: Deadline }} Request What a caller asks to enqueue.
  */
+
+/** The options that only a worker's task has, since they say how its jobs run. */
+const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn'];
 
 /** @type {WeakMap<Disque, GroupQueues>} */
 const groupsByClient = new WeakMap();
@@ -29,6 +38,7 @@ class Task {
   #options;
   #declared;
   #schema;
+  #origin;
 
   /**
    * @param {Disque} disque
@@ -39,9 +49,10 @@ class Task {
   constructor(disque, queue, options, origin = 'producer') {
     this.#disque = disque;
     this.queue = queueName(queue);
-    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', 'timeLimit'] : ['schema']);
+    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', ...RUN_OPTIONS] : ['schema']);
     this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
+    this.#origin = origin;
   }
 
   /** @returns {Declaration} */
@@ -54,7 +65,7 @@ class Task {
    * @param {Options} [options]
    */
   async enqueue(data, options) {
-    const { bodies, options: adding } = await this.#prepare(this.#request([data], options));
+    const { bodies, options: adding } = await this.#prepare(this.#call([data], options));
     if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
     return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
   }
@@ -65,7 +76,7 @@ class Task {
    */
   async enqueueMany(items, options) {
     if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items))) throw new TypeError('enqueueMany needs a list of data');
-    const { bodies, options: adding } = await this.#prepare(this.#request([...items], options));
+    const { bodies, options: adding } = await this.#prepare(this.#call([...items], options));
     /** @type {string[]} */
     const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ?? this.#disque.addMany(this.queue, bodies, adding));
     return ids.map((id) => this.handle(id));
@@ -76,27 +87,41 @@ class Task {
    * @param {Options} [options]
    */
   successor(data, options) {
-    const request = this.#request([data], options);
-    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), request.options);
-    return Object.assign(then, { [PREPARE]: () => this.#prepare(request) });
+    const request = this.#request([data], options, ['after']);
+    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), withPlainDefaults(request.options));
+    return Object.assign(then, { [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) => this.#prepare(request, predecessorQueue) });
   }
 
   /** @param {string} id */
   handle(id) {
-    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id);
+    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options.timeout);
+  }
+
+  /**
+   * A request whose caller waits for it. Its deadline begins now.
+   *
+   * @param {unknown[]} items
+   * @param {Options} [options]
+   * @returns {Request}
+   */
+  #call(items, options) {
+    const request = this.#request(items, options, ['after', 'signal']);
+    return { ...request, deadline: Deadline.ofTask(request.options.timeout, options?.signal) };
   }
 
   /**
    * Serializes the data at once, since the caller may change it afterwards.
    *
    * @param {unknown[]} items
-   * @param {Options} [options]
+   * @param {Options | undefined} options
+   * @param {string[]} others The options that are not the job's.
    * @returns {Request}
    */
-  #request(items, options) {
+  #request(items, options, others) {
     return {
       jsons: items.map((data) => exactJson(data)),
-      options: mergeOptions(this.#options, readOptions(this.queue, options, ['after']), this.#declared),
+      changes: items.map((data) => findChanges(data)),
+      options: mergeOptions(this.#options, readOptions(this.queue, options, others), this.#declared),
       members: options?.after == null ? undefined : membersOf(options.after),
     };
   }
@@ -105,44 +130,78 @@ class Task {
    * Resolves to the bodies and options for `add`.
    *
    * @param {Request} request
+   * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
    */
-  async #prepare({ jsons, options, members }) {
-    if (this.#schema) {
-      for (const json of jsons) {
-        const { problem } = await applySchema(this.#schema, JSON.parse(json));
-        if (problem) throw new TypeError(`the data does not fit the task ${this.queue}: ${problem}`);
-      }
-    }
-    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options };
-    const barriers = options.group == null ? [] : await this.#joinGroup(options);
+  async #prepare({ jsons, changes, options, members, deadline }, predecessorQueue) {
+    for (const [at, json] of jsons.entries()) if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
+    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options: withPlainDefaults(options) };
+    const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
-    const adding = withDefaults(options, await this.#disque[POLICIES].of(this.queue));
-    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: adding };
+    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: await this.#addOptions(this.queue, options, deadline) };
+  }
+
+  /**
+   * @param {string} queue
+   * @param {Options} stated
+   * @param {Deadline | undefined} deadline
+   * @returns {Promise<Options>}
+   */
+  async #addOptions(queue, stated, deadline) {
+    const policy = await this.#disque[POLICIES].of(queue, deadline);
+    return withCall(withDefaults(stated, policy), { deadline, window: resendWindow(stated, policy) });
+  }
+
+  /**
+   * Reads the data as a worker will. Throws if a part would be lost, and warns if a value would arrive as another type.
+   *
+   * @param {string} json
+   * @param {Change[]} changes
+   */
+  async #check(json, changes) {
+    // The worker's schema, or a Python task, may restore the type.
+    if (!this.#schema && this.#origin === 'producer') return;
+    /** @type {import('./schema.js').Reading} */
+    const reading = this.#schema ? await applySchema(this.#schema, json) : { value: JSON.parse(json) };
+    const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
+    if (reading.problem) throw misfit(reading.problem);
+    if (reading.loss) throw misfit(`${reading.loss}. Add that to the schema, or leave it out of the data`);
+    const sentDates = new Set(changes.map(({ path }) => describePath(path)));
+    const text = reading.guessedDates?.map(describePath).find((path) => !sentDates.has(path));
+    if (text) throw misfit(`${text} is text, and would arrive as a Date`);
+    const parsed = changes.length > 0 ? JSON.parse(json) : undefined;
+    for (const { path, kind } of changes) {
+      const arrived = valueAt(reading.value, path);
+      if (!isDeepStrictEqual(arrived, valueAt(parsed, path))) continue;
+      const form = typeof arrived === 'string' ? 'text' : 'plain JSON';
+      const warning = `task ${this.queue}: ${describePath(path)} (${kind}) arrives as ${form}. Convert it, or give the task a schema that restores it`;
+      warnOnce('DISQUE_TYPE_CHANGED', warning, `${kind} ${this.queue}`);
+    }
   }
 
   /**
    * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
    *
    * @param {Options} options
+   * @param {Deadline | undefined} deadline
+   * @param {string} [predecessorQueue]
    * @returns {Promise<Member[]>}
    */
-  async #joinGroup({ group, barrier }) {
+  async #joinGroup({ group, barrier }, deadline, predecessorQueue) {
     const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
     groupsByClient.set(this.#disque, groups);
     if (!barrier) {
       groups.add(group, this.queue);
       return [];
     }
+    // Another process may have enqueued the group. The job that returns the barrier is then the only member that this one knows.
+    if (predecessorQueue !== undefined) groups.add(group, predecessorQueue);
     const queues = groups.of(group);
     if (queues.length === 0) {
       const text = `task ${this.queue}: a barrier waits only within its own queue. To wait for other tasks, enqueue it with { after: handles }`;
       warnOnce('DISQUE_MISLEADING_OPTION', text);
     }
     /** @type {(queue: string) => Promise<Member>} */
-    const addBarrier = async (queue) => {
-      const options = withDefaults(mergeOptions({}, { group, barrier }, {}), await this.#disque[POLICIES].of(queue));
-      return [queue, await this.#disque.add(queue, BARRIER_BODY, options)];
-    };
+    const addBarrier = async (queue) => [queue, await this.#disque.add(queue, BARRIER_BODY, await this.#addOptions(queue, { group, barrier }, deadline))];
     return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
   }
 }

@@ -5,22 +5,23 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable, Coroutine, Sequence
+import types
+from collections.abc import Callable, Coroutine, Generator
+from functools import partial
 from typing import Any
 
 from ._async_wire import AsyncWire
 from ._core import Core
 from ._delivery import Delivery, Outcome
+from ._fetches import Fetch
 from ._process import WorkerProcess
 from ._protocol import Call
 from ._registry import Functions
-from ._work import CLEANUP, POLL, WAIT, is_at_most_once, next_pause
+from ._threads import on_thread
+from ._work import CLEANUP, WAIT, is_at_most_once
 from .cancellation import JobAborted, Reason
-from .errors import AccessDenied, DisqueError
+from .errors import AccessDenied
 from .jobs import Job
-
-#: Each fetching task needs a connection.
-FETCHERS = 8
 
 
 class TaskDelivery(Delivery):
@@ -31,6 +32,7 @@ class TaskDelivery(Delivery):
         super().__init__(job, functions)
         self.aborted: Reason | None = None
         self.abandon_at = math.inf
+        self.timer: asyncio.TimerHandle | None = None
 
     def abort(self, reason: Reason) -> None:
         if not self.aborted and self.handler.cancel():
@@ -46,7 +48,7 @@ class TaskDelivery(Delivery):
 
 
 class AsyncSlots:
-    """A few tasks fetch while slots are free. Each job has one task for its handler and one for its lease."""
+    """Each fetch is a task. Each job has one task for its handler, and one for its lease and its outcome."""
 
     def __init__(
         self,
@@ -69,35 +71,32 @@ class AsyncSlots:
         self._tasks: set[asyncio.Task[None]] = set()
         #: All handlers that have not returned, also those whose jobs have been given back.
         self._handlers: set[asyncio.Task[Outcome]] = set()
-        self._is_closed = False
+        #: Jobs that have begun since the last `maintain`. Most end before their lease needs a task.
+        self._unwatched: set[TaskDelivery] = set()
+        self._is_closed = self._had_jobs = self._will_fetch = False
         self.failure: BaseException | None = None
 
-    def start(self, size: int, threads: int) -> None:
-        """Tasks that are plain functions have fetchers of their own, which take a job only if a thread is free."""
-        free, free_threads = asyncio.Semaphore(size), asyncio.Semaphore(threads)
-
-        def needs_thread(queue: str) -> bool:
-            task = self._functions._tasks.get(queue)
-            return threads < size and task is not None and task._needs_thread
-
-        # An idle fetcher holds a slot, so those for coroutines leave enough of them for the threads.
-        shared = size - threads if any(map(needs_thread, self._functions._queues())) else size
-        for _ in range(min(shared, FETCHERS)):
-            self._start(self._fetch(lambda queue: not needs_thread(queue), [free]))
-        for _ in range(min(threads, FETCHERS)):
-            self._start(self._fetch(needs_thread, [free_threads, free]))
-
-    def maintain(self, size: int) -> None:
+    def maintain(self, size: int, threads: int) -> None:
+        """Up to `threads` of the `size` jobs may be plain functions."""
         for chore in self._process.poll(self._core, size):
             self._start(self._run_chore(chore))
+        self._process.set_capacity(size, threads if threads < size else None)
+        self._watch_all()
+        self._start_fetches()
+
+    def had_jobs(self) -> bool:
+        """Whether there were jobs since the last call."""
+        had_jobs, self._had_jobs = self._had_jobs, False
+        return had_jobs or bool(self._unsettled) or self._process.is_retiring
 
     def is_idle(self) -> bool:
-        return len(self._tasks) <= sum(map(self._process.is_hung, self._running.values()))
+        return len(self._tasks) + len(self._unwatched) <= sum(map(self._process.is_hung, self._running.values()))
 
     async def close(self) -> None:
         """Cancel the handlers that are still running, and give their jobs back."""
         self._stopping.set()
         self._is_closed = True
+        self._watch_all()
         for delivery in self._running.values():
             delivery.abort("shutdown")
         try:
@@ -124,96 +123,119 @@ class AsyncSlots:
     def _is_fetching(self) -> bool:
         return not (self._stopping.is_set() or self._process.is_retiring)
 
-    async def _fetch(self, is_wanted: Callable[[str], bool], slots: Sequence[asyncio.Semaphore]) -> None:
-        failures = 0
-        while self._is_fetching():
-            if not any(map(is_wanted, self._functions._queues())):
-                await asyncio.sleep(WAIT / 4)  # A function can still be registered.
-                continue
-            for free in slots:
-                await free.acquire()
-            job = None
-            try:
-                job = await self._fetch_one(is_wanted)
-                failures = 0
-            except AccessDenied as error:
-                self.failure = error
-                self._stopping.set()
-            except DisqueError as error:
-                self._process.log_fetch_error(error)
-                failures += 1
-                await asyncio.sleep(next_pause(failures))
-            if not (job and await self._begin(job, slots)):
-                _release(slots)
+    def _start_fetches(self) -> None:
+        self._will_fetch = False
+        while self._is_fetching() and (fetch := self._process.begin_fetch()):
+            self._start(self._fetch(fetch))
 
-    async def _fetch_one(self, is_wanted: Callable[[str], bool]) -> Job | None:
-        if self._stopping.is_set() or not self._process.begin_fetch():
-            await asyncio.sleep(POLL if self._is_fetching() else 0)
-            return None
-        jobs: list[Job] = []
+    def _fetch_soon(self) -> None:
+        """The slots that become free in one iteration of the loop share a fetch."""
+        if not self._will_fetch:
+            self._will_fetch = True
+            asyncio.get_running_loop().call_soon(self._start_fetches)
+
+    async def _fetch(self, fetch: Fetch) -> None:
         try:
-            queues = list(filter(is_wanted, self._functions._fetch_order()))
-            jobs = self._process.take_handed_over() or await self._run(self._core.fetch(queues, 1, WAIT, None))
-        finally:
-            job = self._process.end_fetch(jobs)
-        return job
+            deliveries = await self._run(self._process.fetch(self._core, fetch, WAIT, TaskDelivery))
+        except AccessDenied as error:
+            self.failure = error
+            return self._stopping.set()
+        for delivery in deliveries:
+            if running := self._running.get(delivery.job.id):
+                self._process.merge(running, delivery)
+            # A job that cannot be given back gets the rest of the grace period.
+            elif self._is_closed if is_at_most_once(delivery.job) else self._stopping.is_set():
+                await self._run(delivery.put_back(self._core))
+                self._process.settled(delivery)
+            else:
+                self._begin(delivery)
+        # This comes after the handlers' first steps, so no reply arrives unread while one of those blocks the loop.
+        self._fetch_soon()
 
-    async def _begin(self, job: Job, slots: Sequence[asyncio.Semaphore]) -> bool:
-        """Return whether the job has taken a slot."""
-        if running := self._running.get(job.id):
-            running.lease.redelivered(job)
-            self._process.settled(job)
-            return False
-        # A job that cannot be given back gets the rest of the grace period.
-        if self._is_closed if is_at_most_once(job) else self._stopping.is_set():
-            await self._run(Delivery(job, self._functions).put_back(self._core))
-            self._process.settled(job)
-            return False
-        self._running[job.id] = delivery = TaskDelivery(job, self._functions)
+    def _begin(self, delivery: TaskDelivery) -> None:
+        self._had_jobs = True
+        self._running[delivery.job.id] = delivery
+        self._unsettled.add(delivery)
+        self._unwatched.add(delivery)
         delivery.handler = asyncio.create_task(self._handle(delivery))
         self._handlers.add(delivery.handler)
-        delivery.handler.add_done_callback(self._handlers.discard)
-        self._unsettled.add(delivery)
-        self._start(self._watch(delivery, slots))
-        return True
+        delivery.handler.add_done_callback(partial(self._on_handler_done, delivery))
+
+    def _on_handler_done(self, delivery: TaskDelivery, handler: asyncio.Task[Outcome]) -> None:
+        self._handlers.discard(handler)
+        if delivery in self._unwatched:
+            self._unwatched.remove(delivery)
+            self._start(self._watch(delivery))
+
+    def _watch_all(self) -> None:
+        while self._unwatched:
+            self._start(self._watch(self._unwatched.pop()))
 
     async def _handle(self, delivery: TaskDelivery) -> Outcome:
-        timer = None
         try:
             if outcome := await self._run(self._process.prepare(self._core, delivery)):
                 return outcome
-            if (limit := delivery.deadline - time.monotonic()) < math.inf:
-                timer = asyncio.get_running_loop().call_later(limit, delivery.abort, "time-limit")
-            return await self._invoke(delivery.job)
+            self._set_timer(delivery)
+            on_thread.set(partial(self._on_thread, delivery))
+            outcome = await self._observed(delivery, self._invoke(delivery.job))
+            if delivery.aborted == "time-limit" and outcome.error:
+                await self._run(self._process.await_subprocesses(delivery))
+            return outcome
         finally:
-            if timer:
-                timer.cancel()
+            if delivery.timer:
+                delivery.timer.cancel()
             self._process.release(delivery)
 
-    async def _watch(self, delivery: TaskDelivery, slots: Sequence[asyncio.Semaphore]) -> None:
-        try:
-            while not (delivery.handler.done() or self._should_abandon(delivery)):
-                if self._process.is_hung(delivery) and self._process.is_supervised:
-                    _release(slots)  # Other jobs run until the process is replaced.
-                    slots = ()
-                if (until_renewal := delivery.due - time.monotonic()) > 0:
-                    await asyncio.wait([delivery.handler], timeout=min(until_renewal, WAIT))
-                else:
-                    await self._run(delivery.renew(self._core))
-            del self._running[delivery.job.id]
-            self._process.has_aborted |= delivery.aborted is not None
-            if not self._process.leaves_to_supervisor(delivery):
-                await self._run(delivery.settle(self._core, delivery.outcome(), lambda: self._is_closed))
-                self._process.settled(delivery.job)
-            self._unsettled.discard(delivery)
-        finally:
-            _release(slots)
+    def _on_thread(self, delivery: TaskDelivery) -> None:
+        delivery.enter_thread()
+        self._process.reporter.update(delivery)
+
+    @types.coroutine
+    def _observed(self, delivery: TaskDelivery, code: Coroutine[Any, Any, Outcome]) -> Generator[Any, Any, Outcome]:
+        """Await a job's code, and record when it occupies the event loop. That shows which job blocks the loop."""
+        resume: Callable[[Any], Any] = code.send
+        value: Any = None
+        while True:
+            self._process.reporter.set_on_loop(delivery)
+            began_at = time.monotonic()
+            try:
+                awaited = resume(value)
+            except StopIteration as end:
+                outcome: Outcome = end.value
+                return outcome
+            finally:
+                delivery.loop_time += time.monotonic() - began_at
+                self._process.reporter.set_on_loop(None)
+            try:
+                resume, value = code.send, (yield awaited)
+            except BaseException as error:
+                resume, value = code.throw, error
+
+    def _set_timer(self, delivery: TaskDelivery) -> None:
+        if (left := delivery.deadline - time.monotonic()) < math.inf:
+            delivery.timer = asyncio.get_running_loop().call_later(left, self._on_timer, delivery, delivery.deadline)
+
+    def _on_timer(self, delivery: TaskDelivery, deadline: float) -> None:
+        self._process.extend_limits_if_frozen()
+        if delivery.deadline > deadline:
+            self._set_timer(delivery)
+        else:
+            delivery.abort("time-limit")
+
+    async def _watch(self, delivery: TaskDelivery) -> None:
+        while not (delivery.handler.done() or self._should_abandon(delivery)):
+            if (until_renewal := delivery.due - time.monotonic()) > 0:
+                await asyncio.wait([delivery.handler], timeout=min(until_renewal, WAIT))
+            else:
+                await self._run(delivery.renew(self._core))
+        del self._running[delivery.job.id]
+        self._process.has_aborted |= delivery.aborted is not None
+        if not self._process.leaves_to_supervisor(delivery):
+            await self._run(delivery.settle(self._core, delivery.outcome(), lambda: self._is_closed))
+            self._process.settled(delivery)
+            self._fetch_soon()
+        self._unsettled.discard(delivery)
 
     def _should_abandon(self, delivery: TaskDelivery) -> bool:
         """Under a supervisor, a job keeps its lease until its code has stopped, if need be with the process."""
         return time.monotonic() >= delivery.abandon_at and (self._is_closed or not self._process.is_supervised)
-
-
-def _release(slots: Sequence[asyncio.Semaphore]) -> None:
-    for free in slots:
-        free.release()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import itertools
 import math
+import os
+import threading
 import time
 import traceback
 from collections.abc import Callable
@@ -12,14 +14,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
-from . import _batches, _results, _rules
-from ._core import Core
+from . import _batches, _procfs, _results, _rules
+from ._core import Core, ack_words
+from ._job_table import Key
 from ._lease import Lease
 from ._options import seconds
-from ._protocol import Call
+from ._overrides import WorkerCore
+from ._protocol import Call, Request
 from ._registry import Functions
 from ._results import Then
-from ._work import POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
+from ._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from .cancellation import JobAborted
 from .errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
@@ -56,8 +60,8 @@ class Outcome:
 
     result: object = None
     error: BaseException | None = None
-    #: Another process runs the job, and settles it.
-    is_handed_over: bool = False
+    #: Another process has the job, and settles it.
+    is_elsewhere: bool = False
 
 
 class Nack(NamedTuple):
@@ -66,6 +70,8 @@ class Nack(NamedTuple):
     kind: Literal["failure", "uncounted", "dead"]
     reason: str | None
     delay: float | None = None
+    #: The server dead-letters the job, since this failure reaches its limit.
+    is_last: bool = False
 
 
 class Delivery:
@@ -73,24 +79,50 @@ class Delivery:
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
         self.job = job
+        #: The job as it was last fetched, which has the current token.
+        self.latest = job
+        self.fetched_at = self._last_renewal = time.monotonic()
+        #: The reply to GETJOB may have waited for so long, unread, that the lease has run out.
+        self.may_have_expired = False
         self._functions = functions
         self._rules = functions._rules.get(job.queue)
         wanted = self._rules.lease(job) if self._rules else None
         self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
         #: When its code has started, and when the time limit passes, on the monotonic clock.
         self.started_at = self.deadline = math.inf
-        #: The stack of the job's code at that time.
+        self.is_running = False
+        #: The system's ID of the thread that runs its code, and the CPU time that the thread had used before.
+        self.thread_id = 0
+        self._earlier_cpu_time = 0.0
+        #: Seconds for which its coroutine has occupied the event loop.
+        self.loop_time = 0.0
+        #: Seconds for which the process was frozen while it ran, and by which its time limit was extended for that.
+        self._frozen_time = self._extension = 0.0
+        #: The stack of the job's code at its time limit.
         self.hung_at = ""
         #: Whether no other job may run beside it, and whether the death of its process would count as its failure.
         self.runs_alone = self.is_suspect = False
-        self._last_renewal = time.monotonic()
+        #: For metrics, once the server has confirmed the outcome.
+        self.settled_as: Literal["succeeded", "failed", "dead_lettered", "returned"] | None = None
         self._has_judged = self._has_logged = False
         self._nack: Nack | None = None
         self._has_warned = False
 
+    @property
+    def key(self) -> Key:
+        return self.latest.id, self.latest.token
+
+    def redelivered(self, job: Job) -> None:
+        """Replies on different connections can arrive in any order, so `job` may be the earlier delivery."""
+        if job._turn >= self.latest._turn:
+            self.latest = job
+            self.lease.redelivered(job)
+
     def inspect(self, core: Core) -> Call[Outcome | None]:
         """Return an outcome if the job's code is not to run now."""
         job = self.job
+        if self.may_have_expired and not (yield from self._has_lease(core)):
+            return Outcome(is_elsewhere=True)
         if self._rules and _batches.is_barrier(job.body):
             return Outcome("null")
         members = _batches.unwrap(job.body)[0] if self._rules else None
@@ -103,6 +135,12 @@ class Delivery:
             if members:
                 return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if isinstance(error, OUTAGES) else error)
         return None
+
+    def _has_lease(self, core: Core) -> Call[bool]:
+        while (job := self.latest).token and (yield from self.lease.renew(core)):
+            if job is self.latest:
+                return False
+        return True
 
     def _inspect_redelivery(self, core: Core) -> Call[Outcome | None]:
         job, shown = self.job, (yield from _rules.show(core, self.job))
@@ -122,7 +160,19 @@ class Delivery:
     def start(self) -> None:
         now = time.monotonic()
         self.deadline = now + (self._functions._time_limit(self.job) or math.inf)
-        self.started_at = now
+        self.started_at, self.is_running = now, True
+
+    def enter_thread(self) -> None:
+        """Call this in the thread that runs the job's code."""
+        self.thread_id, self._earlier_cpu_time = threading.get_native_id(), time.thread_time()
+
+    def extend_limit(self, frozen_since: float, now: float) -> None:
+        """Extend the time limit by the time for which the process was frozen, less what this job may have caused."""
+        self._frozen_time += max(0, now - max(frozen_since, self.started_at))
+        cpu_time = _procfs.cpu_time(os.getpid(), self.thread_id) - self._earlier_cpu_time if self.thread_id else 0
+        extension = min(self._frozen_time - self.loop_time - max(0, cpu_time), LONGEST_FREEZE)
+        if extension > self._extension and self.deadline > frozen_since:
+            self.deadline, self._extension = self.deadline + extension - self._extension, extension
 
     @property
     def due(self) -> float:
@@ -138,7 +188,7 @@ class Delivery:
 
     def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
         """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
-        if outcome.is_handed_over:
+        if outcome.is_elsewhere:
             return None
         for attempt in itertools.count():
             try:
@@ -155,6 +205,15 @@ class Delivery:
                 if attempt == 0:
                     log.warning("the outcome of job %s is recorded once a node answers: %s", self.job.id, error)
             yield "sleep", SETTLE_RETRY
+
+    def plain_acknowledgement(self, core: WorkerCore, outcome: Outcome) -> Request | None:
+        """An ACKJOB that does all that `settle` would, if there is one. The job must be too young for a renewal."""
+        is_plain = outcome.error is None and not outcome.is_elsewhere and not isinstance(outcome.result, Then)
+        is_young = self.latest is self.job and time.monotonic() < self.fetched_at + FIRST_RENEWAL
+        if not (is_plain and is_young) or (self._rules and self._rules.records_results) or core.has_own_ack():
+            return None
+        words = ack_words([self.job.id], self.lease.token, self._result(outcome.result))
+        return Request(words, core.pool.reply_timeout, is_repeatable=True)
 
     def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
         if not self._has_warned:
@@ -242,6 +301,7 @@ class Delivery:
             if self.job.token > self.job._turn:
                 raise
             yield from send(0)
+        self.settled_as = "succeeded"
 
     def _fail(self, core: Core, error: BaseException) -> Call[None]:
         # During an outage this is called again, and only the command is repeated.
@@ -251,12 +311,17 @@ class Delivery:
         if (nack := self._nack) is None:
             return
         if nack.kind == "dead":
-            return (yield from self._dead_letter(core, nack.reason or ""))
-        if nack.kind == "uncounted":
+            yield from self._dead_letter(core, nack.reason or "")
+        elif nack.kind == "uncounted":
             yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
         else:
             yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
-        if "NACK" in core.lacking:
+        self.settled_as = "returned" if nack.kind == "uncounted" else "failed"
+        if nack.kind == "dead" or nack.is_last:
+            self.settled_as = "dead_lettered"
+            summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
+            log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
+        elif "NACK" in core.lacking:
             yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
 
     def _judge(self, core: Core, error: BaseException) -> Call[Nack | None]:
@@ -269,7 +334,8 @@ class Delivery:
         reason = _describe(error, self.hung_at)
         # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
         is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
-        verdict = _rules.Verdict(is_final=isinstance(error, GiveUp) or is_only_attempt)
+        gives_up = isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(job, error))
+        verdict = _rules.Verdict(is_final=gives_up or is_only_attempt)
         if job.cancellation.reason in ("cancelled", "lease-lost"):
             # NACK would take the job from the worker that has it now.
             return Nack("dead", reason) if verdict.is_final else None
@@ -282,7 +348,8 @@ class Delivery:
         delay = _delay(job, error) if isinstance(error, TryAgain) else None
         text = _one_line(str(error)) or None if isinstance(error, TryAgain) else reason
         if _rules.is_counted(error):
-            return Nack("failure", text, verdict.delay if delay is None else delay)
+            is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
+            return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
         return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay)
 
     def _dead_letter(self, core: Core, reason: str) -> Call[None]:
@@ -295,13 +362,11 @@ class Delivery:
 
 
 def _log_failure(job: Job, error: BaseException) -> None:
-    if isinstance(error, GiveUp):
-        log.error("job %s of %s is dead-lettered: %s", job.id, job.queue, error)
-    elif isinstance(error, JobAborted):
+    if isinstance(error, JobAborted):
         log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
     elif isinstance(error, ProcessDied):
         log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
-    elif not isinstance(error, TryAgain):
+    elif not isinstance(error, (TryAgain, GiveUp)):
         log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
 
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from . import _async_client, _conversion, client
 from ._core import Core, completion, renewal
 from ._nodes import Address
 from ._options import AddOptions, Duration
@@ -16,6 +17,9 @@ from ._results import JsonResult
 from ._work import log
 from .errors import DisqueError
 from .jobs import Job
+
+#: The methods as this package defines them. Calling one would only lead back to the `Core`.
+_ORIGINALS = {each for kind in (client.Disque, _async_client.Disque) for each in vars(kind).values() if callable(each)}
 
 
 class WorkerCore(Core):
@@ -28,9 +32,18 @@ class WorkerCore(Core):
         self._signatures: dict[str, inspect.Signature] = {}
 
     def _through(self, direct: Call[T], name: str, *arguments: object, **options: object) -> Call[T]:
+        return self._call(direct, name, arguments, options) if self._is_overridden(name) else direct
+
+    def has_own_ack(self) -> bool:
+        return self._is_overridden("ack") or self._is_overridden("complete")
+
+    def _is_overridden(self, name: str) -> bool:
+        return getattr(getattr(self._client, name), "__func__", None) not in _ORIGINALS
+
+    def _call(self, direct: Call[T], name: str, arguments: Sequence[object], options: Mapping[str, object]) -> Call[T]:
         method = getattr(self._client, name)
         try:
-            signature = self._signatures.get(name) or self._signatures.setdefault(name, inspect.signature(method))
+            signature = self._signatures.get(name) or self._signatures.setdefault(name, _conversion.signature(method))
             signature.bind(*arguments, **options)
         except (TypeError, ValueError):
             pass

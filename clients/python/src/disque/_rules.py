@@ -12,9 +12,10 @@ from . import _status
 from ._core import Core
 from ._options import JobOptions, parse_duration, seconds
 from ._protocol import Call, to_fields
+from ._retry_rule import RetryRule
 from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS
 from ._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
-from .errors import OUTAGES, AccessDenied, ProcessDied, Refused
+from .errors import OUTAGES, AccessDenied, DisqueError, ProcessDied, Refused
 from .jobs import Job
 
 #: The fields of SHOW. Empty if the job could not be shown.
@@ -33,11 +34,21 @@ class Verdict(NamedTuple):
     is_final: bool
     #: Seconds until the next attempt. `None` leaves them to the server.
     delay: float | None = None
+    #: The failure reaches the server's limit, so a plain NACK dead-letters the job.
+    is_last: bool = False
 
 
 class TaskRules:
-    def __init__(self, declared: JobOptions) -> None:
+    #: Whether `may_succeed` and `on_success` do anything.
+    records_results = False
+
+    def __init__(self, declared: JobOptions, retry_rule: RetryRule | None = None) -> None:
         self._declared = declared
+        self._retry_rule = retry_rule or RetryRule()
+
+    def gives_up(self, job: Job, error: BaseException) -> bool:
+        """Whether the type of the error rules out another attempt."""
+        return self._retry_rule.gives_up(error)
 
     def time_limit(self, job: Job) -> float | None:
         """A limit for this job that takes precedence over the queue's and the worker's."""
@@ -62,9 +73,8 @@ class TaskRules:
         left = yield from self.attempts_left(core, job, shown)
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
-            policy = yield from core.policies.of(job.queue)
-            on_server = int(shown.get("max-deliveries", policy.get("max-deliveries", 0)))
-            return Verdict(is_final=not 0 < on_server <= job.nacks + expired_leases(shown) + 1)
+            is_last = yield from _reaches_server_limit(core, job, shown)
+            return Verdict(is_final=not is_last, is_last=is_last)
         has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
         return Verdict(False, None if has_backoff else self._backoff(job.nacks))
 
@@ -100,6 +110,23 @@ class TaskRules:
             parse_duration(each) if isinstance(each, str) else seconds(each) for each in (spans[0], spans[-1])
         )
         return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
+
+
+def is_last_delivery(core: Core, job: Job) -> Call[bool]:
+    """Whether the server dead-letters a handler's job at its next counted failure, as far as this user may know."""
+    if "SHOW" in core.lacking:
+        return False
+    try:
+        shown = yield from core.command(["SHOW", job.id], repeatable=True)
+        return bool(shown) and (yield from _reaches_server_limit(core, job, to_fields(shown)))
+    except DisqueError:
+        return False
+
+
+def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:
+    policy = yield from core.policies.of(job.queue)
+    failures = job.nacks + expired_leases(shown) if "history" in shown else job.failures
+    return 0 < int(shown.get("max-deliveries", policy.get("max-deliveries", 0))) <= failures + 1
 
 
 def is_counted(error: BaseException) -> bool:
@@ -157,7 +184,8 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
     waited = (now - since).total_seconds()
     # A job that no task has enqueued comes from no newer version of that task.
-    if waited >= window or not ("max-deliveries" in shown or shown["ttl"] > 86_400):
+    has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
+    if waited >= window or not (has_limit or shown["ttl"] > 86_400):
         return GiveUp(str(error))
     if not match:
         log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._delivery import Delivery, Outcome
+from ._fetches import Fetch
 from ._overrides import WorkerCore
 from ._process import WorkerProcess
-from ._protocol import Call
+from ._protocol import Call, Request
 from ._registry import Functions
 from ._threads import stack_of
-from ._work import POLL, WAIT, is_at_most_once, next_pause
+from ._work import IDLE_POLL, WAIT, is_at_most_once
 from .cancellation import JobAborted, Reason
 from .client import Disque
-from .errors import AccessDenied, DisqueError
+from .errors import AccessDenied
 from .jobs import Job
 
 
@@ -26,12 +29,25 @@ class LockedDelivery(Delivery):
         super().__init__(job, functions)
         #: Held while the lease is renewed.
         self.lock = threading.Lock()
-        self.thread = threading.current_thread()
         self.is_overdue = False
+
+    def enter_thread(self) -> None:
+        super().enter_thread()
+        self.thread = threading.current_thread()
+
+
+class Finished(NamedTuple):
+    delivery: LockedDelivery
+    outcome: Outcome
+    request: Request
 
 
 class Slots:
-    """Each slot is a thread that fetches one job at a time. Whoever removes a job from `_running` settles it."""
+    """Each slot is a thread that runs one job at a time. Whoever removes a job from `_running` settles it.
+
+    A free slot takes a job that has arrived, or acknowledges the short jobs that have finished, or fetches jobs for all
+    free slots, or else waits. So one thread can do a batch of short jobs with two round trips and no thread switch.
+    """
 
     def __init__(
         self,
@@ -57,14 +73,24 @@ class Slots:
         #: Threads whose handlers have passed their time limit and not returned yet.
         self._overdue: set[threading.Thread] = set()
         self._closed = threading.Event()
+        #: Free slots wait for it. It guards the following attributes.
+        self._free = threading.Condition(threading.Lock())
+        self._arrived: deque[LockedDelivery] = deque()
+        self._finished: list[Finished] = []
+        #: How many slots do each of these.
+        self._fetching = self._acknowledging = self._waiting = 0
+        self._is_waking = False
+        #: Cleared while the worker's loop rests, and set by the next job.
+        self._has_jobs = threading.Event()
         self.failure: BaseException | None = None
         threading.Thread(target=self._renew, name="disque-renewal", daemon=True).start()
 
     def maintain(self, size: int) -> None:
         """Enforce time limits and start missing threads. Up to `size` overdue threads are replaced."""
         now = time.monotonic()
+        self._process.extend_limits_if_frozen()
         for delivery in list(self._running.values()):
-            if delivery.deadline <= now and not delivery.is_overdue:
+            if delivery.is_running and delivery.deadline <= now and not delivery.is_overdue:
                 self._on_time_limit(delivery)
             if self._process.is_hung(delivery):
                 self._threads.discard(delivery.thread)
@@ -74,8 +100,18 @@ class Slots:
         self._overdue = {thread for thread in self._overdue if thread.is_alive()}
         self._slots &= self._threads
         if self._is_fetching():
-            for _ in range(min(size, 2 * size - len(self._overdue)) - len(self._slots)):
-                self._slots.add(self._start("disque-slot", self._fetch))
+            self._process.set_capacity(slots := min(size, 2 * size - len(self._overdue)))
+            for _ in range(slots - len(self._slots)):
+                self._slots.add(self._start("disque-slot", self._serve))
+        self._wake_free_slots()
+
+    def rest(self, poll: float) -> None:
+        """Wait until `maintain` is due: `poll` seconds, or longer if no job has come since the last call."""
+        had_jobs = self._has_jobs.is_set() or self._running or self._process.is_retiring
+        self._has_jobs.clear()
+        if not had_jobs and not self._has_jobs.wait(IDLE_POLL):
+            return
+        self._stopping.wait(poll)
 
     def is_idle(self) -> bool:
         return not any(thread.is_alive() for thread in self._threads)
@@ -88,6 +124,7 @@ class Slots:
         """Give back the jobs that are still running."""
         self._stopping.set()
         self._closed.set()
+        self._wake_free_slots()
         with self._lock:  # From here on, no slot starts a job.
             running = list(self._running.values())
         for delivery in running:
@@ -143,60 +180,128 @@ class Slots:
         with delivery.lock:
             self._disque._run(delivery.settle(self._core, outcome, self._closed.is_set))
         self._settling.discard(delivery)
-        self._process.settled(delivery.job)
+        self._process.settled(delivery)
 
-    def _fetch(self) -> None:
-        failures = 0
-        while self._is_fetching():
-            if not self._process.begin_fetch():
-                self._stopping.wait(POLL)
-                continue
-            jobs: list[Job] = []
-            try:
-                queues = self._functions._fetch_order()
-                jobs = self._process.take_handed_over() or self._disque.fetch(*queues, timeout=WAIT)
-                failures = 0
-            except AccessDenied as error:
-                self.failure = error
-                return self._stopping.set()
-            except DisqueError as error:
-                self._process.log_fetch_error(error)
-                failures += 1
-                self._stopping.wait(next_pause(failures))
-            finally:
-                job = self._process.end_fetch(jobs)
-            if job and not self._handle(job):
-                return
+    def _wake_free_slots(self) -> None:
+        with self._free:
+            if self._is_fetching():
+                self._pass_on_work()
+            else:
+                self._free.notify_all()
 
-    def _handle(self, job: Job) -> bool:
+    def _serve(self) -> None:
+        while (delivery := self._next_job()) and self._handle(delivery):
+            pass
+
+    def _next_job(self) -> LockedDelivery | None:
+        """Return `None` once no more jobs will come."""
+        with self._free:
+            while not self._arrived:
+                if self._may_acknowledge():
+                    self._acknowledge_finished()
+                elif self._is_fetching() and (fetch := self._process.begin_fetch()):
+                    self._fetch(fetch)
+                elif self._is_fetching() or self._fetching:
+                    self._waiting += 1
+                    self._free.wait()
+                    self._waiting, self._is_waking = self._waiting - 1, False
+                else:
+                    self._free.notify_all()
+                    return None
+            delivery = self._arrived.popleft()
+            self._pass_on_work()
+            return delivery
+
+    def _may_acknowledge(self) -> bool:
+        return bool(self._finished) and self._acknowledging < self._core.pool.connections
+
+    def _pass_on_work(self) -> None:
+        """Wake one slot if there is more to do, which then wakes the next. The caller holds `_free`."""
+        can_wake = self._waiting and not self._is_waking
+        if can_wake and (self._arrived or self._may_acknowledge() or self._process.needs_fetch()):
+            self._is_waking = True
+            self._free.notify()
+
+    @contextmanager
+    def _unlocked(self) -> Iterator[None]:
+        """Release `_free` while this slot waits for the server."""
+        self._pass_on_work()
+        self._free.release()
+        try:
+            yield
+        finally:
+            self._free.acquire()
+
+    def _fetch(self, fetch: Fetch) -> None:
+        self._fetching += 1
+        try:
+            with self._unlocked():
+                deliveries = self._disque._run(self._process.fetch(self._core, fetch, WAIT, LockedDelivery))
+            self._arrived.extend(deliveries)
+        except AccessDenied as error:
+            self.failure = error
+            self._stopping.set()
+        finally:
+            self._fetching -= 1
+
+    def _acknowledge_finished(self) -> None:
+        """Send the acknowledgements in one round trip. One that fails takes the usual way, which handles all errors."""
+        batch, self._finished = self._finished, []
+        self._acknowledging += 1
+        try:
+            with self._unlocked():
+                self._disque._run(self._core.pool.exchange([each.request for each in batch]))
+        finally:
+            self._acknowledging -= 1
+        for delivery, _, request in batch:
+            if not request.error:
+                delivery.settled_as = "succeeded"
+                self._settling.discard(delivery)
+                self._process.settled(delivery)
+        for delivery, outcome, request in batch:
+            if request.error:
+                with self._unlocked():
+                    self._settle(delivery, outcome)
+
+    def _handle(self, delivery: LockedDelivery) -> bool:
         """Return whether this thread is still a slot."""
-        delivery = LockedDelivery(job, self._functions)
+        job = delivery.job
+        delivery.enter_thread()
+        if not self._has_jobs.is_set():
+            self._has_jobs.set()
         with self._lock:
             if running := self._running.get(job.id):
-                running.lease.redelivered(job)
-                self._process.settled(job)
+                self._process.merge(running, delivery)
                 return True
             # A job that cannot be given back gets the rest of the grace period.
             if not (self._closed if is_at_most_once(job) else self._stopping).is_set():
                 running = self._running[job.id] = delivery
         if running is None:
             self._disque._run(delivery.put_back(self._core))
-            self._process.settled(job)
-            return False
+            self._process.settled(delivery)
+            return True
         outcome = self._disque._run(self._process.prepare(self._core, delivery)) or self._run(delivery)
         if not self._remove(delivery):
             return False
-        self._settle(delivery, outcome)
-        return True
+        if request := delivery.plain_acknowledgement(self._core, outcome):
+            self._settling.add(delivery)
+            with self._free:
+                self._finished.append(Finished(delivery, outcome, request))
+        else:
+            self._settle(delivery, outcome)
+        # A hung thread has been replaced.
+        return delivery.thread in self._slots or not delivery.is_overdue
 
     def _run(self, delivery: LockedDelivery) -> Outcome:
         # The worker may have closed, and given the job back, while it was being prepared.
         outcome = Outcome(error=JobAborted("shutdown")) if self._closed.is_set() else self._invoke(delivery.job)
+        if delivery.is_overdue:
+            self._disque._run(self._process.await_subprocesses(delivery))
         self._process.release(delivery)
         return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else outcome
 
     def _renew(self) -> None:
-        while not self._closed.wait(0.1):
+        while not self._closed.wait(0.1 if self._running else IDLE_POLL):
             for delivery in list(self._running.values()):
                 if delivery.due <= time.monotonic():
                     with delivery.lock:

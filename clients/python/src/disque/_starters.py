@@ -1,33 +1,46 @@
-"""The two ways in which a supervisor starts a worker process. Each returns its PID."""
+"""The two ways in which a supervisor starts a worker process. Each returns its PID.
+
+The process leads a new session, and so a process group, which the subprocesses of its tasks join. Unlike a background
+group in the terminal's session, it can still read the terminal, as a debugger does.
+"""
 
 from __future__ import annotations
 
+import codecs
 import os
 import signal
 import sys
 import weakref
 from collections.abc import Callable, Sequence
 
+import redis
+
 from . import _child, _inherited
 from ._child import Channel, StopRequests, log
+from ._job_table import JobTable
 
-Starter = Callable[[Channel], int]
+Starter = Callable[[Channel, JobTable], int]
 
 
 def spawning(command: Sequence[str]) -> Starter:
     """Each process runs the command anew, and so imports the application and opens its connections itself."""
 
-    def start(channel: Channel) -> int:
-        for descriptor in (channel.reader, channel.writer):
+    def start(channel: Channel, table: JobTable) -> int:
+        descriptors = channel.reader, channel.writer, table.descriptor
+        for descriptor in descriptors:
             os.set_inheritable(descriptor, True)
-        environment = {**os.environ, _child.SUPERVISOR_VARIABLE: f"{os.getpid()},{channel.reader},{channel.writer}"}
-        return os.posix_spawn(command[0], list(command), environment)
+        environment = {**os.environ, _child.SUPERVISOR_VARIABLE: ",".join(map(str, (os.getpid(), *descriptors)))}
+        try:
+            return os.posix_spawn(command[0], list(command), environment, setsid=True)
+        except NotImplementedError:  # Python was built for an old C library.
+            return os.posix_spawn(command[0], list(command), environment, setpgroup=0)
 
     return start
 
 
 def forking(work: Callable[[StopRequests], None]) -> Starter:
     """Each process is a copy of this one, without the application's connections."""
+    _import_for_connections()
     _inherited.close_django_connections()
     if peers := _inherited.connections():
         log.warning(
@@ -35,8 +48,8 @@ def forking(work: Callable[[StopRequests], None]) -> Starter:
             ", ".join(sorted({str(peer) for peer in peers.values()})),
         )
 
-    def start(channel: Channel) -> int:
-        requests = StopRequests(os.getpid(), channel)
+    def start(channel: Channel, table: JobTable) -> int:
+        requests = StopRequests(os.getpid(), channel, table)
         _child.flush()
         # A signal that arrives before the child has its own handlers must not be lost.
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, requests.signals)
@@ -45,6 +58,7 @@ def forking(work: Callable[[StopRequests], None]) -> Starter:
                 return child
             status = 1
             try:
+                os.setsid()
                 status = _child.serve(work_alone, requests)
             finally:
                 _child.exit_now(status)  # Returning would run the rest of the supervisor's program.
@@ -57,6 +71,16 @@ def forking(work: Callable[[StopRequests], None]) -> Starter:
         work(requests)
 
     return start
+
+
+def _import_for_connections() -> None:
+    """Import now what the lease keeper's thread would at its first connection.
+
+    A process that is forked during an import inherits the module's lock, and then hangs in each of its own connections.
+    """
+    codecs.lookup("idna")
+    # This does not connect, but reads the version of redis-py from the package's metadata.
+    redis.Connection()  # type: ignore[no-untyped-call, unused-ignore]
 
 
 def _disown_inherited_resources() -> None:

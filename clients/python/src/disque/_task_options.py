@@ -7,14 +7,14 @@ import logging
 from collections.abc import Mapping
 from typing import Any, cast
 
-from ._defaults import Fallback
+from ._defaults import Default, Fallback
 from ._options import Duration, JobOptions, add_timeout, check_options, seconds
 
 log = logging.getLogger("disque")
 
 #: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
 DEFAULT_ATTEMPTS = 5
-DEFAULTS: JobOptions = {"max_deliveries": DEFAULT_ATTEMPTS, "keep": 3600}
+DEFAULTS: JobOptions = {"max_deliveries": Default(DEFAULT_ATTEMPTS), "keep": Default(3600)}
 #: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
 DEFAULT_TTL = 30 * 86_400
 #: Seconds until the job of a dead worker goes to another, unless the task or the queue's policy sets `retry`.
@@ -33,7 +33,7 @@ class TaskOptions(JobOptions, total=False):
     max_attempts: int | None
     #: `retry`: how long after the death of its worker the task goes to another.
     lease: Duration | None
-    #: `timeout`: how long `enqueue` waits for the job's replicas.
+    #: `timeout`: how long `enqueue` may take, and so may `status` and `cancel` of its handle.
     enqueue_timeout: Duration | None
 
 
@@ -48,6 +48,11 @@ def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
         warn(queue, "timeout= does not stop the task. Use time_limit= for that, or else write enqueue_timeout=")
     warn_of_retry(queue, options.get("retry"), "max_attempts")
     return cast(JobOptions, renamed)
+
+
+def check_concurrency(concurrency: object) -> None:
+    if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
+        raise ValueError(f"concurrency must be a whole number of at least 1, not {concurrency!r}")
 
 
 def warn_of_retry(queue: str, retry: object, attempts_option: str) -> None:

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import os
+import select
+import socket
+import struct
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent import futures
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
@@ -14,15 +19,17 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from ._deadline import SILENCE
 from ._nodes import Address
-from ._pool import Exchange
-from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Request, translate
+from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 
 T = TypeVar("T")
 
 #: Limits of one batch of pipelined requests.
 BATCH_REQUESTS = 256
 BATCH_BYTES = 1 << 20
+#: Fewer bytes fit into the socket's buffer, so that sending them does not wait for the node.
+BUFFERED_BYTES = 1 << 14
 
 
 class Queued(Protocol):
@@ -41,6 +48,13 @@ def take_batch(queue: deque[Q]) -> list[Q]:
     return batch
 
 
+def discard_unsent(stream: socket.socket | None) -> None:
+    """Make closing the socket reset it. The kernel would otherwise go on sending a request that was given up."""
+    if stream is not None:
+        with suppress(OSError):
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
 @dataclass(eq=False)
 class Waiter:
     request: Request
@@ -53,7 +67,8 @@ class Waiter:
 class Senders:
     """The state of a pipeline in one process."""
 
-    lock: threading.Lock = field(default_factory=threading.Lock)
+    # The lambda looks the class up late, since gevent may replace it after this module is imported.
+    lock: threading.Lock = field(default_factory=lambda: threading.Lock())
     active: int = 0
     waiting: deque[Waiter] = field(default_factory=deque)
 
@@ -142,7 +157,29 @@ class BlockingWire:
     def submit(self, pipeline: Pipeline, request: Request) -> None:
         pipeline.submit(request)
 
-    def open(self, address: Address) -> redis.Connection:
+    def open(self, address: Address, limit: float | None = None) -> redis.Connection:
+        """`limit` covers all steps. Resolving a name has no timeout, so a thread of its own connects then."""
+        if limit is None:
+            return self._open(address)
+        opening: futures.Future[redis.Connection] = futures.Future()
+
+        def connect() -> None:
+            try:
+                opening.set_result(self._open(address))
+            except BaseException as error:
+                opening.set_exception(error)
+
+        try:
+            threading.Thread(target=connect, name="disque-connect", daemon=True).start()
+        except RuntimeError:  # The interpreter is shutting down, or has too many threads.
+            return self._open(address)
+        try:
+            return opening.result(limit)
+        except futures.TimeoutError:
+            opening.add_done_callback(lambda late: None if late.exception() else self.drop(late.result()))
+            raise ConnectionFailed(f"no answer in {limit:.2g} s") from None
+
+    def _open(self, address: Address) -> redis.Connection:
         kind = redis.SSLConnection if address.tls else redis.Connection
         connection = kind(
             socket_connect_timeout=self.connect_timeout,
@@ -158,11 +195,40 @@ class BlockingWire:
             raise ConnectionFailed(str(error)) from None
         return connection
 
-    def exchange(self, connection: redis.Connection, requests: Sequence[Request]) -> None:
-        self.send(connection, b"".join(request.payload for request in requests))
-        for request in requests:
-            if not self.receive(connection, request, request.limit):
-                raise ConnectionFailed(f"no reply in {request.limit:g} s")
+    def exchange(self, connection: redis.Connection, requests: Sequence[Request], watch: Watch | None = None) -> None:
+        payload, stream = b"".join(request.payload for request in requests), connection._sock
+        try:
+            if watch and stream and len(payload) > BUFFERED_BYTES:
+                stream.settimeout(max(0.001, watch.limit(requests[0], is_first=True)))
+                self.send(connection, payload)
+                stream.settimeout(self.reply_timeout)
+            else:
+                self.send(connection, payload)
+            for request in requests:
+                limit = watch.limit(request, is_first=request is requests[0]) if watch else request.limit
+                self._await_reply(connection, request, limit, watch.is_alive if watch else None)
+        except ConnectionFailed:
+            discard_unsent(stream)
+            raise
+
+    def _await_reply(
+        self, connection: redis.Connection, request: Request, limit: float, is_alive: Callable[[], Call[bool]] | None
+    ) -> None:
+        # The socket's own timeout saves two system calls, each of which lets another thread take the GIL.
+        if limit == self.reply_timeout and not is_alive:
+            self.receive(connection, request, None)
+            return
+        until, wait = time.monotonic() + limit, request.blocks + SILENCE / 2
+        while is_alive and time.monotonic() + wait < until:
+            if self.receive(connection, request, wait):
+                return
+            if not self.run(is_alive()):
+                if self.receive(connection, request, 0):
+                    return
+                raise ConnectionFailed("the node has fallen silent")
+            wait = SILENCE / 2
+        if not self.receive(connection, request, max(0, until - time.monotonic())):
+            raise ConnectionFailed(f"no reply in {limit:.3g} s")
 
     def send(self, connection: redis.Connection, payload: bytes) -> None:
         try:
@@ -170,14 +236,16 @@ class BlockingWire:
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
 
-    def receive(self, connection: redis.Connection, request: Request, timeout: float) -> bool:
-        """Finish the request with the next reply, if one begins to arrive in time."""
+    def receive(self, connection: redis.Connection, request: Request, timeout: float | None) -> bool:
+        """Finish the request with the next reply, if one begins to arrive in time. `None` is the socket's timeout."""
         try:
-            if not connection.can_read(timeout=timeout):
+            if timeout is not None and not connection.can_read(timeout=timeout):
                 return False
             request.finish(connection.read_response(disconnect_on_error=False))
         except ERROR_REPLIES as error:
             request.finish(error=translate(error))
+        except redis.TimeoutError:
+            raise ConnectionFailed(f"no reply in {self.reply_timeout:.3g} s") from None
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
         return True
@@ -191,9 +259,18 @@ class BlockingWire:
     def is_stale(self, connection: redis.Connection) -> bool:
         # No reply is due, so anything readable is the end of the stream.
         try:
-            return bool(connection.can_read(timeout=0))
+            return _may_be_readable(connection._sock) and bool(connection.can_read(timeout=0))
         except (redis.RedisError, OSError):
             return True
 
     def drop(self, connection: redis.Connection) -> None:
         connection.disconnect()  # type: ignore[no-untyped-call]
+
+
+def _may_be_readable(stream: socket.socket | None) -> bool:
+    """This takes one system call, where `can_read` takes three."""
+    if stream is None or stream.fileno() < 0 or not hasattr(select, "poll"):
+        return True
+    readable = select.poll()
+    readable.register(stream, select.POLLIN)
+    return bool(readable.poll(0))

@@ -8,18 +8,20 @@ import functools
 import inspect
 import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 from weakref import WeakKeyDictionary
 
 from . import _batches, _task_options
 from ._batches import Member
-from ._conversion import Conversion
-from ._options import JobOptions
-from ._producer import Producer
+from ._conversion import Conversion, signature
+from ._core import Core
+from ._options import ADD_TIMEOUT, AddOptions, JobOptions
+from ._producer import Producer, deadline
+from ._protocol import Call
 from ._results import Then, exact_json
 from ._task_options import DEFAULTS, TaskOptions
 from ._threads import threads
-from ._work import GiveUp, NeedsNewerWorker, current_job, is_at_most_once, log
+from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
 from .cancellation import Cancellation
 from .handles import TaskHandle
 from .jobs import Job
@@ -32,6 +34,8 @@ __all__ = ["Task", "TaskHandle", "current_batch"]
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
+#: The arguments of one call, by position or by name.
+Arguments = tuple[Any, ...] | Mapping[str, Any]
 
 #: The task that runs each job. A job is not hashable, so its cancellation signal stands for it.
 _running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDictionary()
@@ -49,6 +53,8 @@ class Task(Generic[P, R_co]):
         self._producer = producer
         self._conversion = Conversion(function)
         self._signature = self._conversion.signature
+        kinds = {parameter.kind for parameter in self._signature.parameters.values()}
+        self._is_variadic = bool(kinds & {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD})
         self._needs_thread = not inspect.iscoroutinefunction(function)
         self._batch: list[Member] | None = None
         #: All tasks of its worker, by queue.
@@ -78,43 +84,91 @@ class Task(Generic[P, R_co]):
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body, options = self._body(args, kwargs), self._add_options()
-        barriers = [
-            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._producer.other_queues_of_group(self.queue, options)
-        ]
-        return self.handle(self._producer.add(self, self.queue, self._wrap(body, barriers), options))
+        with deadline(options.get("timeout")):
+            body = self._wrap(body, self._add_barriers(options))
+            return self.handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         body, options = self._body(args, kwargs), self._add_options()
-        barriers = [
-            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._producer.other_queues_of_group(self.queue, options)
-        ]
-        return self.handle(await self._producer.aadd(self, self.queue, self._wrap(body, barriers), options))
+        with deadline(options.get("timeout")):
+            body = self._wrap(body, await self._aadd_barriers(options))
+            return self.handle(await self._producer.aadd(self, self.queue, body, options))
+
+    def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+        """Enqueue up to 10,000 jobs in one command, all or none. Each call is a tuple of arguments, or a dict of them.
+
+        The jobs have no key, so they are not sent again after `ReplyLost`.
+        """
+        bodies, options = self._bodies(calls), self._add_options()
+        with deadline(options.get("timeout")):
+            barriers = self._add_barriers(options) if bodies else []
+            bodies = [self._wrap(body, barriers) for body in bodies]
+            return [self.handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
+
+    async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+        bodies, options = self._bodies(calls), self._add_options()
+        with deadline(options.get("timeout")):
+            barriers = await self._aadd_barriers(options) if bodies else []
+            bodies = [self._wrap(body, barriers) for body in bodies]
+            return [self.handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        then = Then(self.queue, self._wrap(self._body(args, kwargs)), **self._add_options())
+        body, options = self._body(args, kwargs), self._add_options()
+        then = Then(self.queue, self._wrap(body), **options)
         then._task = self
+        if queues := self._producer.other_queues_of_group(self.queue, options, _queue_of_running_member()):
+            then._prepare = functools.partial(self._wait_for_barriers, queues, body)
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
         load = functools.partial(self._conversion.result, "load")
-        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")), queue=self.queue, load=load)
+        is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
+        return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
 
     def _add_options(self) -> dict[str, Any]:
         return _task_options.for_add(self.options, self._declared)
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        arguments = self._conversion.arguments("dump", self._signature.bind(*args, **kwargs).arguments)
+        bind = self._signature.bind_partial if self._conversion.is_decorated else self._signature.bind
+        arguments = self._conversion.arguments("dump", bind(*args, **kwargs).arguments)
         try:
             return exact_json(arguments)
         except (TypeError, ValueError) as error:
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
 
+    def _bodies(self, calls: Iterable[Arguments]) -> list[str]:
+        if self.options.get("key") is not None:
+            raise ValueError("enqueue_many takes no key, since all its jobs would share it")
+        bodies = []
+        for call in calls:
+            if not isinstance(call, (tuple, Mapping)):
+                raise TypeError(f"each call must be a tuple or a dict of arguments, not a {type(call).__name__}")
+            bodies.append(self._body(call, {}) if isinstance(call, tuple) else self._body((), dict(call)))
+        return bodies
+
     def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
         return _batches.wrap([*(self._batch or ()), *barriers] if barriers else self._batch, body)
+
+    def _add_barriers(self, options: Mapping[str, Any]) -> list[Member]:
+        return [
+            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+
+    async def _aadd_barriers(self, options: Mapping[str, Any]) -> list[Member]:
+        return [
+            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
+            for queue in self._producer.other_queues_of_group(self.queue, options)
+        ]
+
+    def _wait_for_barriers(self, queues: Sequence[str], body: str, core: Core) -> Call[str]:
+        """Add a barrier to each of these queues, and return a body that waits for them."""
+        barriers, options = [], cast(AddOptions, self._barrier_options())
+        for queue in queues:
+            barriers.append(Member(queue, (yield from core.add(queue, _batches.BARRIER, ADD_TIMEOUT, options))))
+        return self._wrap(body, barriers)
 
     def _barrier_options(self) -> dict[str, Any]:
         """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
@@ -134,10 +188,23 @@ class Task(Generic[P, R_co]):
 
     def _arguments(self, job: Job) -> inspect.BoundArguments:
         named = self._named_arguments(job)
+        given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
+        if len(named) == len(self._signature.parameters) and not self._is_variadic:
+            return given  # Nothing is missing, and binding is slow.
         with self._fitting():
-            given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
+            if self._conversion.is_decorated and self._decorator_takes(given):
+                return given  # A default would collide with an argument that the decorator supplies.
             given.apply_defaults()
             return self._signature.bind(*given.args, **given.kwargs)
+
+    def _decorator_takes(self, given: inspect.BoundArguments) -> bool:
+        try:
+            signature(self.function, follow_wrapped=False).bind(*given.args, **given.kwargs)
+        except TypeError:
+            return False
+        except ValueError:  # A decorator in C, such as `functools.cache`, has no signature.
+            pass
+        return True
 
     @contextlib.contextmanager
     def _fitting(self) -> Iterator[None]:
@@ -185,6 +252,12 @@ class Task(Generic[P, R_co]):
         then = copy.copy(returned)
         then.result = result
         return then
+
+
+def _queue_of_running_member() -> str | None:
+    """The queue of the typed task that runs in this context, if its job has a group. Only there is a token so large."""
+    job = _current_job.get(None)
+    return job.queue if job and job.cancellation in _running_tasks and job.token > job._turn else None
 
 
 def current_batch() -> list[TaskHandle[Any]]:

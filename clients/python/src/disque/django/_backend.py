@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -19,21 +18,27 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from .. import _batches, _capture, _ids, _status
+from .. import _batches, _capture, _ids, _resending, _status
 from .._batches import Member
+from .._defaults import Default
 from .._nodes import Tls
 from .._options import seconds
 from .._periodic import Periodic
-from .._producer import Producer
+from .._producer import Producer, deadline
 from .._status import Snapshot
-from .._work import log
+from .._task_options import warn
 from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
-from . import _arguments, _records, signals
+from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options
+
+IN_TRANSACTION = (
+    "a task was enqueued inside a transaction, so it may run before the commit, or despite a rollback. "
+    "Set enqueue_on_commit to True in the backend's OPTIONS, or to False to keep this behaviour"
+)
 
 #: The periodic tasks that the application has declared, by the alias of their backend.
 schedules: dict[str, dict[str, Periodic]] = {}
@@ -66,12 +71,14 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         return self._enqueue(task, args, kwargs, None)
 
     def get_result(self, result_id: str) -> TaskResult:
-        job = self._look(str(result_id))
-        if job.state == "unknown" and not _ids.is_id(str(result_id)):
+        if not _ids.is_id(id := str(result_id)):
             raise TaskResultDoesNotExist(result_id)
-        record = job.result or self._records.get(str(result_id))
-        if not (data := record or job.body or (job.key or "").encode()):
-            raise TaskResultDoesNotExist(result_id)
+        with deadline(self._settings.enqueue_timeout):
+            job = self._look(id)
+            data = job.result or self._records.get(id) or job.body
+        if not (data or job.key) and job.state != "unknown":
+            return _apply(job, _unnamed.result(self, result_id))
+        data = data or _resending.label_of(job.key or "").encode()
         try:
             result = _records.decode(_records.fields_of(data), result_id, self.alias)
         except (AttributeError, KeyError, TypeError, ValueError):
@@ -87,11 +94,11 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def status(self, result_id: str) -> TaskStatus:
         """The state of the task's job, with its progress, which a `TaskResult` lacks."""
-        return TaskHandle(self._producer, result_id, is_kept=True).status()
+        return self._handle(result_id).status()
 
     def cancel(self, result_id: str) -> None:
         """End the task as `FAILED`. If it is running, `disque.current_job().cancellation` tells it so."""
-        TaskHandle(self._producer, result_id, is_kept=True).cancel()
+        self._handle(result_id).cancel()
 
     def worker(self, queues: Iterable[str] = (), **options: Any) -> Worker:
         """A worker for these queues, or for all of `QUEUES`. `options` are those of `disque.Worker`."""
@@ -112,25 +119,22 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         worker.on_stop(lambda: signals.worker_stopped.send_robust(type(self), backend=self))
         # Periodic tasks are declared there, and a worker that lacked them would delete their schedules.
         autodiscover_modules("tasks")
+        for name, limit in _concurrency.by_queue(self.alias, names).items():
+            worker._concurrency[settings.queue_prefix + name] = limit
+        self._runner.limited_queues = worker._concurrency
         if not queues:
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker
 
-    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Sequence[Member] | None) -> TaskResult:
+    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Sequence[TaskResult] | None) -> TaskResult:
         result = self._new_result(task, args, kwargs, timezone.now())
-        is_legacy = self._records.may_have_legacy_readers()
-        body, options = _records.encode(result, is_legacy=is_legacy), self._job_options(task)
-        # The outcome keeps the key for this long.
-        wait = max(0, task.run_after.timestamp() - time.time()) if task.run_after else 0
-        if options["keep"] and not is_legacy:
-            options |= {"key": _records.summary(body), "window": round(seconds(options["keep"]) + wait, 3)}
-        id = self._producer.add(
-            CapturedTask(task, self._runner), self._queue(task), _batches.wrap(batch, body), options
-        )
-        _records.update(result, id=id)
-        if is_legacy:
-            self._runner.store(result, is_legacy=True, replace=False)  # A worker may have written a later state.
-        task_enqueued.send(type(self), task_result=result)
+        outbox = _Outbox(self, result, batch)
+        if self._settings.enqueue_on_commit is not False and _transactions.open_transactions():
+            if self._settings.enqueue_on_commit:
+                return _transactions.enqueue_on_commit(result, outbox, outbox.announce)
+            warn(f"backend {self.alias!r}", IN_TRANSACTION)
+        _records.update(result, id=outbox.send())
+        outbox.announce(result)
         return self.get_result(result.id) if _capture.active and _capture.active._eager else result
 
     def _new_result(self, task: Task, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
@@ -152,12 +156,17 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             worker_ids=[],
         )
 
+    def _handle(self, result_id: str) -> TaskHandle[Any]:
+        return TaskHandle(self._producer, result_id, is_kept=True, timeout=self._settings.enqueue_timeout)
+
     def _queue(self, task: Task) -> str:
         return f"{self._settings.queue_prefix}{task.queue_name}"
 
     def _job_options(self, task: Task) -> dict[str, Any]:
         settings = self._settings.of(task)
+        deliveries = settings.attempts + SPARE_DELIVERIES
         return {
+            "timeout": settings.enqueue_timeout,
             "at": task.run_after and task.run_after.astimezone(),
             "priority": int(task.priority) or None,
             "retry": settings.lease,
@@ -165,14 +174,50 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             "ttl": settings.ttl,
             "keep": settings.result_ttl,
             "backoff": settings.backoff,
-            "max_deliveries": settings.attempts + SPARE_DELIVERIES,
+            "max_deliveries": Default(deliveries) if isinstance(settings.attempts, Default) else deliveries,
         }
 
     def _look(self, id: str) -> Snapshot:
         return _capture.active._look(id) if _capture.active else self.disque._run(_status.look(self.disque._core, id))
 
 
-def _apply(job: Snapshot, result: TaskResult) -> None:
+class _Outbox:
+    """Sends one task, at once or when its transaction commits."""
+
+    def __init__(self, backend: DisqueBackend, result: TaskResult, batch: Sequence[TaskResult] | None) -> None:
+        self._backend = backend
+        self._result = result
+        self._batch = batch
+        self._timeout = backend._settings.of(result.task).enqueue_timeout
+        self._is_legacy = False
+
+    def send(self, prepared: float | None = None) -> str:
+        backend, task = self._backend, self._result.task
+        # A member that was rolled back has no ID.
+        members = [Member(each.task.queue_name, each.id) for each in self._batch or () if each.id]
+        with deadline(self._timeout):
+            self._is_legacy = backend._records.may_have_legacy_readers()
+            body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
+            label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
+            body = body if self._batch is None else _batches.wrap(members, body)
+            return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
+
+    def commit(self, id: str) -> None:
+        with deadline(self._timeout):
+            self._backend._producer.commit(id)
+
+    def cancel(self, id: str) -> None:
+        self._backend.cancel(id)
+
+    def announce(self, result: TaskResult) -> None:
+        if self._is_legacy:
+            # A worker may have written a later state.
+            with deadline(self._timeout):
+                self._backend._runner.store(result, is_legacy=True, replace=False)
+        task_enqueued.send(type(self._backend), task_result=result)
+
+
+def _apply(job: Snapshot, result: TaskResult) -> TaskResult:
     """Bring a result that no worker has finished up to date with its job."""
     if job.state == "running" and result.status != TaskResultStatus.RUNNING:
         started = _time(job.delivered_at) or timezone.now()
@@ -181,12 +226,16 @@ def _apply(job: Snapshot, result: TaskResult) -> None:
         result.worker_ids.append(job.worker or UNKNOWN_WORKER)
     elif job.state == "succeeded":
         if job.reason == "acknowledged":
-            log.warning("the return value of task %s is lost: the server had no room for it", result.id)
+            raise TaskResultDoesNotExist(
+                f"task {result.id} is done, but its return value is lost: "
+                "the nodes evicted it because they were short of memory (see maxmemory)"
+            )
         _records.update(result, status=TaskResultStatus.SUCCESSFUL, finished_at=_time(job.ended_at))
     elif job.state in ("failed", "cancelled", "expired"):
         error = task_error(JobFailed(result.id, job.reason or "dead"))
         result.errors.append(replace(error, traceback=error.traceback + (job.error or "")))
         _records.update(result, status=TaskResultStatus.FAILED, finished_at=_time(job.ended_at))
+    return result
 
 
 def _time(unix_seconds: float | None) -> datetime | None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -24,12 +24,14 @@ from .._options import seconds
 from .._pool import process_name
 from .._protocol import Call
 from .._rules import Shown, TaskRules, Verdict
+from .._task_options import warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
 from ..errors import DisqueError
 from ..jobs import Job
 from . import _arguments, _records
-from ._settings import Options, own_options
+from ._concurrency import concurrency_of
+from ._settings import Options, own_options, retry_rule_of
 
 #: Deliveries beyond `attempts`, for workers that die during a task.
 SPARE_DELIVERIES = 4
@@ -46,6 +48,8 @@ class Attempt:
     has_record: bool = False
     #: Failures that the server has counted, and whose record could not be stored.
     unrecorded: int = 0
+    #: The fields of the queue's policy, once the attempt has failed.
+    policy: Mapping[str, str] = field(default_factory=dict)
 
 
 #: A job is not hashable, so its cancellation signal stands for it.
@@ -58,12 +62,16 @@ class Runner(TaskRules):
     So a thread that runs on after its time limit cannot change the result.
     """
 
+    records_results = True
+
     def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
         super().__init__({})
         self._sender = sender
         self._alias = alias
         self._settings = settings
         self._records = records
+        #: The queues for which the worker has a `concurrency`. `None` without a worker.
+        self.limited_queues: Collection[str] | None = None
 
     def handle(self, job: Job) -> str | None:
         reset_queries()
@@ -85,6 +93,9 @@ class Runner(TaskRules):
             args, kwargs = _arguments.convert("load", result.task, result.args, result.kwargs)
         except TypeError as error:
             raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
+        if concurrency_of(result.task) and self.limited_queues is not None and job.queue not in self.limited_queues:
+            advice = "define it in an app's tasks.py, and enqueue it to its own queue"
+            warn(result.task.module_path, f"its concurrency does not apply in the queue {job.queue}: {advice}")
         self._begin(result, process_name())
         self._attempt(job).result = result
         task_started.send(self._sender, task_result=result)
@@ -100,11 +111,16 @@ class Runner(TaskRules):
             return None if limit is None else seconds(limit)
         return None
 
+    def gives_up(self, job: Job, error: BaseException) -> bool:
+        result = self._attempt(job).result
+        return result is not None and retry_rule_of(result.task).gives_up(error)
+
     def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
         self._attempt(job).expired_leases = _rules.expired_leases(shown)
         return super().attempts_left(core, job, shown)
 
     def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
+        self._attempt(job).policy = yield from core.policies.of(job.queue)
         return Verdict((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
 
     def may_succeed(self, core: Core, job: Job) -> Call[bool]:
@@ -149,7 +165,8 @@ class Runner(TaskRules):
                 self._begin(result, UNKNOWN_WORKER)
         if is_final or (_rules.is_counted(error) and not isinstance(error, TryAgain)):
             result.errors.append(task_error(error))
-            is_final |= len(result.errors) + attempt.unrecorded >= self._settings.of(result.task).attempts
+            limit = self._settings.of(result.task).attempt_limit(attempt.policy)
+            is_final |= len(result.errors) + attempt.unrecorded >= limit
         status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
         _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
         self.store(result, is_legacy=_is_legacy(job))

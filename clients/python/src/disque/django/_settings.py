@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -9,9 +10,11 @@ from typing import Any, TypeVar
 
 from django.tasks import Task
 
+from .._defaults import Default
 from .._nodes import Tls
-from .._options import Duration, option_words, seconds
-from .._task_options import DEFAULT_LEASE, warn_of_retry
+from .._options import Duration, check_options, seconds
+from .._retry_rule import ExceptionTypes, RetryRule
+from .._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, warn_of_retry
 
 F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
@@ -19,24 +22,31 @@ Backoff = tuple[Duration, Duration] | Duration | str
 
 @dataclass(frozen=True)
 class Options:
-    """The backend's `OPTIONS`."""
+    """The backend's `OPTIONS`. A `Default` gives way to the queue's policy."""
 
     url: str = "localhost:7711"
     tls: Tls | None = None
     queue_prefix: str = ""
     #: How often a task may raise, or pass its time limit, before it has failed.
-    attempts: int = 1
+    attempts: int = Default(1)
     backoff: Backoff | None = None
     time_limit: Duration | None = None
     #: After this time, the tasks of a dead worker go to another. `retry` is its older name.
-    lease: Duration = DEFAULT_LEASE
-    ttl: Duration = timedelta(days=30)
-    result_ttl: Duration = timedelta(days=1)
+    lease: Duration = Default(DEFAULT_LEASE)
+    ttl: Duration = Default(DEFAULT_TTL)
+    result_ttl: Duration = Default(86_400)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
     deploy_window: Duration = timedelta(hours=1)
+    #: How long `enqueue` may take, and so may `get_result`, `status` and `cancel`.
+    enqueue_timeout: Duration | None = None
+    #: Whether a task that is enqueued in a transaction waits for its commit. `None` is false, with a warning.
+    enqueue_on_commit: bool | None = None
 
     def __post_init__(self) -> None:
-        option_words(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl)
+        timeout = self.enqueue_timeout
+        check_options(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl, timeout=timeout)
+        if not isinstance(self.enqueue_on_commit, bool | None):
+            raise TypeError("enqueue_on_commit must be True or False")
         if self.attempts < 1:
             raise ValueError("attempts must be at least 1")
         if self.time_limit is not None and not seconds(self.time_limit) > 0:
@@ -52,6 +62,11 @@ class Options:
             given["lease"] = given.pop("retry")
         return cls(**given)
 
+    def attempt_limit(self, policy: Mapping[str, str]) -> float:
+        if isinstance(self.attempts, Default) and "max-deliveries" in policy:
+            return int(policy["max-deliveries"]) or math.inf
+        return self.attempts
+
     def of(self, task: Task) -> Options:
         return replace(self, **own) if (own := own_options(task)) else self
 
@@ -63,23 +78,37 @@ def options(
     time_limit: Duration | None = None,
     lease: Duration | None = None,
     result_ttl: Duration | None = None,
+    enqueue_timeout: Duration | None = None,
+    concurrency: int | None = None,
+    retry_on: ExceptionTypes | None = None,
+    give_up_on: ExceptionTypes | None = None,
 ) -> Callable[[F], F]:
-    """A decorator that overrides the backend's `OPTIONS` for one task. Put it above or below `@task`."""
+    """A decorator that overrides the backend's `OPTIONS` for one task. Put it above or below `@task`.
+
+    `concurrency`, `retry_on` and `give_up_on` are as for `Worker.task`. `concurrency` needs a queue of its own.
+    """
     named = {
         "attempts": attempts,
         "backoff": backoff,
         "time_limit": time_limit,
         "lease": lease,
         "result_ttl": result_ttl,
+        "enqueue_timeout": enqueue_timeout,
     }
     given: dict[str, Any] = {name: value for name, value in named.items() if value is not None}
     Options(**given)
+    check_concurrency(concurrency)
+    for_worker = {"_disque_retry_rule": RetryRule(retry_on, give_up_on), "_disque_concurrency": concurrency}
 
     def decorate(task: F) -> F:
-        vars(getattr(task, "func", task))["_disque_options"] = given
+        vars(getattr(task, "func", task)).update(_disque_options=given, **for_worker)
         return task
 
     return decorate
+
+
+def retry_rule_of(task: Task) -> RetryRule:
+    return getattr(task.func, "_disque_retry_rule", None) or RetryRule()
 
 
 def own_options(task: Task) -> Mapping[str, Any]:
