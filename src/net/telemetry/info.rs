@@ -44,7 +44,7 @@ impl Telemetry {
         &self,
         source: InfoSource<'_>,
         args: &Args<'_>,
-        config: &'a Configuration,
+        config: &Configuration,
         config_path: Option<&Path>,
         client_memory: u64,
     ) -> Value {
