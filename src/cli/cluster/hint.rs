@@ -13,7 +13,8 @@ pub(super) fn for_shell(address: &Address, words: &[&[u8]]) -> String {
         Address::Unix(path) => format!("disque -s {}", shell_word(path.as_os_str().as_bytes())),
     };
     if words.iter().all(|word| printable(word).is_some()) {
-        return format!("{client} {}", shell_words(words));
+        let separator = if has_word_like_option(words) { " --" } else { "" };
+        return format!("{client}{separator} {}", shell_words(words));
     }
     // A shell argument cannot contain NUL, and not every shell can escape other bytes. Pipe the command to the client
     // instead, which understands escapes on standard input.
@@ -25,7 +26,16 @@ pub(super) fn for_shell(address: &Address, words: &[&[u8]]) -> String {
 /// command.
 pub(super) fn for_prompt(address: &Address, words: &[&[u8]]) -> String {
     let needs_no_escape = |word: &&[u8]| printable(word).is_some_and(|text| !text.contains(['\'', '\\']));
-    if words.iter().all(needs_no_escape) { shell_words(words) } else { for_shell(address, words) }
+    if words.iter().all(needs_no_escape) && !has_word_like_option(words) {
+        shell_words(words)
+    } else {
+        for_shell(address, words)
+    }
+}
+
+/// Whether the client could take a word for one of its options, unless `--` precedes the command.
+fn has_word_like_option(words: &[&[u8]]) -> bool {
+    words.iter().any(|word| word.starts_with(b"-"))
 }
 
 /// The shell command that runs an action of `--cluster` on the node at this address.
