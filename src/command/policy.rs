@@ -118,6 +118,11 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if !(len - first_option).is_multiple_of(2) || (names_target && args.at(1) == args.at(2)) {
         return Err(CommandError::MoveForm);
     }
+    // A filter without its WHERE, or an option of CANCEL IN, would move every job into a queue of that name.
+    let is_filter = |word: &[u8]| word.contains(&b' ') && arguments::filter(word).is_ok();
+    if names_target && (is_filter(args.at(2)) || is(2, "find") || is(2, "contains")) {
+        return Err(CommandError::MoveForm);
+    }
     for at in (first_option..len).step_by(2) {
         match () {
             () if is(at, "count") => count = number(at + 1)?,

@@ -136,3 +136,13 @@ fn a_search_selects_what_a_naive_filter_selects() {
     }
     assert!(selected > 200, "the searches select {selected} jobs");
 }
+
+#[test]
+fn move_takes_no_filter_for_its_destination() {
+    let mut net = Net::of(1);
+    net.add_job(0, "ADDJOB q x 0");
+    for command in ["MOVE q \"user = 7\"", "MOVE q CONTAINS", "MOVE q FIND"] {
+        assert!(net.try_to_tell(0, command).is_err(), "{command}");
+    }
+    assert_eq!(net.say(0, "QLEN q"), ":1");
+}
