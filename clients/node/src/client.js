@@ -464,6 +464,8 @@ class Disque {
   }
 
   redrive(queue, options) {
+    // Ignoring a selection would redrive every dead letter.
+    if (['contains', 'where'].some((name) => options?.[name] !== undefined)) refuseUnknown(options, ['find']);
     const { find } = checked(options, ['find']);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });

@@ -106,6 +106,7 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     const expected = { queue: 'q', body: Buffer.from('two'), attributes: { a: 'b' }, reason: 'rejected', deliveries: 1 };
     assert.deepEqual(letter, { ...expected, lastError: 'two failed' });
     assert.equal(failedAt.getTime(), Math.max(...letters.map((each) => each.failedAt)));
+    assert.throws(() => disque.redrive('q', { contains: id }), /unknown option 'contains'/);
     assert.equal(await disque.redrive('q', { find: id }), 1);
     assert.equal((await disque.fetch('q', { timeout: 20_000 }))[0].text, 'two');
     assert.equal(await disque.redrive('q'), 1);
