@@ -21,6 +21,8 @@ const { SILENCE, findBetterNode, isComplete, nameOf, readView } = require('./vie
 const BALANCED_ATTEMPTS = 10;
 /** For this long, a node that failed is tried after all others. */
 const PENALTY = 60_000;
+/** After this time, a node that failed is worth leaving a silent one for. It may only have restarted. */
+const RECOVERY = 6000;
 /** Connections to a node other than the current one are closed after this time without use. */
 const IDLE = 10_000;
 const DEFAULT_ROUNDS = 6;
@@ -191,12 +193,18 @@ class Router {
 
   /** @param {Address} node */
   hasAlternativeTo(node) {
-    return !this.isProxied && this.#othersThan(node).some((other) => !this.#hasFailed(other));
+    return !this.isProxied && this.#othersThan(node).some((other) => performance.now() - this.#failedAt(other) >= RECOVERY);
   }
 
-  /** @param {Address[]} nodes */
+  /** @param {Address} node */
+  #failedAt(node) {
+    return Math.max(...keysOf(node).map((key) => this.#failures.get(key) ?? -Infinity));
+  }
+
+  /** Of the nodes that have failed, the one that did so last comes last. @param {Address[]} nodes */
   #healthyFirst(nodes) {
-    return nodes.toSorted((a, b) => Number(this.#hasFailed(a)) - Number(this.#hasFailed(b)));
+    const rank = (/** @type {Address} */ node) => (this.#hasFailed(node) ? this.#failedAt(node) : -1);
+    return nodes.toSorted((a, b) => rank(a) - rank(b));
   }
 
   /** The next command checks the node first. @param {Pool} pool */
