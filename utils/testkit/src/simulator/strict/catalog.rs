@@ -64,6 +64,7 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("BODY", Configure, "QBIND <queue> {sub|sub2} WHERE {BODY(0)_EXISTS|BODY(0)_>_j010_OR_r_=_eu}"),
     ("BODY", Operate, "MOVE <queue> <other> [move] WHERE {BODY(0)_EXISTS|BODY(0)_>_j010_OR_r_=_eu}"),
     ("QPURGE", Operate, "QPURGE {<name>|<queue>.dead|sub} [filter]"),
+    ("QPURGE", Operate, "QPURGE <name> KEYS"),
     ("MOVE", Operate, "MOVE {<queue>|<queue>|<queue>.dead} <other> [move] [filter]"),
     ("MOVE", Operate, "MOVE <queue> {STATE|STOP}"),
     ("REDRIVE", Operate, "MOVE {<queue>.dead|<queue>.dead|failed} [move] [filter]"),

@@ -218,6 +218,7 @@ impl<'a> Model<'a> {
                     && job.effective(&["ACKJOB"]).any(Call::succeeded)
                     && !other.has("PREPARED")
                     && self.timeline.data_losses(ALL_NODES, other.sent, at) == 0
+                    && !self.is_key_released(&job.queue, other.sent, at)
                     && !self.is_purged(&job.queue, job.family, job.created, at);
             // A fault matters "if it hits a node that holds the job or gets a command for it".
             let adding = if other.finished >= family.sent { 1 << other.call().node } else { 0 };

@@ -217,8 +217,9 @@ impl<'a> Model<'a> {
                 );
             }
         }
-        for call in
-            self.effective("QPURGE").filter(|call| call.succeeded() && matches(call.word(1), &job.queue))
+        for call in self
+            .effective("QPURGE")
+            .filter(|call| call.succeeded() && !call.has("KEYS") && matches(call.word(1), &job.queue))
         {
             let is_hit = job.born() + SKEW < call.sent && passes(call.option("WHERE"), &job.attributes);
             let settled = self.settled(call);

@@ -393,7 +393,7 @@ impl<'a> Model<'a> {
     /// Whether QPURGE, `purged-until` or `idle-delete` may have removed, by `at`, a job of the family that entered
     /// the queue at `created`.
     pub(super) fn is_purged(&self, queue: &str, family: usize, created: u64, at: u64) -> bool {
-        let by_command = self.effective("QPURGE").any(|call| {
+        let by_command = self.effective("QPURGE").filter(|call| !call.has("KEYS")).any(|call| {
             let applies = matches(call.word(1), queue)
                 && passes(call.option("WHERE"), &self.families[family].attributes);
             // Each node evaluates a filter only when it receives the purge.
@@ -472,6 +472,16 @@ impl<'a> Model<'a> {
             let is_in_time = other.source == Source::Schedule
                 || self.timeline.settled(finished.min(self.history.end)) >= job.born();
             replaces && sent <= at && is_in_time && other.calls.iter().any(|call| call.may_have_run())
+        })
+    }
+
+    /// Whether QPURGE … KEYS may have released the key of a job that was added at `added`, before `at`.
+    pub(super) fn is_key_released(&self, queue: &str, added: u64, at: u64) -> bool {
+        self.effective("QPURGE").any(|call| {
+            call.has("KEYS")
+                && matches(call.word(1), queue)
+                && call.sent <= at
+                && added <= self.settled(call).saturating_add(SKEW)
         })
     }
 
