@@ -11,6 +11,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::fragmentation::Fragmentation;
 pub(super) use system::trim_heap;
 
 /// How much must become free before it is returned. That takes about 0.7 ms when jobs leave in order.
@@ -39,6 +40,7 @@ pub(crate) struct MemoryTrimmer {
     /// Whether jobs remained when memory was last given back. A few scattered jobs can pin many pages.
     had_jobs: bool,
     release: Option<IncrementalRelease>,
+    pub(super) fragmentation: Fragmentation,
 }
 
 /// An incremental release of free memory, block by block.

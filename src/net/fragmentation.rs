@@ -29,11 +29,13 @@ pub(super) struct Fragmentation {
     counted: u64,
 }
 
-impl Fragmentation {
-    pub(super) fn new() -> Fragmentation {
+impl Default for Fragmentation {
+    fn default() -> Fragmentation {
         Fragmentation { at_start: resident_bytes(), least_waste: 0, next_trim: Instant::now(), counted: 0 }
     }
+}
 
+impl Fragmentation {
     /// Measures the waste, trims the heap if that may help, and returns how many bytes count against `limit`.
     /// `accounted` is the memory of the engine, including the last result, and of the clients.
     pub(super) fn measure(&mut self, accounted: u64, limit: u64) -> u64 {

@@ -100,9 +100,7 @@ pub(crate) fn admit(
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
         let purpose = purpose_for_tenants(&local.store, &policy, origin);
-        let checked =
-            local.store.check_tenants(&policy, purpose, (usage_of(&job, stored), &job.extras), source);
-        checked.inspect_err(|why| local.store.log_tenant_refusal(job.queue, *why))?;
+        local.store.check_tenants(&policy, purpose, (usage_of(&job, stored), &job), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {

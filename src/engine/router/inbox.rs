@@ -227,19 +227,11 @@ impl Engine {
             Message::AskForgotten { node } => {
                 local.nodes.ask_forgotten_message(sender, node, local.store.now, out)
             }
-            Message::Silent { nodes: silent } => {
-                self.in_cluster(out, |nodes, step| nodes.silent_message(sender, &silent, step))
-            }
-            Message::About { zone, wall_time } => {
-                self.in_cluster(out, |nodes, step| nodes.about_message(sender, (zone, wall_time), step.now))
-            }
-            Message::AskHeard { node } => {
-                self.in_cluster(out, |nodes, step| nodes.ask_heard_message(sender, node, step))
-            }
-            Message::Heard { node } => self.local.nodes.heard_message(sender, node),
-            Message::Forgotten { node } => {
-                self.in_cluster(out, |nodes, step| nodes.forget_non_member(node, step))
-            }
+            Message::Silent { .. }
+            | Message::About { .. }
+            | Message::AskHeard { .. }
+            | Message::Heard { .. }
+            | Message::Forgotten { .. } => self.membership_message(sender, message, out),
             Message::Outcome { job, left, extras } => {
                 outcome_transfer::outcome_offered(local, sender, job, left, &extras, out)
             }
@@ -292,6 +284,18 @@ impl Engine {
                 unreachable!("it is of another section")
             }
         }
+    }
+
+    /// Dispatches the extensions in which a member reports on itself or on other nodes.
+    fn membership_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        self.in_cluster(out, |nodes, step| match message {
+            Message::Silent { nodes: silent } => nodes.silent_message(sender, &silent, step),
+            Message::About { zone, wall_time } => nodes.about_message(sender, (zone, wall_time), step.now),
+            Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
+            Message::Heard { node } => nodes.heard_message(sender, node),
+            Message::Forgotten { node } => nodes.forget_non_member(node, step),
+            _ => unreachable!("the caller has handled the others"),
+        })
     }
 
     fn ask_repaired_message(&mut self, sender: NodeIndex, out: &mut Effects) {

@@ -24,12 +24,21 @@ pub(crate) struct Agenda {
     pub(crate) effort: Effort,
     /// How much of the job table background scans may still visit in this round.
     pub(crate) scan_slots: ScanSlots,
+    /// How many milliseconds the wall clock is ahead of the engine's time, for work that is due by the calendar.
+    pub(super) wall_ahead: i64,
 }
 
 impl Agenda {
     pub(super) fn new() -> Agenda {
         let (events, ready, effort) = Default::default();
-        Agenda { events, ready, work_at: UnixMillis::NEVER, effort, scan_slots: ScanSlots::FULL }
+        Agenda {
+            events,
+            ready,
+            work_at: UnixMillis::NEVER,
+            effort,
+            scan_slots: ScanSlots::FULL,
+            wall_ahead: 0,
+        }
     }
 
     /// Schedules background work for `at`, unless it is already due earlier.

@@ -10,12 +10,12 @@ impl Store {
     /// The time of the wall clock in this step.
     #[inline]
     pub(crate) fn wall_now(&self) -> UnixMillis {
-        UnixMillis(self.now.0.saturating_add_signed(self.wall_ahead))
+        UnixMillis(self.now.0.saturating_add_signed(self.agenda.wall_ahead))
     }
 
     /// Returns the engine's time at which the wall clock shows `wall_time`.
     pub(crate) fn engine_time(&self, wall_time: UnixMillis) -> UnixMillis {
-        UnixMillis(wall_time.0.saturating_add_signed(self.wall_ahead.saturating_neg()))
+        UnixMillis(wall_time.0.saturating_add_signed(self.agenda.wall_ahead.saturating_neg()))
     }
 
     /// Returns the engine's time at which the next timed pause ends.
@@ -25,7 +25,7 @@ impl Store {
 
     /// Sets how many milliseconds the wall clock is ahead of the engine's time.
     pub(crate) fn set_wall_clock(&mut self, ahead: i64) {
-        self.wall_ahead = ahead;
+        self.agenda.wall_ahead = ahead;
         self.agenda.work_by(self.now);
     }
 }

@@ -116,7 +116,7 @@ struct Relisting {
 #[derive(Debug, Default)]
 pub(crate) struct Leftovers {
     /// All jobs that are leftovers, including those of tenants.
-    jobs: List,
+    job_list: List,
     shares: BTreeMap<Box<[u8]>, Share>,
     /// The tenants that may have exceeded their allowance.
     over_allowance: BTreeSet<Box<[u8]>>,
@@ -137,12 +137,12 @@ impl Leftovers {
     /// The memory of the jobs that are leftovers.
     #[inline]
     pub(super) fn job_bytes(&self) -> u64 {
-        self.jobs.payload.wrapping_add(self.jobs.records)
+        self.job_list.payload.wrapping_add(self.job_list.records)
     }
 
     #[inline]
     pub(super) fn has_jobs(&self) -> bool {
-        !self.jobs.entries.is_empty()
+        !self.job_list.entries.is_empty()
     }
 
     #[inline]
@@ -197,20 +197,22 @@ impl Leftovers {
 impl Store {
     /// Creates or updates the lists of a tenant. `has_outcomes` says whether its queues have any.
     pub(super) fn set_allowance(&mut self, tenant: &[u8], allowance: Option<u64>, has_outcomes: bool) {
-        if !self.leftovers.shares.contains_key(tenant) && (has_outcomes || self.leftovers.has_jobs()) {
+        if !self.memory.leftovers.shares.contains_key(tenant)
+            && (has_outcomes || self.memory.leftovers.has_jobs())
+        {
             self.begin_relisting();
         }
-        let share = self.leftovers.shares.entry(tenant.into()).or_default();
+        let share = self.memory.leftovers.shares.entry(tenant.into()).or_default();
         share.allowance = allowance;
         if share.exceeds_allowance() {
-            self.leftovers.over_allowance.insert(tenant.into());
+            self.memory.leftovers.over_allowance.insert(tenant.into());
         }
     }
 
     /// Drops the lists of a tenant that was removed.
     pub(super) fn remove_allowance(&mut self, tenant: &[u8]) {
-        let Some(share) = self.leftovers.shares.remove(tenant) else { return };
-        self.leftovers.entries -= share.lists.iter().map(|list| list.entries.len()).sum::<usize>();
+        let Some(share) = self.memory.leftovers.shares.remove(tenant) else { return };
+        self.memory.leftovers.entries -= share.lists.iter().map(|list| list.entries.len()).sum::<usize>();
         if share.bytes() > 0 {
             self.begin_relisting();
         }
@@ -218,21 +220,23 @@ impl Store {
 
     /// Drops the lists of all tenants.
     pub(super) fn remove_allowances(&mut self) {
-        let tenants: Vec<_> = self.leftovers.shares.keys().cloned().collect();
+        let tenants: Vec<_> = self.memory.leftovers.shares.keys().cloned().collect();
         tenants.iter().for_each(|tenant| self.remove_allowance(tenant));
     }
 
     fn begin_relisting(&mut self) {
-        self.leftovers.relisting = Some(Relisting { after_job: None, next_outcome: Some(0) });
+        self.memory.leftovers.relisting = Some(Relisting { after_job: None, next_outcome: Some(0) });
         self.agenda.work_by(self.now);
     }
 
     /// Runs one batch of the pass that lists the leftovers for today's tenants, if it is running.
     pub(crate) fn continue_relisting(&mut self) {
         const BATCH_SIZE: usize = 1000;
-        let Some(Relisting { after_job, next_outcome }) = self.leftovers.relisting.take() else { return };
+        let Some(Relisting { after_job, next_outcome }) = self.memory.leftovers.relisting.take() else {
+            return;
+        };
         let from = after_job.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let rest = self.leftovers.jobs.entries.range((from, std::ops::Bound::Unbounded));
+        let rest = self.memory.leftovers.job_list.entries.range((from, std::ops::Bound::Unbounded));
         let jobs: Vec<Age> = rest.map(|(age, _)| *age).take(BATCH_SIZE).collect();
         for (_, id) in &jobs {
             self.jobs.find(id).into_iter().for_each(|index| self.list_job(index));
@@ -240,7 +244,7 @@ impl Store {
         let next_outcome = next_outcome.and_then(|place| self.relist_outcomes(place, BATCH_SIZE));
         if next_outcome.is_some() || jobs.len() == BATCH_SIZE {
             let after_job = jobs.last().copied().or(after_job);
-            self.leftovers.relisting = Some(Relisting { after_job, next_outcome });
+            self.memory.leftovers.relisting = Some(Relisting { after_job, next_outcome });
         }
     }
 
@@ -262,16 +266,16 @@ impl Store {
         }
         let job = &self.jobs[index];
         let (age, cost) = ((job.ctime.millis(), job.id), cost_of(&self.jobs, index));
-        self.leftovers.jobs.insert(age, cost, &mut self.leftovers.entries);
+        self.memory.leftovers.job_list.insert(age, cost, &mut self.memory.leftovers.entries);
         if self.tenants.exist() {
-            self.leftovers.insert(&self.queues.policy(job.queue), Kind::Job, age, cost);
+            self.memory.leftovers.insert(&self.queues.policy(job.queue), Kind::Job, age, cost);
         }
     }
 
     /// Takes a job off the lists, because it ends, leaves this node or can be delivered again.
     #[inline]
     pub(super) fn unlist_job(&mut self, index: JobIndex) {
-        if self.leftovers.has_jobs() {
+        if self.memory.leftovers.has_jobs() {
             self.unlist_job_if_listed(index);
         }
     }
@@ -281,19 +285,19 @@ impl Store {
         let job = &self.jobs[index];
         let age = (job.ctime.millis(), job.id);
         if (job.has_extras() || job.is_at_most_once())
-            && self.leftovers.jobs.remove(age, &mut self.leftovers.entries)
+            && self.memory.leftovers.job_list.remove(age, &mut self.memory.leftovers.entries)
             && self.tenants.exist()
         {
-            self.leftovers.remove(&self.queues.policy(job.queue), Kind::Job, age);
+            self.memory.leftovers.remove(&self.queues.policy(job.queue), Kind::Job, age);
         }
     }
 
     /// Checks that everything listed exists.
     pub(super) fn audit_leftovers(&self) -> Result<(), String> {
-        let Leftovers { jobs, shares, entries, .. } = &self.leftovers;
+        let Leftovers { job_list, shares, entries, .. } = &self.memory.leftovers;
         let of_tenants = shares.values().flat_map(|share| Kind::ALL.into_iter().zip(&share.lists));
         let mut listed = 0;
-        for (kind, list) in of_tenants.chain([(Kind::Job, jobs)]) {
+        for (kind, list) in of_tenants.chain([(Kind::Job, job_list)]) {
             listed += list.entries.len();
             let exists = |id: &JobId| match kind {
                 Kind::Job => self.jobs.find_live(id).is_some(),

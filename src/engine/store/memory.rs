@@ -16,6 +16,7 @@ pub(crate) mod reservations;
 use super::Store;
 use super::heap::SharedBlocks;
 use super::job::{Job, JobFlags};
+use super::leftovers::Leftovers;
 use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
 use super::spill::segments::Segments;
@@ -76,6 +77,8 @@ pub(crate) struct Memory {
     /// What the I/O layer has reported: the buffers of the links, and `fragmentation`.
     pub(crate) shell: u64,
     fragmentation: u64,
+    /// What remains of finished work, in the order in which it is evicted.
+    pub(super) leftovers: Leftovers,
     pub(super) reclaimed: Reclaimed,
     /// The slot at which the scan for evictable jobs continues.
     evict_cursor: usize,
@@ -186,7 +189,7 @@ impl Store {
     /// Returns the accounted bytes by use.
     #[inline]
     pub(crate) fn memory_use(&self) -> MemoryUse {
-        let ended = self.outcomes.bytes() + self.leftovers.index_bytes() + self.tombstones.bytes();
+        let ended = self.outcomes.bytes() + self.memory.leftovers.index_bytes() + self.tombstones.bytes();
         let jobs = self.job_bytes() + self.jobs.extras_bytes() + ended;
         MemoryUse {
             jobs: jobs as u64,
@@ -210,7 +213,7 @@ impl Store {
             self.job_bytes(),
             self.jobs.extras_bytes(),
             self.outcomes.bytes(),
-            self.leftovers.index_bytes(),
+            self.memory.leftovers.index_bytes(),
             self.tombstones.bytes(),
             queue_bytes,
             self.queues.policies.heap_bytes(),
@@ -226,7 +229,8 @@ impl Store {
             jobs: self.job_bytes() as u64,
             job_options: (self.jobs.extras_bytes() - self.jobs.reserved_bytes()) as u64,
             reserved: self.jobs.reserved_bytes() as u64,
-            outcomes: (self.outcomes.bytes() + self.leftovers.index_bytes() - results - retained) as u64,
+            outcomes: (self.outcomes.bytes() + self.memory.leftovers.index_bytes() - results - retained)
+                as u64,
             results: results as u64,
             retained: retained as u64,
             tombstones: self.tombstones.bytes() as u64,
@@ -320,9 +324,18 @@ impl Store {
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
         let is_under_pressure = self.queues.next_idle_check().is_some()
             && (self.memory_level() > MemoryLevel::Normal
+                || self.is_crowded_by_queues()
                 || self.queues.ledger.has_tenants_over_half_quota());
         let sweep = is_under_pressure.then(|| self.memory.sweep_at.unwrap_or(self.now));
         [self.queues.next_idle_check(), sweep].into_iter().flatten().min()
+    }
+
+    /// Whether memory is about to run short, and queues take so much of it that the unused ones must go at once. That
+    /// loses only their counters.
+    fn is_crowded_by_queues(&self) -> bool {
+        const MIN_BYTES: u64 = 512 << 10;
+        self.queues.bytes() as u64 > (self.memory.limit / 4).max(MIN_BYTES)
+            && self.is_above_reclaim_threshold(0)
     }
 
     /// Removes queues that have been idle for long. The idle time is shorter while the node or the queue's tenant is
@@ -337,6 +350,7 @@ impl Store {
         let level =
             if self.queues.next_idle_check().is_some() { self.memory_level() } else { MemoryLevel::Normal };
         let idle = match level {
+            _ if self.queues.next_idle_check().is_some() && self.is_crowded_by_queues() => Millis(0),
             MemoryLevel::Normal if self.queues.ledger.has_tenants_over_half_quota() => IDLE_TIME,
             MemoryLevel::Normal => {
                 self.memory.sweep_at = None;

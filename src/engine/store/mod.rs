@@ -56,7 +56,6 @@ use agenda::Agenda;
 use creation_clock::CreationClock;
 use disk::{Disk, DiskBudget};
 use journal::Journal;
-use leftovers::Leftovers;
 use lifecycle::losses::Losses;
 use membership::Membership;
 use memory::Memory;
@@ -91,8 +90,6 @@ pub(crate) use tenants::Usage;
 pub(crate) struct Store {
     /// The time of the current engine step. It never decreases.
     pub(crate) now: UnixMillis,
-    /// How many milliseconds the wall clock is ahead of `now`.
-    wall_ahead: i64,
     pub(crate) membership: Membership,
     pub(crate) agenda: Agenda,
     pub(crate) jobs: JobTable,
@@ -106,8 +103,6 @@ pub(crate) struct Store {
     pub(crate) memory: Memory,
     /// The usage of the sets of queues that have quotas.
     pub(crate) tenants: Tenants,
-    /// What remains of finished work, in the order in which it is evicted.
-    leftovers: Leftovers,
     /// The AOF records of the current step.
     pub(crate) journal: Journal,
     pub(crate) disk: Disk,
@@ -142,7 +137,6 @@ impl Store {
     ) -> Store {
         Store {
             now,
-            wall_ahead: 0,
             membership,
             agenda: Agenda::new(),
             jobs: JobTable::new(seed),
@@ -152,7 +146,6 @@ impl Store {
             tombstones: Tombstones::new(seed),
             memory: Memory::new(seed, settings),
             tenants: Tenants::default(),
-            leftovers: Leftovers::default(),
             journal: Journal::default(),
             disk: Disk { fails: false, budget: DiskBudget::UNLIMITED },
             spill: Spill::default(),
@@ -165,7 +158,7 @@ impl Store {
     /// Returns when the store next has background work.
     pub(crate) fn next_work(&self) -> Option<UnixMillis> {
         let has_pass = self.tenants.are_counting()
-            || self.leftovers.are_being_relisted()
+            || self.memory.leftovers.are_being_relisted()
             || self.outcomes.are_being_purged()
             || self.queues.sweep.is_some()
             || !self.queues.indexing_deadlines.is_empty();

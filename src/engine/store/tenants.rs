@@ -31,7 +31,7 @@ use super::profile::SharedProfile;
 use super::queue_table::QueueTable;
 use super::slot_map::SlotMap;
 use crate::engine::api::policy::values::Rate;
-use crate::engine::api::{Policy, Refusal};
+use crate::engine::api::{AddJob, Policy, Refusal};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, JobId, Millis, UnixMillis};
@@ -340,7 +340,7 @@ impl Store {
         let (mut used, max) = (tenant.usage, tenant.max);
         if self.memory.evicts {
             // Saturates, because the scan of a new tenant may not have counted a job that is listed already.
-            let leftovers = self.leftovers.of_tenant(name);
+            let leftovers = self.memory.leftovers.of_tenant(name);
             used.jobs = used.jobs.saturating_sub(leftovers.jobs);
             used.payload = used.payload.saturating_sub(leftovers.payload);
             used.records = used.records.saturating_sub(leftovers.records);
@@ -440,16 +440,16 @@ impl Store {
         }
     }
 
-    /// Checks the job count, payload and rate of the tenants of a queue with this policy, for `more` jobs with these
-    /// extras. A job that replaces `source` is not checked against the tenants that `source` belongs to, nor against
+    /// Checks the job count, payload and rate of the tenants of a queue with this policy, for `more` jobs like
+    /// `job`. A job that replaces `source` is not checked against the tenants that `source` belongs to, nor against
     /// any rate.
     #[cold]
     #[inline(never)]
     pub(crate) fn check_tenants(
-        &self,
+        &mut self,
         policy: &Policy,
         purpose: Purpose,
-        (more, extras): (Usage, &Extras<'_>),
+        (more, job): (Usage, &AddJob<'_>),
         source: Option<JobIndex>,
     ) -> Result<(), Refusal> {
         let before = source.map(|source| self.policy_of(source));
@@ -460,17 +460,18 @@ impl Store {
         // At the time `u64::MAX` every rate is paid off, so the rate check passes.
         let now = if source.is_some() { u64::MAX } else { self.now.0.saturating_mul(1_000_000) };
         // A job whose body fits is admitted, so the attributes of one job may exceed the quota.
-        let attributes = more.jobs.saturating_sub(1) * payload_bytes(extras) as u64;
+        let attributes = more.jobs.saturating_sub(1) * payload_bytes(&job.extras) as u64;
         let cost = Cost { jobs: more.jobs, payload: more.bytes + attributes, ..Cost::NONE };
-        others.try_for_each(|name| {
+        let result = others.try_for_each(|name| {
             self.check_tenant(name, purpose, cost)?;
             self.tenants.by_name.get(name).map_or(Ok(()), |tenant| tenant.check_rate(now))
-        })
+        });
+        result.inspect_err(|why| self.log_tenant_refusal(job.queue, *why))
     }
 
     /// Warns, at most once a minute, that a tenant is full. Its producers may be the only others to know.
     #[cold]
-    pub(crate) fn log_tenant_refusal(&mut self, queue: &[u8], why: Refusal) {
+    fn log_tenant_refusal(&mut self, queue: &[u8], why: Refusal) {
         if why == Refusal::TenantFull && self.tenants.next_warning <= self.now {
             self.tenants.next_warning = self.now + Millis(60_000);
             tracing::warn!(

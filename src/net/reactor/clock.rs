@@ -26,6 +26,8 @@ pub(crate) struct Clock {
     next_slew: Duration,
     /// How many milliseconds the wall clock was ahead at the last slew.
     wall_ahead: i64,
+    /// The value of `wall_ahead` that [`Clock::take_wall_change`] last returned.
+    reported_ahead: i64,
 }
 
 /// The longest poll timeout while a deadline is pending. It bounds how late the deadline is after the machine
@@ -50,7 +52,14 @@ const SLEW_STEP_US: u64 = 500;
 impl Clock {
     pub(crate) fn new() -> Clock {
         let origin = uptime();
-        Clock { base_us: wall_us(), origin, latest: origin, next_slew: origin + SLEW_PERIOD, wall_ahead: 0 }
+        Clock {
+            base_us: wall_us(),
+            origin,
+            latest: origin,
+            next_slew: origin + SLEW_PERIOD,
+            wall_ahead: 0,
+            reported_ahead: 0,
+        }
     }
 
     /// Reads the system clock and returns the new time. Nothing else reads it on the path of a request.
@@ -81,6 +90,16 @@ impl Clock {
     /// last tick.
     pub(crate) fn wall_ahead(&self) -> i64 {
         self.wall_ahead
+    }
+
+    /// Returns [`Clock::wall_ahead`] if it has changed noticeably since the last such call.
+    #[inline]
+    pub(super) fn take_wall_change(&mut self) -> Option<i64> {
+        const NOTICEABLE_MILLIS: u64 = 250;
+        (self.wall_ahead.abs_diff(self.reported_ahead) >= NOTICEABLE_MILLIS).then(|| {
+            self.reported_ahead = self.wall_ahead;
+            self.wall_ahead
+        })
     }
 
     /// Returns the time from the last tick until `at`. The result has microsecond precision, so that a sleep does
@@ -117,7 +136,7 @@ mod tests {
 
     fn clock_at(us: u64) -> Clock {
         let origin = uptime();
-        Clock { base_us: us, origin, latest: origin, next_slew: origin, wall_ahead: 0 }
+        Clock { base_us: us, origin, latest: origin, next_slew: origin, wall_ahead: 0, reported_ahead: 0 }
     }
 
     #[test]

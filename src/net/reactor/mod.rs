@@ -88,6 +88,12 @@ impl Reactor {
         &self.clock
     }
 
+    /// Returns how many milliseconds the wall clock is ahead, if that has changed noticeably since the last such call.
+    #[inline]
+    pub(in crate::net) fn take_wall_clock_change(&mut self) -> Option<i64> {
+        self.clock.take_wall_change()
+    }
+
     /// Reads the clock again. Call this after slow work within an iteration.
     pub(in crate::net) fn tick(&mut self) {
         self.now = self.clock.tick();

@@ -45,9 +45,23 @@ pub(super) fn diagnose(
     findings.list
 }
 
-/// Returns the text of a refusal with its cause, if the keys of finished jobs have filled this node.
+/// Returns the text of a refusal with its cause and remedy, if more is known than the usual text says.
 #[cold]
-pub(super) fn refusal_for_keys(engine: &Engine, refusal: Refusal) -> Option<String> {
+pub(super) fn explain(
+    refusal: Refusal,
+    engine: &Engine,
+    storage: &Storage,
+    config: &Configuration,
+) -> Option<String> {
+    refusal_for_keys(engine, refusal).or_else(|| match refusal {
+        Refusal::OutOfMemory => Some(storage.out_of_memory_text(engine, config)),
+        Refusal::NotReplicated => replication_timeout_text(engine),
+        _ => None,
+    })
+}
+
+/// Returns the text of a refusal with its cause, if the keys of finished jobs have filled this node.
+fn refusal_for_keys(engine: &Engine, refusal: Refusal) -> Option<String> {
     let is_for_memory =
         matches!(refusal, Refusal::OutOfMemory | Refusal::NotEnoughNodes | Refusal::NotReplicated);
     (is_for_memory && engine.memory_level() > MemoryLevel::Normal && engine.monitoring().holds_mostly_keys())
@@ -55,8 +69,7 @@ pub(super) fn refusal_for_keys(engine: &Engine, refusal: Refusal) -> Option<Stri
 }
 
 /// Returns the `NOREPL` timeout error with an explanation, if some peers are too full to accept replicas.
-#[cold]
-pub(super) fn replication_timeout_text(engine: &Engine) -> Option<String> {
+fn replication_timeout_text(engine: &Engine) -> Option<String> {
     let full = engine.monitoring().full_peers();
     let refusal = refusal_text(Refusal::NotReplicated);
     (!full.is_empty()).then(|| format!(

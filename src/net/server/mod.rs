@@ -28,7 +28,6 @@ use mio::Events;
 use super::allocator::MemoryTrimmer;
 use super::config_file::ConfigFile;
 use super::connections::{Action, Connections, client_budget};
-use super::fragmentation::Fragmentation;
 use super::http::Mailbox;
 use super::peers::{LinkContext, Peers};
 use super::reactor::tokens::{self, Source};
@@ -59,9 +58,6 @@ pub(in crate::net) struct Server {
     telemetry: Telemetry,
     http: Option<Mailbox>,
     trimmer: MemoryTrimmer,
-    fragmentation: Fragmentation,
-    /// How far the wall clock is ahead of the engine's time, as the engine's calendar last learned it.
-    calendar_ahead: i64,
 }
 
 /// Why the event loop had to stop.
@@ -129,8 +125,6 @@ impl Server {
             telemetry,
             http,
             trimmer,
-            fragmentation: Fragmentation::new(),
-            calendar_ahead: 0,
         })
     }
 
@@ -356,7 +350,7 @@ impl Server {
             // The buffers of the links count against `maxmemory`.
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
             let accounted = self.engine.memory_use().total() + self.connections.held();
-            let wasted = self.fragmentation.measure(accounted, self.config.maxmemory.0);
+            let wasted = self.trimmer.fragmentation.measure(accounted, self.config.maxmemory.0);
             self.step(Input::Control(Control::Fragmentation(wasted)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();

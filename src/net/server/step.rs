@@ -10,7 +10,7 @@ use crate::acl::Right;
 use crate::bus::internal::{Durability, Message};
 use crate::bus::{Header, Notice};
 use crate::config::Setting;
-use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
+use crate::engine::internal::{Control, Effect, Input, Outgoing, Reply, Request, SpillInput};
 use crate::engine::{ClientId, Persistence, Via};
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
@@ -82,8 +82,6 @@ impl Server {
         }
     }
 
-    /// Performs effects of any kind. This is separate from `perform`, so that the common cases do not pay for its
-    /// setup.
     /// Performs effects of any kind. This is separate from `perform`, so that the common cases do not pay for
     /// its setup.
     ///
@@ -116,16 +114,7 @@ impl Server {
                     security.queues_found(*client, found)
                 }
                 Effect::Reply { client, reply: Reply::Refused(refusal) }
-                    if let Some(text) = super::diagnosis::refusal_for_keys(engine, *refusal) =>
-                {
-                    connections.reply_failure(*client, text.as_bytes(), cause);
-                }
-                Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) } => {
-                    let text = storage.out_of_memory_text(engine, config);
-                    connections.reply_failure(*client, text.as_bytes(), cause);
-                }
-                Effect::Reply { client, reply: Reply::Refused(Refusal::NotReplicated) }
-                    if let Some(text) = super::diagnosis::replication_timeout_text(engine) =>
+                    if let Some(text) = super::diagnosis::explain(*refusal, engine, storage, config) =>
                 {
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }
@@ -332,10 +321,9 @@ impl Server {
     /// Has the engine's calendar times follow the wall clock, if that has moved noticeably.
     #[inline]
     pub(super) fn follow_calendar(&mut self) {
-        const NOTICEABLE_MILLIS: u64 = 250;
-        let ahead = self.reactor.clock().wall_ahead();
-        if ahead.abs_diff(self.calendar_ahead) >= NOTICEABLE_MILLIS && !self.storage.is_loading() {
-            self.calendar_ahead = ahead;
+        if !self.storage.is_loading()
+            && let Some(ahead) = self.reactor.take_wall_clock_change()
+        {
             self.step(Input::Control(Control::Calendar { ahead }));
         }
     }

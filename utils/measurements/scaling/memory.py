@@ -129,12 +129,12 @@ def table_growth(run: Run) -> None:
 
 @scenario(n=10 * LIMIT_KB)
 def changing_sizes(run: Run) -> None:
-    """The node is filled with jobs of 1, 20 and 300 KB in turn. A tenth of each stays delayed, and the rest is drained."""
+    """Jobs of 1, 20 and 300 KB fill the node in turn. A tenth of each stays delayed, and the rest is drained."""
     limit = run.n * 1000
     run.client.call("CONFIG", "SET", "maxmemory", limit)
     with run.measure(run.n) as sample:
         for size in (1000, 20_000, 300_000):
-            jobs = (("ADDJOB", "q", f"{n:0{size}}", 0, *(("DELAY", 9999) if n % 10 == 0 else ())) for n in itertools.count())
+            jobs = (("ADDJOB", "q", f"{n:0{size}}", 0, "DELAY", 0 if n % 10 else 9999) for n in itertools.count())
             _send_until_full(run, jobs, depth=10)
             while taken := run.client.call("GETJOB", "NOHANG", "COUNT", 100, "FROM", "q"):
                 run.client.call("ACKJOB", *(job[1] for job in taken))

@@ -229,7 +229,7 @@ impl Searches {
         key: KeyMark,
         out: &mut Effects,
     ) {
-        let now = local.store.now;
+        let (now, wall_now) = (local.store.now, local.store.wall_now());
         if let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = self.by_key[&key].waiters.front()
             && let Err(why) = check_predecessor(&local.store, addition, true)
         {
@@ -239,7 +239,7 @@ impl Searches {
         // node was faster. A deleted schedule has no record.
         if let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = self.by_key[&key].waiters.front()
             && let Some(OnceAdded::ScheduleRan { schedule, time }) = &addition.unique.once_added
-            && !local.store.queues.policies.schedule_awaits(schedule, *time, local.store.wall_now())
+            && !local.store.queues.policies.schedule_awaits(schedule, *time, wall_now)
         {
             return drop(self.abandon_front(local, key));
         }
@@ -250,9 +250,7 @@ impl Searches {
         let origin = match (&addition.unique.once_added, search.suspension) {
             (Some(OnceAdded::Replayed { .. }), _) => Origin::Replay,
             (_, Some(Suspension::Dequeued)) => Origin::Replacement,
-            (_, Some(_))
-                if !addition.job.delay.is_zero() || addition.job.at > Some(local.store.wall_now()) =>
-            {
+            (_, Some(_)) if !addition.job.delay.is_zero() || addition.job.at > Some(wall_now) => {
                 Origin::Replacement
             }
             _ => {

@@ -25,7 +25,7 @@ impl Store {
     /// Evicts a leftover of a tenant that exceeds its allowance. Returns false if the next one is a job, and
     /// `may_end_jobs` is false.
     pub(in crate::engine::store) fn evict_beyond_allowance(&mut self, may_end_jobs: bool) -> bool {
-        let leftovers = &mut self.leftovers;
+        let leftovers = &mut self.memory.leftovers;
         let Some(tenant) = leftovers.over_allowance.first() else { return false };
         let share = leftovers.shares.get(tenant).filter(|share| share.exceeds_allowance());
         let Some(next) = share.and_then(Share::next_to_evict) else {
@@ -39,7 +39,7 @@ impl Store {
     /// there is none, or if the next one is a job and `may_end_jobs` is false.
     pub(in crate::engine::store) fn evict_from_largest(&mut self, may_end_jobs: bool) -> bool {
         let of_tenant = self.largest_share().and_then(|share| Some((share.bytes(), share.next_to_evict()?)));
-        let jobs = &self.leftovers.jobs;
+        let jobs = &self.memory.leftovers.job_list;
         let of_jobs = jobs.oldest().map(|age| (jobs.bytes(), (Kind::Job, age)));
         let candidates = [of_tenant, of_jobs, self.outcomes.next_to_evict()];
         let next = candidates.into_iter().flatten().max_by_key(|(bytes, _)| *bytes);
@@ -48,7 +48,7 @@ impl Store {
 
     /// Returns the leftovers of the tenant that had the most a few evictions ago.
     fn largest_share(&mut self) -> Option<&Share> {
-        let (shares, largest) = (&self.leftovers.shares, &mut self.leftovers.largest);
+        let (shares, largest) = (&self.memory.leftovers.shares, &mut self.memory.leftovers.largest);
         match largest {
             Some((_, left @ 1..)) => *left -= 1,
             _ => {

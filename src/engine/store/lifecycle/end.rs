@@ -183,7 +183,7 @@ impl Store {
         self.queues.clear();
         self.memory.forget_jobs();
         self.tenants.forget_jobs();
-        self.leftovers.clear();
+        self.memory.leftovers.clear();
         self.statistics.timing.forget_leases();
         self.statistics.delayed = Default::default();
     }

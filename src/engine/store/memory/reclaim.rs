@@ -115,8 +115,9 @@ impl Store {
     #[inline]
     fn next_reclaim_step(&self, more: usize) -> Option<Step> {
         let guaranteed = self.memory.limit / GUARANTEED_FRACTION;
-        let leftovers = (self.outcomes.evictable_bytes() as u64).wrapping_add(self.leftovers.job_bytes());
-        let step = if self.leftovers.may_exceed_allowance() && self.memory.evicts {
+        let leftovers =
+            (self.outcomes.evictable_bytes() as u64).wrapping_add(self.memory.leftovers.job_bytes());
+        let step = if self.memory.leftovers.may_exceed_allowance() && self.memory.evicts {
             return Some(Step::EvictForTenant);
         } else if self.has_long_errors_to_shorten() {
             Step::ShortenError
@@ -133,7 +134,7 @@ impl Store {
         self.jobs.long_errors().text_bytes() as u64 > self.memory.limit / GUARANTEED_FRACTION
     }
 
-    fn is_above_reclaim_threshold(&self, more: usize) -> bool {
+    pub(super) fn is_above_reclaim_threshold(&self, more: usize) -> bool {
         let percent = if self.membership.is_alone { PERCENT_ALONE } else { PERCENT_IN_CLUSTER };
         self.memory.limit > 0 && self.used_memory() + more as u64 > self.memory.limit / 100 * percent
     }

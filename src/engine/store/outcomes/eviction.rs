@@ -58,14 +58,14 @@ impl Store {
             (None, true) => return false,
         };
         let policy = self.queues.policies.policy_of(queue);
-        self.leftovers.insert(&policy, kind, age_of(id, outcome), Cost::payload(bytes))
+        self.memory.leftovers.insert(&policy, kind, age_of(id, outcome), Cost::payload(bytes))
     }
 
     /// Undoes [`Store::list_for_tenants`].
     pub(super) fn unlist_for_tenants(&mut self, id: JobId, outcome: &Outcome) {
         let Some(queue) = outcome.queue().filter(|_| self.tenants.exist()) else { return };
         let kind = ExpiryInfo::of(outcome).long_result_len.map_or(Kind::Outcome, |_| Kind::LongResult);
-        self.leftovers.remove(&self.queues.policies.policy_of(queue), kind, age_of(id, outcome));
+        self.memory.leftovers.remove(&self.queues.policies.policy_of(queue), kind, age_of(id, outcome));
     }
 
     /// Puts an outcome on the lists that apply now, after its protection has ended or the tenants have changed.
