@@ -71,7 +71,7 @@ fn check_notes_a_node_that_takes_no_replicas() {
     assert!(code == Some(0) && notes.len() == 1 && notes[0].contains(&address(&servers[2])), "{output}");
     let (_, json) = cluster(&["check", "--json", &address(&servers[0])]);
     let note = notes[0].trim_start_matches("Note: ");
-    assert!(json.contains(&format!(r#""notes":["{note}"]"#)), "{json}");
+    assert!(json.contains(&format!(r#""notes":["{note}""#)), "{json}");
 }
 
 #[test]

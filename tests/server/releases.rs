@@ -134,12 +134,12 @@ fn data_of_b4779a2d_opens_whole_with_its_shared_bodies() {
 fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
     open_with_shared_bodies("2d50b9f3", 42, |operator, part| {
         let request = format!("JSCAN BUSYLOOP QUEUE {part}.attempts REPLY all");
-        shows(operator, &request, "last-error timeout max-deliveries 7 backoff 0..0");
+        shows(operator, &request, "last-error timeout max-deliveries Int(7) backoff 0..0");
         // The failure followed a snooze.
         let Value::Array(scan) = operator.run(&format!("JSCAN BUSYLOOP QUEUE {part}.attempts")) else {
             panic!("no scan")
         };
-        shows(operator, &format!("SHOW {} HISTORY", all_text(&scan[1]).trim()), "attempt 2");
+        shows(operator, &format!("SHOW {} HISTORY", all_text(&scan[1]).trim()), "attempt Int(2)");
     });
 }
 

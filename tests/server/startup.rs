@@ -46,7 +46,7 @@ fn bad_options_are_refused_with_their_place_and_a_remedy() {
         ),
         (&["--port", "7711", "--hz", "5", "--maxmemory", "5tb"], &["at option 3", "maxmemory must be"]),
         (&["--maxclients", "0"], &["maxclients must be a whole number from 1"]),
-        (&["--bind", "localhost"], &["bind must be 1 to 16 IP addresses, such as 127.0.0.1 or ::1"]),
+        (&["--bind", "queue-1"], &["bind must be 1 to 16 IP addresses, such as 127.0.0.1 or ::1"]),
         (&["--timeout", "-1"], &["timeout must be a whole number"]),
         (&["--daemonize", "yes"], &["daemonize cannot have this value: ", "systemd"]),
         (&["--syslog-enabled", "yes"], &["set syslog-enabled no"]),

@@ -76,10 +76,10 @@ fn every_node_knows_the_limit_and_counts_its_copies_until_the_job_is_done() {
 }
 
 #[test]
-fn results_count_while_they_are_kept_and_after_a_restart() {
+fn without_eviction_results_count_while_they_are_kept_and_after_a_restart() {
     let dir = Scratch::new();
-    let start =
-        || launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
+    let options = "--bind 127.0.0.1 --appendonly yes --maxmemory-policy noeviction";
+    let start = || launch(dir.path(), |port| words(&format!("--port {port} {options}")));
     let server = start();
     let mut client = server.connect();
     let result = "r".repeat(60_000);
@@ -132,8 +132,8 @@ fn tenants_leave_room_in_the_policy_map_for_each_other_and_for_the_operator() {
 }
 
 #[test]
-fn results_of_stored_jobs_stop_at_twice_the_quota_and_every_job_is_acknowledged() {
-    let server = Server::start(&[]);
+fn without_eviction_results_stop_at_twice_the_quota_and_every_job_is_acknowledged() {
+    let server = Server::start(&["--maxmemory-policy", "noeviction"]);
     let mut client = server.connect();
     assert_eq!(client.run("QCONF SET a.* tenant-max-bytes 1mb"), Value::ok());
     let ids: Vec<String> = (0..200).map(|_| text(&client.run("ADDJOB a.x x 0 KEEP 1h"))).collect();
