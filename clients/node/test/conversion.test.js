@@ -7,6 +7,7 @@ import { inspect } from 'node:util';
 import { z } from 'zod';
 
 import { Worker } from '../src/index.js';
+import { decodeBody } from '../src/tasks/body.js';
 import { capture } from '../src/testing.js';
 import { eventually } from './servers.js';
 import { single } from './setup.js';
@@ -123,4 +124,12 @@ test('a field that a worker does not know leaves the job of a task for a newer w
   serve(t, newer);
   old.stop();
   assert.deepEqual(await handle.result(), data);
+});
+
+test('an integer from another language that JavaScript rounds causes a warning', (t) => {
+  const warn = t.mock.method(process, 'emitWarning', () => {});
+  decodeBody('{"text":"1234567890123456789","fraction":0.12345678901234567,"exact":1234567890123456800}');
+  assert.equal(warn.mock.callCount(), 0);
+  decodeBody('{"ids":[1234567890123456789]}');
+  assert.match(warn.mock.calls[0].arguments[0], /send it as a string/);
 });

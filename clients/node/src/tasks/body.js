@@ -7,6 +7,7 @@
 
 const { isJobId } = require('../ids.js');
 const { exactJson } = require('../json.js');
+const { warnOnce } = require('../options.js');
 
 /** @typedef {[queue: string, id: string]} Member */
 
@@ -30,9 +31,23 @@ function encodeBody(json, members) {
  */
 function decodeBody(text) {
   const data = JSON.parse(text);
+  warnOfRoundedInteger(text);
   if (data?.$barrier === true && Object.keys(data).length === 1) return { isBarrier: true };
   const isEnvelope = Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
   return isEnvelope ? { data: data.$body, members: data.$after } : { data };
+}
+
+/**
+ * Other languages send integers that a number cannot hold. An error would stop the tasks that do not need them exact.
+ *
+ * @param {string} json
+ */
+function warnOfRoundedInteger(json) {
+  if (!/\d{16}/.test(json)) return;
+  const numbers = json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"/g, '').match(/[\d.eE+-]+/g) ?? [];
+  if (numbers.some((text) => /^-?\d+$/.test(text) && String(Number(text)) !== text)) {
+    warnOnce('DISQUE_ROUNDED_INTEGER', "a task's data has an integer that JavaScript rounds; send it as a string");
+  }
 }
 
 /** @param {unknown} value */
