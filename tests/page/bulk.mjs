@@ -14,13 +14,21 @@ const browser = await start(program);
 const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
 let tab;
 
-const shows = (selector, wanted) => tab.until(`${all(selector)}.map((element) => element.innerText).join(' | ') === ${JSON.stringify(wanted)}`);
-const click = (selector) => tab.until(`${all(selector)}.filter((element) => element.checkVisibility()).slice(0, 1).some((element) => !element.click())`);
+const shows = (selector, wanted) =>
+  tab.until(`${all(selector)}.map((element) => element.innerText).join(' | ') === ${JSON.stringify(wanted)}`);
+const click = (selector) =>
+  tab.until(
+    `${all(selector)}.filter((element) => element.checkVisibility()).slice(0, 1).some((element) => !element.click())`,
+  );
 const isDisabled = (selector) => tab.value(`${all(selector)}.every((element) => element.disabled)`);
 
 /** Runs a command on a node. */
 async function run(node, ...words) {
-  const answer = await fetch(urls[node], { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(words) });
+  const answer = await fetch(urls[node], {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify(words),
+  });
   const { result, error } = await answer.json();
   assert.equal(error, undefined);
   return result;

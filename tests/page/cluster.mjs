@@ -9,18 +9,24 @@ import { start } from './browser.mjs';
 const [program, ...urls] = process.argv.slice(2);
 const browser = await start(program);
 const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
-const texts = (selector) => `${all(selector)}.map((element) => element.innerText.trim().replace(/\\s+/g, ' ')).join(' | ')`;
+const texts = (selector) =>
+  `${all(selector)}.map((element) => element.innerText.trim().replace(/\\s+/g, ' ')).join(' | ')`;
 const tab = await browser.tab();
 
 /** Waits until the elements' texts, joined by bars, are this string or match this pattern. */
 const shows = (selector, wanted) =>
-  tab.until(typeof wanted === 'string' ? `${texts(selector)} === ${JSON.stringify(wanted)}` : `${wanted}.test(${texts(selector)})`);
+  tab.until(
+    typeof wanted === 'string'
+      ? `${texts(selector)} === ${JSON.stringify(wanted)}`
+      : `${wanted}.test(${texts(selector)})`,
+  );
 const click = (selector) => tab.until(`${all(selector)}.slice(0, 1).some((element) => !element.click())`);
 const go = (hash) => tab.value(`location.hash = ${JSON.stringify(hash)}`);
 
 async function submit(values) {
   await tab.until('document.querySelector("#question").open');
-  for (const [name, value] of Object.entries(values)) await tab.value(`document.querySelector('#question [name=${name}]').value = ${JSON.stringify(value)}`);
+  for (const [name, value] of Object.entries(values))
+    await tab.value(`document.querySelector('#question [name=${name}]').value = ${JSON.stringify(value)}`);
   await click('#question .yes');
 }
 
@@ -31,7 +37,10 @@ async function test(name, url, body) {
     await tab.open(url);
     await body();
     assert.doesNotMatch(await tab.value('document.body.innerText'), /NaN|undefined|\b\d{13}\b/);
-    assert.deepEqual(tab.complaints.filter((text) => !text.includes('status of 400')), []);
+    assert.deepEqual(
+      tab.complaints.filter((text) => !text.includes('status of 400')),
+      [],
+    );
     console.log(`ok ${name}`);
   } catch (error) {
     process.exitCode = 1;
@@ -63,7 +72,10 @@ await test('failing jobs show why and since when, and are retried', `${urls[2]}#
   await click('#jobs .row');
   await shows('#attempts dt, #attempts div', /^Attempt 1 \| KeyError: 'to' \| 20\d\d-.* UTC, .* ago$/);
   await shows('#detail .facts > *', /Dead-lettered \| 20\d\d-.* UTC, .* ago \|.* First added \| 20\d\d-.* UTC, .* ago/);
-  assert.match(await tab.value('document.querySelector("#detail .trace").innerText'), /^Traceback .*\n {2}File .*\n {4}send\(job\)\nKeyError/);
+  assert.match(
+    await tab.value('document.querySelector("#detail .trace").innerText'),
+    /^Traceback .*\n {2}File .*\n {4}send\(job\)\nKeyError/,
+  );
   await click('#detail [data-order=queue]');
   await submit({});
   await shows('#tabs a:has(b)', /^Waiting 5 .* Dead 0 /);
@@ -111,7 +123,12 @@ await test('a schedule is edited and keeps its options, and one is added', `${ur
   await click('#schedules tr:nth-child(2) [data-action=edit]');
   await submit({ schedule: '0 3 * * *', tz: 'Asia/Tokyo' });
   await shows('#schedules tr:nth-child(2) .mono', '0 3 * * * Asia/Tokyo');
-  assert.equal(await tab.value('fetch("api/schedules").then((answer) => answer.json()).then(({ schedules }) => schedules[1].options)'), 'TTL 2h PRIORITY 3');
+  assert.equal(
+    await tab.value(
+      'fetch("api/schedules").then((answer) => answer.json()).then(({ schedules }) => schedules[1].options)',
+    ),
+    'TTL 2h PRIORITY 3',
+  );
   await click('#add-schedule');
   await submit({ name: 'report', schedule: 'EVERY 1s', queue: 'ticks' });
   await shows('#question [role=alert]', 'A schedule named report exists already.');

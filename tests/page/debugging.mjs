@@ -15,12 +15,17 @@ const jobs = Number(perCause).toLocaleString('en-US');
 const browser = await start(program);
 const phone = { width: 390, height: 844 };
 const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
-const texts = (selector) => `${all(selector)}.map((element) => element.innerText.trim().replace(/\\s+/g, ' ')).join(' | ')`;
+const texts = (selector) =>
+  `${all(selector)}.map((element) => element.innerText.trim().replace(/\\s+/g, ' ')).join(' | ')`;
 let tab;
 
 /** Waits until the elements' texts, joined by bars, are this string or match this pattern. */
 const shows = (selector, wanted) =>
-  tab.until(typeof wanted === 'string' ? `${texts(selector)} === ${JSON.stringify(wanted)}` : `${wanted}.test(${texts(selector)})`);
+  tab.until(
+    typeof wanted === 'string'
+      ? `${texts(selector)} === ${JSON.stringify(wanted)}`
+      : `${wanted}.test(${texts(selector)})`,
+  );
 const click = (selector) => tab.until(`${all(selector)}.slice(0, 1).some((element) => !element.click())`);
 const go = (hash) => tab.value(`location.hash = ${JSON.stringify(hash)}`);
 
@@ -36,7 +41,11 @@ async function assertOnScreen(selector) {
 /** Presses Tab until such an element has the focus, and then Enter. */
 async function activate(selector) {
   await tab.until(`${all(selector)}.length > 0`);
-  for (let presses = 0; !(await tab.value(`document.activeElement.matches(${JSON.stringify(selector)})`)); presses += 1) {
+  for (
+    let presses = 0;
+    !(await tab.value(`document.activeElement.matches(${JSON.stringify(selector)})`));
+    presses += 1
+  ) {
     assert.ok(presses < 40, `Tab reaches ${selector}`);
     await tab.press('Tab');
   }
@@ -68,8 +77,14 @@ async function test(name, hash, options, body) {
     await body();
     assert.doesNotMatch(await tab.value('document.body.innerText'), /NaN|undefined|\b\d{13}\b/);
     assert.equal(await tab.value('window.hit'), undefined);
-    assert.ok(await tab.value('document.documentElement.scrollWidth <= innerWidth'), 'nothing is wider than the screen');
-    assert.deepEqual(tab.complaints.filter((text) => !text.includes('status of 400')), []);
+    assert.ok(
+      await tab.value('document.documentElement.scrollWidth <= innerWidth'),
+      'nothing is wider than the screen',
+    );
+    assert.deepEqual(
+      tab.complaints.filter((text) => !text.includes('status of 400')),
+      [],
+    );
     console.log(`ok ${name}`);
   } catch (error) {
     process.exitCode = 1;
@@ -84,24 +99,35 @@ await test('failing queues are visible at once, and lead to their causes', '', {
   await screenshot('overview');
   await click('.failing-queue');
   await shows('#failures td:nth-child(3)', Array(3).fill(`${jobs} dead`).join(' | '));
-  await shows('#failures td.name a', /^SMTPRecipientsRefused: no mailbox for \* \| TimeoutError: .* within \* ms \| TypeError: <img src=x /);
+  await shows(
+    '#failures td.name a',
+    /^SMTPRecipientsRefused: no mailbox for \* \| TimeoutError: .* within \* ms \| TypeError: <img src=x /,
+  );
   await screenshot('failures');
   await click('#failures td.name a');
   await shows('#jobs-shown', `50 of ${jobs} jobs failing with “SMTPRecipientsRefused: no mailbox for *”`);
-  await shows('#queue-facts figcaption .soft', 'Jobs | Throughput, jobs / s | Retrying and dead | Failed deliveries / s | Waiting time | Run time');
+  await shows(
+    '#queue-facts figcaption .soft',
+    'Jobs | Throughput, jobs / s | Retrying and dead | Failed deliveries / s | Waiting time | Run time',
+  );
   await shows('#jobs .bad', /^SMTPRecipientsRefused: no mailbox for user-0@example.com /);
   await screenshot('dead');
 });
 
 await test('a refresh keeps the selected text, the focus and a click', '#queue=mail&state=dead', {}, async () => {
-  await tab.value(`document.querySelector('#jobs .row').focus(); getSelection().selectAllChildren(document.querySelector('#jobs .bad'))`);
+  await tab.value(
+    `document.querySelector('#jobs .row').focus(); getSelection().selectAllChildren(document.querySelector('#jobs .bad'))`,
+  );
   const state = '[String(getSelection()), document.activeElement.href]';
   const before = await tab.value(state);
   await nextRefresh();
   assert.deepEqual(await tab.value(state), before);
   assert.match(before[0], /^SMTPRecipientsRefused/);
-  const { x, y } = await tab.value(`document.querySelector('#tabs [data-key=Failures]').getBoundingClientRect().toJSON()`);
-  const mouse = (type) => tab.send('Input.dispatchMouseEvent', { type, x: x + 9, y: y + 9, button: 'left', clickCount: 1 });
+  const { x, y } = await tab.value(
+    `document.querySelector('#tabs [data-key=Failures]').getBoundingClientRect().toJSON()`,
+  );
+  const mouse = (type) =>
+    tab.send('Input.dispatchMouseEvent', { type, x: x + 9, y: y + 9, button: 'left', clickCount: 1 });
   await mouse('mousePressed');
   await nextRefresh();
   await mouse('mouseReleased');
@@ -119,40 +145,58 @@ await test('rows that change their order keep the focus', '', {}, async () => {
   assert.deepEqual(order, ['dcbae d', 'aefbd d', 'd d']);
 });
 
-await test('the search finds escaped text, takes a filter, and pages beyond 500 jobs', '#queue=mail&state=dead', {}, async () => {
-  await tab.press('/');
-  await tab.type('müller-599"');
-  await shows('#jobs-shown', '3 jobs matching “müller-599"”');
-  await go('#queue=mail&state=dead');
-  await tab.until('document.querySelector("#jobs-find").value === ""');
-  await tab.value('document.querySelector("#jobs-where").focus()');
-  await tab.type('BODY(n) <');
-  await tab.press('Enter');
-  await shows('#jobs [role=alert]', 'the filter lacks a value at its end');
-  await tab.type(' 200');
-  await tab.press('Enter');
-  await shows('#orders button', 'Redrive all 600 | Delete all 600');
-  for (const shown of [150, 450, 500]) {
-    await click('#jobs-more');
-    await shows('#jobs-shown', new RegExp(`^${shown} of 600 `));
-  }
-  await click('#jobs-next');
-  await shows('#jobs-shown', '501 to 600 of 600 jobs where “BODY(n) < 200”');
-  await click('#jobs-previous');
-  await shows('#jobs-shown', /^500 of 600 /);
-});
+await test(
+  'the search finds escaped text, takes a filter, and pages beyond 500 jobs',
+  '#queue=mail&state=dead',
+  {},
+  async () => {
+    await tab.press('/');
+    await tab.type('müller-599"');
+    await shows('#jobs-shown', '3 jobs matching “müller-599"”');
+    await go('#queue=mail&state=dead');
+    await tab.until('document.querySelector("#jobs-find").value === ""');
+    await tab.value('document.querySelector("#jobs-where").focus()');
+    await tab.type('BODY(n) <');
+    await tab.press('Enter');
+    await shows('#jobs [role=alert]', 'the filter lacks a value at its end');
+    await tab.type(' 200');
+    await tab.press('Enter');
+    await shows('#orders button', 'Redrive all 600 | Delete all 600');
+    for (const shown of [150, 450, 500]) {
+      await click('#jobs-more');
+      await shows('#jobs-shown', new RegExp(`^${shown} of 600 `));
+    }
+    await click('#jobs-next');
+    await shows('#jobs-shown', '501 to 600 of 600 jobs where “BODY(n) < 200”');
+    await click('#jobs-previous');
+    await shows('#jobs-shown', /^500 of 600 /);
+  },
+);
 
-await test('a user who may only read is offered no action', '#state=dead', { headers: { Authorization: `Basic ${btoa('viewer:secret')}` } }, async () => {
-  const offered = () => tab.value(`${all('main :is([data-order], [data-state], [data-action], [type=checkbox]), dialog [data-order]')}.filter((element) => element.checkVisibility()).length`);
-  await click('#jobs .row');
-  await shows('#alike', /failed like this/);
-  assert.equal(await offered(), 0);
-  for (const [hash, content] of [['#queue=mail', '#queue-facts p'], ['#failures', '#failures a'], ['#schedules', '#schedules a'], ['#queue=mail&policy', '#defaults dd']]) {
-    await go(hash);
-    await tab.until(`${all(content)}.some((element) => element.checkVisibility())`);
-    assert.equal(await offered(), 0, hash);
-  }
-});
+await test(
+  'a user who may only read is offered no action',
+  '#state=dead',
+  { headers: { Authorization: `Basic ${btoa('viewer:secret')}` } },
+  async () => {
+    const offered = () =>
+      tab.value(
+        `${all('main :is([data-order], [data-state], [data-action], [type=checkbox]), dialog [data-order]')}.filter((element) => element.checkVisibility()).length`,
+      );
+    await click('#jobs .row');
+    await shows('#alike', /failed like this/);
+    assert.equal(await offered(), 0);
+    for (const [hash, content] of [
+      ['#queue=mail', '#queue-facts p'],
+      ['#failures', '#failures a'],
+      ['#schedules', '#schedules a'],
+      ['#queue=mail&policy', '#defaults dd'],
+    ]) {
+      await go(hash);
+      await tab.until(`${all(content)}.some((element) => element.checkVisibility())`);
+      assert.equal(await offered(), 0, hash);
+    }
+  },
+);
 
 await test('a schedule shows its dead jobs, and is deleted', '#schedules', {}, async () => {
   await shows('#schedules td.name', /^nightly 1 dead letter, last .* ago: OSError$/);
@@ -193,14 +237,20 @@ await test('on a phone the failing queues and the errors are on the screen', '',
 
 // The task packages may log an ID in base64url.
 const urlSafe = (id) => id.replaceAll('+', '-').replaceAll('/', '_');
-for (const [size, id, cause, left] of [[{}, smtpId, 'SMTPRecipientsRefused', /^Timeout.* \| TypeError[^|]*$/], [phone, urlSafe(timeoutId), 'TimeoutError', /^TypeError[^|]*$/]]) {
+for (const [size, id, cause, left] of [
+  [{}, smtpId, 'SMTPRecipientsRefused', /^Timeout.* \| TypeError[^|]*$/],
+  [phone, urlSafe(timeoutId), 'TimeoutError', /^TypeError[^|]*$/],
+]) {
   await test(`by keyboard, a log line leads to the redrive of all jobs with ${cause}`, '', size, async () => {
     await tab.press('/');
     await tab.type(`2026-12-29 18:07:12 ERROR job ${id} of mail failed`);
     await tab.press('Enter');
     await shows('#successor', /became this dead letter/);
     await shows('#exception', new RegExp(`^${cause}`));
-    await shows('#alike p', new RegExp(`^${jobs} dead letters failed like this, the first .* ago \\(20.* UTC\\) and the last .* ago.$`));
+    await shows(
+      '#alike p',
+      new RegExp(`^${jobs} dead letters failed like this, the first .* ago \\(20.* UTC\\) and the last .* ago.$`),
+    );
     await assertOnScreen('#alike button');
     await screenshot(`job-${cause}`);
     await activate('#alike button');

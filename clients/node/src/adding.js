@@ -53,8 +53,10 @@ function generateKey() {
 function resendWindow(options, policy) {
   const { key, window, replace, prepared } = options;
   /** @type {(name: string) => number | undefined} */
-  const durationOf = (name) => options[name] ?? (/^\d/.test(policy[name] ?? '') ? milliseconds(String(policy[name])) : undefined);
-  if (key != null || window != null || prepared != null || replace || Number(durationOf('retry')) === 0) return undefined;
+  const durationOf = (name) =>
+    options[name] ?? (/^\d/.test(policy[name] ?? '') ? milliseconds(String(policy[name])) : undefined);
+  if (key != null || window != null || prepared != null || replace || Number(durationOf('retry')) === 0)
+    return undefined;
   // An outcome lasts as long as its window, which must therefore not be longer than `keep`.
   const length = Math.min(WINDOW, durationOf('keep') || WINDOW);
   return length > MARGIN ? length : undefined;
@@ -80,7 +82,8 @@ async function addJob(cluster, adding) {
       return send(cluster, { ...adding, timeout: adding.deadline?.fit(adding.timeout) ?? adding.timeout }, {});
     }
     // Nodes before 0.2.0 refuse the key, and take no replicas of jobs that have one.
-    const mayBeDueToKey = adding.key === 'generated' && (isUnknownForm(error) || (isNoReplicas(error) && !wasAdmitted(error)));
+    const mayBeDueToKey =
+      adding.key === 'generated' && (isUnknownForm(error) || (isNoReplicas(error) && !wasAdmitted(error)));
     if (mayBeDueToKey) return addJob(cluster, { ...adding, key: 'none' });
     throw error;
   }
@@ -103,11 +106,21 @@ async function send(cluster, { job, timeout, options, key: kind, window = WINDOW
     return ['ADDJOB', ...job, isResend && deadline ? deadline.fit(timeout) : timeout, ...keyWords, ...options];
   };
   try {
-    const { reply } = await cluster.exchange(build, { lane: 'pipeline', patience: timeout, repeatable: kind !== 'none', deadline, sendings });
+    const { reply } = await cluster.exchange(build, {
+      lane: 'pipeline',
+      patience: timeout,
+      repeatable: kind !== 'none',
+      deadline,
+      sendings,
+    });
     return String(Array.isArray(reply) ? reply[0] : reply);
   } catch (error) {
     // NOREPL means that the job was not added, but a server keeps one that has a key.
-    if (key && wasAdmitted(error) && sendings.node) await atMost(cluster.sendTo(sendings.node, ['CANCEL', 'KEY', job[0], key]).catch(() => {}), CANCEL_WAIT);
+    if (key && wasAdmitted(error) && sendings.node)
+      await atMost(
+        cluster.sendTo(sendings.node, ['CANCEL', 'KEY', job[0], key]).catch(() => {}),
+        CANCEL_WAIT,
+      );
     throw error;
   }
 }

@@ -45,7 +45,9 @@ class Capacity {
       if (places <= 0) reservation.queues.delete(queue);
       else if (reservation.queues.has(queue)) reservation.count = Math.min(reservation.count, places);
     }
-    const isNeeded = served.some((queue) => reservation.queues.has(queue) && !open.some(({ queues }) => queues.has(queue)));
+    const isNeeded = served.some(
+      (queue) => reservation.queues.has(queue) && !open.some(({ queues }) => queues.has(queue)),
+    );
     if (reservation.count <= 0 || !isNeeded) return undefined;
     this.#reservations.add(reservation);
     return reservation;

@@ -132,7 +132,13 @@ class Cluster {
       return this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal, deadline });
     }
     try {
-      return await this.exchange(() => build(left()), { lane: 'blocking', patience: left(), repeatable: true, signal, deadline });
+      return await this.exchange(() => build(left()), {
+        lane: 'blocking',
+        patience: left(),
+        repeatable: true,
+        signal,
+        deadline,
+      });
     } finally {
       this.#blocking.release();
     }
@@ -154,7 +160,9 @@ class Cluster {
       for (let attempt = 1; ; attempt++) {
         signal?.throwIfAborted();
         if (deadline && this.#outage?.isOver === false) await this.#failDuring(this.#outage, deadline);
-        const pool = this.#router.ready(prefer) ?? (await this.within(deadline, abortable(this.#router.route(attempt === 1 ? prefer : undefined), signal)));
+        const pool =
+          this.#router.ready(prefer) ??
+          (await this.within(deadline, abortable(this.#router.route(attempt === 1 ? prefer : undefined), signal)));
         signal?.throwIfAborted();
         deadline?.signal?.throwIfAborted();
         const [words, sentAt] = [build(), performance.now()];
@@ -164,7 +172,8 @@ class Cluster {
           const reply = await this.#ask(pool, words, options);
           return { reply, node: pool.address };
         } catch (error) {
-          if (error instanceof ConnectionFailed && error.sent) sendings.loss = publicError(error, pool.address, command);
+          if (error instanceof ConnectionFailed && error.sent)
+            sendings.loss = publicError(error, pool.address, command);
           if (isNoReplicas(error)) sendings.hasMoved = await this.#router.hasMovedSince(sentAt);
           if (this.#isWorthRepeating(pool, error, attempt, { ...options, sendings })) continue;
           throw error instanceof ConnectionFailed ? publicError(error, pool.address, command) : error;
@@ -187,7 +196,10 @@ class Cluster {
    */
   async #ask(pool, words, options) {
     const { deadline, repeatable } = options;
-    const asking = pool.ask(words, deadline && repeatable ? { ...options, mayLeave: () => this.#router.hasAlternativeTo(pool.address) } : options);
+    const asking = pool.ask(
+      words,
+      deadline && repeatable ? { ...options, mayLeave: () => this.#router.hasAlternativeTo(pool.address) } : options,
+    );
     try {
       const reply = await (deadline ? deadline.race(asking, () => this.#lastReplyAt) : asking);
       this.#noteReply();
@@ -199,7 +211,11 @@ class Cluster {
       this.#router.suspect(pool);
       this.#beginOutage();
       const sent = !repeatable || words[0] === 'ADDJOB' || words[0] === 'CANCEL';
-      throw publicError(new ConnectionFailed(`no reply within the call's ${deadline?.length} ms`, { sent }), pool.address, String(words[0]));
+      throw publicError(
+        new ConnectionFailed(`no reply within the call's ${deadline?.length} ms`, { sent }),
+        pool.address,
+        String(words[0]),
+      );
     }
   }
 
@@ -216,9 +232,12 @@ class Cluster {
     if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) return false;
     this.#router.suspect(pool);
     // HELLO does not show that a node cannot write.
-    if (error instanceof Refused ? error.code === 'MISCONF' : error instanceof ConnectionFailed && error.timedOut) this.#router.recordFailure(pool.address);
+    if (error instanceof Refused ? error.code === 'MISCONF' : error instanceof ConnectionFailed && error.timedOut)
+      this.#router.recordFailure(pool.address);
     const wasSent = error instanceof ConnectionFailed && error.sent;
-    return attempt < (pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS) && (repeatable || !wasSent);
+    return (
+      attempt < (pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS) && (repeatable || !wasSent)
+    );
   }
 
   /**
@@ -234,7 +253,9 @@ class Cluster {
     } catch (error) {
       if (!(error instanceof DeadlinePassed)) throw error;
       this.#beginOutage();
-      throw new Unreachable(`no node has answered within the call's ${deadline?.length} ms (${this.#router.known().map(nameOf).join(', ')})`);
+      throw new Unreachable(
+        `no node has answered within the call's ${deadline?.length} ms (${this.#router.known().map(nameOf).join(', ')})`,
+      );
     }
   }
 
@@ -245,7 +266,8 @@ class Cluster {
 
   #beginOutage() {
     this.#router.distrustCurrent();
-    if (this.#outage?.isOver !== false && this.#calls.active > 0) this.#outage = new Outage(this.#router.known(), this.#settings, (node) => this.#router.forgetFailure(node));
+    if (this.#outage?.isOver !== false && this.#calls.active > 0)
+      this.#outage = new Outage(this.#router.known(), this.#settings, (node) => this.#router.forgetFailure(node));
   }
 
   #endOutage() {
@@ -262,7 +284,9 @@ class Cluster {
   async #failDuring(outage, deadline) {
     await abortable(outage.check(this.#router.known()), deadline.signal);
     if (outage.isOver || !(outage.hasSilentAddress || (deadline.isOfTask && !this.isPersistent))) return;
-    throw new Unreachable(`no node could be reached (${this.#router.known().map(nameOf).join(', ')}); calls fail at once until one answers`);
+    throw new Unreachable(
+      `no node could be reached (${this.#router.known().map(nameOf).join(', ')}); calls fail at once until one answers`,
+    );
   }
 
   compareViews() {

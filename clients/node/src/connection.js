@@ -46,7 +46,8 @@ const describe = (error) => error?.message || error?.code || String(error);
 
 /** @param {Word} word */
 function encode(word) {
-  if (word === null || word === undefined) throw new TypeError(`an argument is ${word}, where text, bytes or a number is required`);
+  if (word === null || word === undefined)
+    throw new TypeError(`an argument is ${word}, where text, bytes or a number is required`);
   if (!ArrayBuffer.isView(word)) return String(word);
   return Buffer.isBuffer(word) ? word : Buffer.from(word.buffer, word.byteOffset, word.byteLength);
 }
@@ -80,7 +81,14 @@ class Connection {
     const { connectTimeout } = settings;
     const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
     // The library must not reconnect or queue commands, or it could send one twice.
-    const socket = { ...encryption, host, port, connectTimeout, reconnectStrategy: false, signal: this.#connecting.signal };
+    const socket = {
+      ...encryption,
+      host,
+      port,
+      connectTimeout,
+      reconnectStrategy: false,
+      signal: this.#connecting.signal,
+    };
     template ??= createClient(/** @type {any} */ ({ RESP: 2, disableOfflineQueue: true, disableClientInfo: true }));
     this.#client = template.duplicate(/** @type {any} */ ({ username, password, socket }));
     // During the handshake the same error also rejects connect().

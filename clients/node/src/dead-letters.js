@@ -34,7 +34,18 @@ async function listDeadLetters(cluster, queue, deadQueue, count) {
     const found = [];
     let cursor = '0';
     do {
-      const [next, rows] = await cluster.sendTo(node, ['JSCAN', cursor, 'COUNT', 1000, 'QUEUE', deadQueue, 'STATE', 'active', 'REPLY', 'all']);
+      const [next, rows] = await cluster.sendTo(node, [
+        'JSCAN',
+        cursor,
+        'COUNT',
+        1000,
+        'QUEUE',
+        deadQueue,
+        'STATE',
+        'active',
+        'REPLY',
+        'all',
+      ]);
       for (const letter of rows.map(deadLetter)) if (letter?.queue === queue) found.push(letter);
       cursor = String(next);
     } while (cursor !== '0');
@@ -48,7 +59,10 @@ async function listDeadLetters(cluster, queue, deadQueue, count) {
   if (refusal || errors.length === answers.length) throw refusal ?? errors[0];
   const letters = answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []));
   // A user who may not scan still gets the rest.
-  if (errors.length > 0) letters.push(...(await replicasAt(nodes[answers.findIndex(({ status }) => status === 'fulfilled')]).catch(() => [])));
+  if (errors.length > 0)
+    letters.push(
+      ...(await replicasAt(nodes[answers.findIndex(({ status }) => status === 'fulfilled')]).catch(() => [])),
+    );
   const unique = [...new Map(letters.map((letter) => [letter.id, letter])).values()];
   return unique.sort((a, b) => Number(b.failedAt) - Number(a.failedAt)).slice(0, count);
 }

@@ -35,7 +35,10 @@ class Deadline {
    */
   static ofTask(enqueueTimeout, signal, wait = 0) {
     signal?.throwIfAborted();
-    return new Deadline((Number(enqueueTimeout ?? DEFAULT_TIMEOUT) || Infinity) + SLACK + wait, { signal: signal ?? undefined, isOfTask: true });
+    return new Deadline((Number(enqueueTimeout ?? DEFAULT_TIMEOUT) || Infinity) + SLACK + wait, {
+      signal: signal ?? undefined,
+      isOfTask: true,
+    });
   }
 
   /** Shortens the replication timeout of a command that is sent again, so that its refusal arrives in time. @param {number} timeout */

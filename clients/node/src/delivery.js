@@ -2,7 +2,16 @@
 
 'use strict';
 
-const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unsupported } = require('./errors.js');
+const {
+  GiveUp,
+  JobAborted,
+  Refused,
+  ReplyLost,
+  ResultDiscarded,
+  Snooze,
+  TryAgain,
+  Unsupported,
+} = require('./errors.js');
 const { failureText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
@@ -79,7 +88,8 @@ async function putBack(cluster, job) {
     await cluster.send(['NACK', job.id, ...(job.token ? ['TOKEN', job.token] : []), 'NOCOUNT'], route);
   } catch (error) {
     // A server without NOCOUNT would count a failure for any NACK.
-    if (isUnknownForm(error) || (error instanceof Refused && error.code === 'BADID')) await cluster.send(['ENQUEUE', job.id], route);
+    if (isUnknownForm(error) || (error instanceof Refused && error.code === 'BADID'))
+      await cluster.send(['ENQUEUE', job.id], route);
     else if (!isOutdated(error)) throw error;
   }
 }
@@ -126,7 +136,12 @@ class Delivery {
     this.#job = job;
     this.#state = job[STATE];
     this.#context = context;
-    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval, task || context.supervisor ? context.keeper : undefined);
+    this.#lease = new Lease(
+      context.disque[CLUSTER],
+      this,
+      context.renewInterval,
+      task || context.supervisor ? context.keeper : undefined,
+    );
     this.#state.onRelease = () => this.#lease.stop();
     this.#state.onProgress = (text) => this.#lease.report(text);
   }
@@ -280,7 +295,9 @@ class Delivery {
     let result = this.#encode(returned.result);
     if (result !== undefined && Buffer.byteLength(result) > MAX_RESULT_BYTES) {
       result = undefined;
-      this.report(new ResultDiscarded(`the job is acknowledged without its result: the limit is ${MAX_RESULT_BYTES} bytes`));
+      this.report(
+        new ResultDiscarded(`the job is acknowledged without its result: the limit is ${MAX_RESULT_BYTES} bytes`),
+      );
     }
     const successor = Object.assign(Object.create(Then.prototype), returned, { result });
     try {
@@ -290,7 +307,11 @@ class Delivery {
       if (!(error instanceof Refused || error instanceof TypeError) || isOutdated(error)) throw error;
       // Acknowledging alone would break the chain.
       this.#outcome = { failed: true, error };
-      await this.#giveBack(isShortage(error) ? new Snooze(`the successor was refused: ${error.message}`, { delay: SHORTAGE_PAUSE }) : error);
+      await this.#giveBack(
+        isShortage(error)
+          ? new Snooze(`the successor was refused: ${error.message}`, { delay: SHORTAGE_PAUSE })
+          : error,
+      );
     }
   }
 
@@ -323,7 +344,11 @@ class Delivery {
     } catch (error) {
       // Many handlers return an object by accident, for every job, so this is no 'error' event.
       const { queue } = this.#job;
-      warnOnce('DISQUE_RESULT_DISCARDED', `results of ${queue} are discarded: ${/** @type {Error} */ (error)?.message}`, `result ${queue}`);
+      warnOnce(
+        'DISQUE_RESULT_DISCARDED',
+        `results of ${queue} are discarded: ${/** @type {Error} */ (error)?.message}`,
+        `result ${queue}`,
+      );
       return undefined;
     }
   }
@@ -378,7 +403,9 @@ class Delivery {
   #delayOf({ delay }) {
     if (delay === undefined || delay === null) return undefined;
     if (Number.isFinite(Number(delay))) return Math.max(0, delay);
-    this.report(new TypeError(`the job is retried after the default delay, since ${delay} is no delay in milliseconds`));
+    this.report(
+      new TypeError(`the job is retried after the default delay, since ${delay} is no delay in milliseconds`),
+    );
     return undefined;
   }
 
@@ -387,7 +414,8 @@ class Delivery {
     const signal = this.#state.controller?.signal;
     const wasAborted = signal?.aborted && isAbort(thrown);
     const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
-    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit') && !this.#isHung) this.report(error);
+    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit') && !this.#isHung)
+      this.report(error);
     const isHopeless = this.#state.isHopeless && !(error instanceof TryAgain || error instanceof JobAborted);
     const dead = error instanceof GiveUp || this.#isLastAttempt || isHopeless;
     // After a lost lease, NACK would queue a job that another worker is running.
@@ -395,8 +423,11 @@ class Delivery {
     const { disque } = this.#context;
     /** @type {import('./index.d.ts').NackOptions} */
     const failure =
-      error instanceof TryAgain && !dead ? { delay: this.#delayOf(error), reason: error.message || undefined } : { reason: describe(error) };
-    if (error instanceof Snooze && !dead) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
+      error instanceof TryAgain && !dead
+        ? { delay: this.#delayOf(error), reason: error.message || undefined }
+        : { reason: describe(error) };
+    if (error instanceof Snooze && !dead)
+      Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
     const next = dead || failure.count === false ? {} : await afterFailure(disque, this.#job, this.#task?.options);
@@ -405,7 +436,13 @@ class Delivery {
     try {
       const nack = () => disque.nack(this.id, { ...this.#options(), ...failure });
       // Without a token, a second NACK could take the job from its next worker.
-      if (!(await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost))))) return;
+      if (
+        !(await this.#persist(
+          nack,
+          (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)),
+        ))
+      )
+        return;
     } catch (refusal) {
       if (!(refusal instanceof Unsupported)) throw refusal;
       await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });

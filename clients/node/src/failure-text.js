@@ -23,9 +23,16 @@ function failureText(error) {
   try {
     text = headline(error);
     const isExpected = error instanceof GiveUp || error instanceof JobAborted;
-    for (let each = isExpected ? error.cause : error, depth = 0; each && depth < MAX_NESTED; each = each.cause, depth++) {
+    for (
+      let each = isExpected ? error.cause : error, depth = 0;
+      each && depth < MAX_NESTED;
+      each = each.cause, depth++
+    ) {
       if (each !== error) text += `\nCaused by ${headline(each)}`;
-      text += String(each.stack).match(/\n +at .*/g)?.join('') ?? '';
+      text +=
+        String(each.stack)
+          .match(/\n +at .*/g)
+          ?.join('') ?? '';
     }
   } catch {
     // A getter has thrown. What was read before it is kept.
@@ -43,9 +50,12 @@ function failureText(error) {
 function headline(error, depth = 0) {
   const isError = error instanceof Error || types.isNativeError(error);
   let message = typeof error === 'string' ? error : error?.message;
-  if (!isError && typeof error !== 'string') message = inspect(error, { breakLength: Infinity, compact: true, depth: 3 });
+  if (!isError && typeof error !== 'string')
+    message = inspect(error, { breakLength: Infinity, compact: true, depth: 3 });
   if (isAggregate(error) && depth < MAX_NESTED) {
-    const members = error.errors.slice(0, MAX_NESTED).map((/** @type {unknown} */ member) => headline(member, depth + 1));
+    const members = error.errors
+      .slice(0, MAX_NESTED)
+      .map((/** @type {unknown} */ member) => headline(member, depth + 1));
     if (error.errors.length > MAX_NESTED) members.push(`${error.errors.length - MAX_NESTED} more`);
     message = `${message} [${members.join('; ')}]`.trim();
   }
@@ -54,6 +64,7 @@ function headline(error, depth = 0) {
 }
 
 /** The name recognizes one of another realm, as in Jest. @param {any} error */
-const isAggregate = (error) => (error instanceof AggregateError || error?.name === 'AggregateError') && error.errors?.length > 0;
+const isAggregate = (error) =>
+  (error instanceof AggregateError || error?.name === 'AggregateError') && error.errors?.length > 0;
 
 module.exports = { failureText, headline };

@@ -47,7 +47,11 @@ class Gateways {
    * @param {(address: Address) => import('./pool.js').Pool} open
    */
   async #probe(seed, node, probes, deadline, open) {
-    for (let probe = 0, failures = 0; probe < probes && failures < FAILED_PROBES && performance.now() < deadline; probe++) {
+    for (
+      let probe = 0, failures = 0;
+      probe < probes && failures < FAILED_PROBES && performance.now() < deadline;
+      probe++
+    ) {
       const pool = open({ ...node, via: seed });
       const id = await pool.greeting.then((reply) => String(reply[1])).catch(() => undefined);
       failures = id === undefined ? failures + 1 : 0;

@@ -25,7 +25,9 @@ async function findHistory(cluster, id) {
   const nodes = await cluster.discover();
   const answers = await Promise.allSettled(nodes.map((node) => cluster.sendTo(node, ['SHOW', id, 'HISTORY'])));
   const errors = answers.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason] : []));
-  const shown = answers.flatMap((answer) => (answer.status === 'fulfilled' && answer.value !== null ? [answer.value] : []));
+  const shown = answers.flatMap((answer) =>
+    answer.status === 'fulfilled' && answer.value !== null ? [answer.value] : [],
+  );
   if (shown.length === 0) {
     const refusal = errors.find((error) => error instanceof Refused && error.code !== 'LOADING');
     if (refusal || errors.length === answers.length) throw refusal ?? errors[0];

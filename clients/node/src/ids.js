@@ -15,7 +15,11 @@ const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
 /** Computes the ID that the server gives to the dead letter of a job. @param {string} id */
 function deadLetterId(id) {
   const node = id.slice(2, 10);
-  const packed = Buffer.concat([Buffer.from(node, 'hex'), Buffer.from(id.slice(11, 35), 'base64'), Buffer.from(id.slice(36), 'hex')]);
+  const packed = Buffer.concat([
+    Buffer.from(node, 'hex'),
+    Buffer.from(id.slice(11, 35), 'base64'),
+    Buffer.from(id.slice(36), 'hex'),
+  ]);
   const hash = createHash('sha256').update('disque/derive\0').update(packed).update('dead-letter\0').digest();
   return `D-${node}-${hash.subarray(0, 18).toString('base64')}-${isAtLeastOnce(id) ? 'ffff' : 'fffe'}`;
 }

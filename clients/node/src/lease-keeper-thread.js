@@ -71,9 +71,13 @@ class Block {
   #judge(candidates) {
     const timesLeft = candidates.map((row) => table.timeLeft(row));
     const isWithinLimit = timesLeft.some((left) => left !== Infinity && left > -OVERDUE);
-    const isAllowed = isWithinLimit || this.#duration < (timesLeft.includes(Infinity) ? LONGEST_BLOCK : OVERDUE) || candidates.length === 0;
+    const isAllowed =
+      isWithinLimit ||
+      this.#duration < (timesLeft.includes(Infinity) ? LONGEST_BLOCK : OVERDUE) ||
+      candidates.length === 0;
     // The console of a thread writes through the main thread.
-    if (this.#isAllowed && !isAllowed) writeSync(2, `disque-client: a task blocks the event loop of process ${process.pid} for too long\n`);
+    if (this.#isAllowed && !isAllowed)
+      writeSync(2, `disque-client: a task blocks the event loop of process ${process.pid} for too long\n`);
     this.#isAllowed = isAllowed;
     if (!workerData.supervision) return;
     const isOverdue = !isAllowed && !timesLeft.includes(Infinity);
@@ -100,16 +104,27 @@ class Block {
     let unread = [];
     let search;
     // It connects before it looks at the jobs, since a WORKING that followed a job's NACK would take the job out of its queue.
-    while (await disque.command('HELLO').catch(() => {}).then(() => this.#lasts)) {
+    while (
+      await disque
+        .command('HELLO')
+        .catch(() => {})
+        .then(() => this.#lasts)
+    ) {
       const rows = table.rows();
       // A supervisor gives the jobs back when it ends the process. Without one, the jobs that are within their limits go on later.
-      const isKept = (/** @type {number} */ row) => this.#isAllowed || (table.timeLeft(row) > 0 && this.#duration < LONGEST_BLOCK);
+      const isKept = (/** @type {number} */ row) =>
+        this.#isAllowed || (table.timeLeft(row) > 0 && this.#duration < LONGEST_BLOCK);
       const kept = rows.filter((row) => table.tokens[row] !== 0 && isKept(row));
       if (this.#duration > SEARCH_AFTER && kept.length > 0) {
         const known = new Set(rows.map((row) => table.id(row)));
-        search ??= findLeasedJobs(disque[CLUSTER], workerData.name).then((ids) => (unread = ids.filter((id) => !known.has(id))));
+        search ??= findLeasedJobs(disque[CLUSTER], workerData.name).then(
+          (ids) => (unread = ids.filter((id) => !known.has(id))),
+        );
       }
-      const renewals = [...kept.map((row) => renew(disque, row)), ...(kept.length > 0 ? unread : []).map((id) => disque.working(id))];
+      const renewals = [
+        ...kept.map((row) => renew(disque, row)),
+        ...(kept.length > 0 ? unread : []).map((id) => disque.working(id)),
+      ];
       const leases = await Promise.all(renewals.map((renewal) => renewal.catch(() => 0)));
       await sleep(Math.min(RENEWAL, ...leases.map((lease) => lease / 3 || RENEWAL)));
     }

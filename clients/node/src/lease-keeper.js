@@ -143,14 +143,21 @@ class LeaseKeeper {
   /** Returns a function that ends the thread. A worker is useful without it, as in a bundle that lacks the thread's file. */
   #start() {
     /** @param {unknown} why */
-    const warn = (why) => warnOnce('DISQUE_NO_LEASE_KEEPER', `a task that blocks the event loop for longer than its lease will run again: ${why}`);
+    const warn = (why) =>
+      warnOnce(
+        'DISQUE_NO_LEASE_KEEPER',
+        `a task that blocks the event loop for longer than its lease will run again: ${why}`,
+      );
     if (!this.#connection) warn('the tls options contain a function or a secure context');
     try {
       const [connection, supervision, { memory }] = [this.#connection, this.#supervision, this.#table];
       const workerData = { connection, supervision, memory, name: CONNECTION_NAME, known: knownNodes(this.#cluster) };
       // The application's loaders and instrumentation are not for this thread.
       const options = { workerData, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
-      const thread = new Thread(supervision?.threadFile ?? `${__dirname}/lease-keeper-thread.js`, options).on('error', warn);
+      const thread = new Thread(supervision?.threadFile ?? `${__dirname}/lease-keeper-thread.js`, options).on(
+        'error',
+        warn,
+      );
       thread.unref();
       const timer = setInterval(() => Atomics.add(this.#table.beats, 0, 1), BEAT).unref();
       return () => {

@@ -174,7 +174,11 @@ class Lease {
    */
   async #working(node) {
     const { id, token } = this.#holder;
-    const all = { TOKEN: token || undefined, FOR: this.#namesLength ? `${this.#length}ms` : undefined, PROGRESS: this.#progress };
+    const all = {
+      TOKEN: token || undefined,
+      FOR: this.#namesLength ? `${this.#length}ms` : undefined,
+      PROGRESS: this.#progress,
+    };
     const options = Object.entries(all).filter(([name, value]) => value !== undefined && !this.#lacking.includes(name));
     try {
       return await this.#cluster.sendTo(node, ['WORKING', id, ...options.flat().map(String)], this.#stopping?.signal);

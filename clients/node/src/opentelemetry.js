@@ -2,7 +2,15 @@
 
 'use strict';
 
-const { ROOT_CONTEXT, SpanKind, SpanStatusCode, context, isSpanContextValid, propagation, trace } = require('@opentelemetry/api');
+const {
+  ROOT_CONTEXT,
+  SpanKind,
+  SpanStatusCode,
+  context,
+  isSpanContextValid,
+  propagation,
+  trace,
+} = require('@opentelemetry/api');
 
 const { TryAgain } = require('./errors.js');
 const { NO_TRACER, tracing } = require('./tracing.js');
@@ -52,20 +60,25 @@ function enable(provider) {
       const links = linksTo(propagation.extract(ROOT_CONTEXT, given));
       const kind = links.length > 0 ? SpanKind.CLIENT : SpanKind.PRODUCER;
       const about = { kind, links, attributes: { 'messaging.batch.message_count': count } };
-      return inSpan({ operation: 'send', queue, parent: /** @type {Context} */ (parent), ...about }, async (span, active) => {
-        /** @type {Record<string, string>} */
-        const injected = {};
-        if (links.length === 0) propagation.inject(active, injected);
-        const id = await send(merge(given, injected));
-        if (typeof id === 'string') span.setAttribute('messaging.message.id', id);
-        return id;
-      });
+      return inSpan(
+        { operation: 'send', queue, parent: /** @type {Context} */ (parent), ...about },
+        async (span, active) => {
+          /** @type {Record<string, string>} */
+          const injected = {};
+          if (links.length === 0) propagation.inject(active, injected);
+          const id = await send(merge(given, injected));
+          if (typeof id === 'string') span.setAttribute('messaging.message.id', id);
+          return id;
+        },
+      );
     },
     process(job, run) {
       const parent = propagation.extract(ROOT_CONTEXT, job.attributes);
       const attributes = { 'messaging.message.id': job.id, 'messaging.disque.attempt': job.attempt };
       const about = { kind: SpanKind.CONSUMER, links: linksTo(parent), attributes };
-      return inSpan({ operation: 'process', queue: job.queue, parent, ...about }, (_, active) => context.with(active, run));
+      return inSpan({ operation: 'process', queue: job.queue, parent, ...about }, (_, active) =>
+        context.with(active, run),
+      );
     },
   };
 }

@@ -26,12 +26,19 @@ function given(options) {
  */
 const withCall = (options, call) => Object.defineProperty({ ...options }, CALL, { value: call });
 
-const ADD_OPTIONS = `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
+const ADD_OPTIONS =
+  `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
   keep priority group barrier prepared`.split(/\s+/);
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 
 /** @type {Record<string, string>} Ours for the options of BullMQ and the Python package, in lower case without underscores. */
-const EQUIVALENTS = { attempts: 'maxDeliveries', jobid: 'key', lockduration: 'retry', maxlen: 'maxLength', threads: 'concurrency' };
+const EQUIVALENTS = {
+  attempts: 'maxDeliveries',
+  jobid: 'key',
+  lockduration: 'retry',
+  maxlen: 'maxLength',
+  threads: 'concurrency',
+};
 
 /** @type {Set<string>} */
 const warned = new Set();

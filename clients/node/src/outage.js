@@ -61,14 +61,24 @@ class Outage {
    */
   #startProbe(address, wait) {
     const name = nameOf(address);
-    if (!this.#probes.has(name)) this.#probes.set(name, atMost(this.#probe(address).finally(() => this.#probes.delete(name)), wait));
+    if (!this.#probes.has(name))
+      this.#probes.set(
+        name,
+        atMost(
+          this.#probe(address).finally(() => this.#probes.delete(name)),
+          wait,
+        ),
+      );
   }
 
   /** Connects again and again while the address is silent. Never rejects. @param {Address} address */
   async #probe(address) {
     while (!this.isOver) {
       const began = performance.now();
-      const error = await this.#greet(address).then(() => undefined, (error) => error);
+      const error = await this.#greet(address).then(
+        () => undefined,
+        (error) => error,
+      );
       if (error instanceof ConnectionFailed && (error.timedOut || performance.now() - began > SLOW_FAILURE)) continue;
       if (error instanceof ConnectionFailed || error?.code === 'LOADING') return;
       // The next call reports any other error, such as a wrong password.

@@ -30,8 +30,14 @@ class PolicyCache {
     let entry = this.#policies.get(queue);
     if (!entry) {
       // Other calls share the lookup, so this one's signal must not end it.
-      const lookup = { isDone: false, policy: this.#read(queue, deadline && new Deadline(deadline.length, { isOfTask: true })) };
-      lookup.policy.then(() => (lookup.isDone = true), () => {});
+      const lookup = {
+        isDone: false,
+        policy: this.#read(queue, deadline && new Deadline(deadline.length, { isOfTask: true })),
+      };
+      lookup.policy.then(
+        () => (lookup.isDone = true),
+        () => {},
+      );
       this.#policies.set(queue, (entry = lookup));
     }
     return entry.isDone ? entry.policy : this.#cluster.within(deadline, entry.policy);

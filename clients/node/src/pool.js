@@ -100,7 +100,8 @@ class Pool {
       if (lane === 'blocking' && signal?.aborted) connection.close();
       else if (isUnavailable(error)) this.#avoid(connection.nodeId);
       // The node may be gone, and a fresh handshake finds out.
-      else if (error instanceof ConnectionFailed && !error.timedOut && this.#all().every(({ load }) => load === 0)) this.close();
+      else if (error instanceof ConnectionFailed && !error.timedOut && this.#all().every(({ load }) => load === 0))
+        this.close();
       throw error;
     } finally {
       this.#waiting--;
@@ -126,7 +127,10 @@ class Pool {
     this.isBalanced ||= nodeId !== this.#control.nodeId;
     for (const [lane, connections] of this.#lanes) {
       for (const connection of connections) if (connection.nodeId === nodeId) this.#unused.add(connection);
-      this.#lanes.set(lane, connections.filter((connection) => !this.#unused.has(connection)));
+      this.#lanes.set(
+        lane,
+        connections.filter((connection) => !this.#unused.has(connection)),
+      );
     }
   }
 
@@ -141,7 +145,11 @@ class Pool {
     this.#lanes.set(lane, open);
     const best = open.length > 0 ? open.reduce((a, b) => (b.load < a.load ? b : a)) : undefined;
     const isShared = lane === 'pipeline' || lane === 'poll';
-    if (best && (best.load < (lane === 'poll' ? POLL_DEPTH : 1) || (isShared && open.length >= this.#settings.poolSize))) return best;
+    if (
+      best &&
+      (best.load < (lane === 'poll' ? POLL_DEPTH : 1) || (isShared && open.length >= this.#settings.poolSize))
+    )
+      return best;
     const connection = new Connection(this.#address, this.#settings);
     open.push(connection);
     return connection;
@@ -152,9 +160,11 @@ class Pool {
     const [control, ...others] = this.#all();
     for (const connection of [control, ...others]) connection.tick(ms);
     for (const lane of this.#lanes.values()) {
-      for (const connection of lane.slice(1)) if (connection.load === 0 && connection.silence >= IDLE) connection.close();
+      for (const connection of lane.slice(1))
+        if (connection.load === 0 && connection.silence >= IDLE) connection.close();
     }
-    for (const connection of this.#unused) if (connection.load === 0 && this.#unused.delete(connection)) connection.close();
+    for (const connection of this.#unused)
+      if (connection.load === 0 && this.#unused.delete(connection)) connection.close();
     const busy = others.filter((connection) => connection.load > 0);
     this.idle = busy.length > 0 || control.load > 0 ? 0 : this.idle + ms;
     if (control.failure) {
@@ -169,7 +179,9 @@ class Pool {
 
   /** Fails the commands that another node can answer. A node that only waits for replicas still answers heartbeats, and is not left. */
   #leaveSilentNode() {
-    const leaving = [...this.#impatient].filter(({ connection, mayLeave }) => connection.silence >= SILENCE && mayLeave());
+    const leaving = [...this.#impatient].filter(
+      ({ connection, mayLeave }) => connection.silence >= SILENCE && mayLeave(),
+    );
     if (leaving.length === 0) return;
     const failure = new ConnectionFailed(`no reply in ${SILENCE} ms`, { timedOut: true, sent: true });
     // Closing would fail the commands that cannot be sent again, although the node may still answer them.

@@ -20,7 +20,10 @@ const { CLUSTER } = require('./internal.js');
  */
 function portableConnection(nodes, options) {
   const given = options.tls;
-  const tls = typeof given === 'object' ? { ...given, ca: portablePem(given.ca), cert: portablePem(given.cert), key: portablePem(given.key) } : given;
+  const tls =
+    typeof given === 'object'
+      ? { ...given, ca: portablePem(given.ca), cert: portablePem(given.cert), key: portablePem(given.key) }
+      : given;
   try {
     return structuredClone({ nodes: [nodes ?? 'localhost:7711'].flat().map(String), options: { ...options, tls } });
   } catch {

@@ -8,7 +8,9 @@ const { Semaphore, atMost } = require('./timing.js');
  * The commands that may block, each with the milliseconds after which it counts as blocked. Adds get longer, because
  * they normally wait for other nodes and the disk.
  */
-const BLOCKED_AFTER = new Map(Object.entries({ GETJOB: 20, WAITJOB: 20, QREAD: 250, ADDJOB: 250, ADDJOBS: 250, CRON: 250 }));
+const BLOCKED_AFTER = new Map(
+  Object.entries({ GETJOB: 20, WAITJOB: 20, QREAD: 250, ADDJOB: 250, ADDJOBS: 250, CRON: 250 }),
+);
 
 class RawCommands {
   #shared;

@@ -5,11 +5,14 @@
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 
 /** Whether the server does not know an option of the command. @param {unknown} error */
-const isUnknownForm = (error) => error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
+const isUnknownForm = (error) =>
+  error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
 
 /** Whether a command may succeed once a node is back. @param {unknown} error */
 const isOutage = (error) =>
-  error instanceof Unreachable || error instanceof ReplyLost || (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
+  error instanceof Unreachable ||
+  error instanceof ReplyLost ||
+  (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
 
 /** @param {unknown} error */
 const isNoReplicas = (error) => error instanceof Refused && error.code === 'NOREPL';
@@ -65,7 +68,18 @@ function end([id, state, reason, result]) {
  */
 function schedule(reply) {
   const all = pairs(plain(reply));
-  const { name, state, 'next-run': next, 'last-run': last, 'last-job': lastJob, schedule, tz, queue, missed, ...options } = all;
+  const {
+    name,
+    state,
+    'next-run': next,
+    'last-run': last,
+    'last-job': lastJob,
+    schedule,
+    tz,
+    queue,
+    missed,
+    ...options
+  } = all;
   delete options.body;
   const [nextRun, lastRun] = [next, last].map((time) => (time ? new Date(time) : null));
   const body = Buffer.from(pairs(reply).body);

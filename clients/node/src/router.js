@@ -35,7 +35,8 @@ const keysOf = (address) => [nameOf(address), ...(address.id ? [address.id] : []
 const isSame = (a, b) => keysOf(a).some((key) => keysOf(b).includes(key));
 
 /** @param {unknown} error */
-const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
+const isAuthenticationError = (error) =>
+  error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
 
 class Router {
   /** @type {Address[]} */
@@ -145,7 +146,11 @@ class Router {
     const asking = this.#view(from.address);
     const current = (await settlesWithin(asking, SILENCE)) ? await asking : undefined;
     if (!current || isComplete(current)) return;
-    const better = await findBetterNode(current, others.map((address) => ({ address, isAvoided: this.#hasFailed(address) })), (address) => this.#view(address));
+    const better = await findBetterNode(
+      current,
+      others.map((address) => ({ address, isAvoided: this.#hasFailed(address) })),
+      (address) => this.#view(address),
+    );
     const pool = better && this.#pools.get(nameOf(better.address));
     if (!better || !pool || this.#current !== from) return;
     this.#adopt(pool.address, better.view);
@@ -193,7 +198,9 @@ class Router {
 
   /** @param {Address} node */
   hasAlternativeTo(node) {
-    return !this.isProxied && this.#othersThan(node).some((other) => performance.now() - this.#failedAt(other) >= RECOVERY);
+    return (
+      !this.isProxied && this.#othersThan(node).some((other) => performance.now() - this.#failedAt(other) >= RECOVERY)
+    );
   }
 
   /** @param {Address} node */
@@ -247,7 +254,8 @@ class Router {
     const name = nameOf(node);
     const seeds = this.#seeds.filter((seed) => !this.#isMember(seed) && (this.isProxied || !this.#hasFailed(seed)));
     if (seeds.length === 0 || !this.#isMember(node)) return this.#connect(node);
-    const reaching = this.#reaching.get(name) ?? this.#connectAnyWay(node, seeds).finally(() => this.#reaching.delete(name));
+    const reaching =
+      this.#reaching.get(name) ?? this.#connectAnyWay(node, seeds).finally(() => this.#reaching.delete(name));
     this.#reaching.set(name, reaching);
     return reaching;
   }
@@ -333,7 +341,9 @@ class Router {
     let fallback;
     while (this.#calls.active > 0) {
       const candidates = [...(this.#current ? [this.#current.address] : []), ...this.#members, ...this.#seeds];
-      const node = [...(this.isProxied ? this.#seeds : []), ...this.#healthyFirst(candidates)].find((candidate) => !visited.has(nameOf(candidate)));
+      const node = [...(this.isProxied ? this.#seeds : []), ...this.#healthyFirst(candidates)].find(
+        (candidate) => !visited.has(nameOf(candidate)),
+      );
       if (!node) break;
       visited.add(nameOf(node));
       const open = this.#pools.get(nameOf(node));
@@ -358,7 +368,10 @@ class Router {
    * @param {Pool} [open] The node's pool so far.
    */
   async #greet(node, open) {
-    const greeting = this.#connect(node).then(async (pool) => ({ pool, reply: await (pool === open ? pool.ask(['HELLO']) : pool.greeting) }));
+    const greeting = this.#connect(node).then(async (pool) => ({
+      pool,
+      reply: await (pool === open ? pool.ask(['HELLO']) : pool.greeting),
+    }));
     while (!(await settlesWithin(greeting, SILENCE))) {
       if (this.#calls.urgent === 0 || !this.hasAlternativeTo(node)) continue;
       this.recordFailure(node);

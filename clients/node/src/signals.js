@@ -52,9 +52,14 @@ function endIfServing(name) {
 
 function isServing() {
   // The public list does not tell a server on a Unix socket from a pipe, and lacks those of node:cluster.
-  const handles = /** @type {{ _getActiveHandles?: () => { listening?: boolean }[] }} */ (process)._getActiveHandles?.() ?? [];
+  const handles =
+    /** @type {{ _getActiveHandles?: () => { listening?: boolean }[] }} */ (process)._getActiveHandles?.() ?? [];
   const isClusterWorker = require('node:cluster').isWorker;
-  return process.getActiveResourcesInfo().includes('TCPServerWrap') || handles.some(({ listening }) => listening) || isClusterWorker;
+  return (
+    process.getActiveResourcesInfo().includes('TCPServerWrap') ||
+    handles.some(({ listening }) => listening) ||
+    isClusterWorker
+  );
 }
 
 module.exports = { DUPLICATE_SIGNAL, onStopSignal };

@@ -30,7 +30,12 @@ export interface Schema<Input = unknown, Output = unknown> {
 
 type Validation<Output> =
   | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined }[] };
+  | {
+      readonly issues: readonly {
+        readonly message: string;
+        readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+      }[];
+    };
 
 /** What a test double of a task needs. Real tasks are `QueueTask`s. */
 export interface Task<Data, Result> {
@@ -58,10 +63,19 @@ export type Replaceable<Marker, Real, Minimal> = 0 extends 1 & Marker ? Minimal 
 // Calls use the first overload of `enqueue` and `handle`. Mocking libraries take their types from the last.
 // Both have the type parameter, since TypeScript infers the parameters of a double only from overloads that agree in it.
 export interface QueueTask<Data, Result> extends Task<Data, Result> {
-  enqueue<Marker>(data: Data, options?: EnqueueOptions & CallOptions): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
-  enqueue<Marker>(data: Data, options?: EnqueueOptions & CallOptions): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(
+    data: Data,
+    options?: EnqueueOptions & CallOptions,
+  ): Promise<Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>>;
+  enqueue<Marker>(
+    data: Data,
+    options?: EnqueueOptions & CallOptions,
+  ): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
   /** Enqueues up to 10,000 jobs with one command, all or none. */
-  enqueueMany(items: Iterable<Data>, options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'> & CallOptions): Promise<JobHandle<Result>[]>;
+  enqueueMany(
+    items: Iterable<Data>,
+    options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'> & CallOptions,
+  ): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
   /** The handle of a job that was enqueued earlier, by any process. */
@@ -78,7 +92,17 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
 
 export interface TaskStatus {
   /** `unknown` means that no node remembers the job, usually because it ended longer ago than its `keep` time. A `prepared` job awaits its commit. */
-  state: 'prepared' | 'waiting' | 'delayed' | 'running' | 'retrying' | 'succeeded' | 'failed' | 'cancelled' | 'expired' | 'unknown';
+  state:
+    | 'prepared'
+    | 'waiting'
+    | 'delayed'
+    | 'running'
+    | 'retrying'
+    | 'succeeded'
+    | 'failed'
+    | 'cancelled'
+    | 'expired'
+    | 'unknown';
   /** The latest text of `job.progress`, while the job runs. */
   progress: string | null;
   /** The number of attempts so far, without snoozes and failovers. It is 0 once the job has ended, unless it has failed. */
@@ -131,11 +155,17 @@ type DatesAsText<T, Depth extends unknown[] = []> = T extends Date
       : T;
 
 /** This type is `never`. The compiler's error about a use of it quotes the name of the property. */
-type DateNeedsSchema = { 'a Date arrives as text: give the task a schema': true } & { 'a Date arrives as text: give the task a schema': false };
+type DateNeedsSchema = { 'a Date arrives as text: give the task a schema': true } & {
+  'a Date arrives as text: give the task a schema': false;
+};
 
 /** A task without a schema. It cannot be used if its data contains a `Date` in a place where its type allows no string. */
 export type JsonTask<Data, Result> =
-  true extends HasDate<Data> ? ([DatesAsText<Data>] extends [Data] ? QueueTask<Data, Result> : DateNeedsSchema) : QueueTask<Data, Result>;
+  true extends HasDate<Data>
+    ? [DatesAsText<Data>] extends [Data]
+      ? QueueTask<Data, Result>
+      : DateNeedsSchema
+    : QueueTask<Data, Result>;
 
 // Without this, a declaration file exports all of its types.
 export {};

@@ -51,7 +51,9 @@ async function startupFailure(child, timeout) {
   let output = '';
   let isReady = false;
   const ended = new Promise((resolve) => {
-    child.on('error', (error) => resolve((output += `${error.message}; put disque-server on the PATH, or set DISQUE_SERVER`)));
+    child.on('error', (error) =>
+      resolve((output += `${error.message}; put disque-server on the PATH, or set DISQUE_SERVER`)),
+    );
     child.on('close', resolve);
     for (const stream of [child.stdout, child.stderr]) {
       stream.on('data', (text) => {
@@ -92,7 +94,8 @@ async function startServer(options) {
       return { address: `${HOST}:${port}`, port, dir, stop, [Symbol.asyncDispose]: stop };
     }
     await stop();
-    if (attempt === ATTEMPTS || !failure.includes('in use')) throw new Error(`${program} did not start: ${failure.trim()}`);
+    if (attempt === ATTEMPTS || !failure.includes('in use'))
+      throw new Error(`${program} did not start: ${failure.trim()}`);
   }
 }
 

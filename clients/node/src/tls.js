@@ -24,7 +24,12 @@ function pem(value) {
   const content = isPath ? readFileSync(value) : value;
   // OpenSSL does not read lines that end with CR alone.
   const isText = typeof content === 'string' || Buffer.isBuffer(content);
-  return isText ? content.toString().replace(/^\uFEFF/, '').replace(/\r\n?/g, '\n') : content;
+  return isText
+    ? content
+        .toString()
+        .replace(/^\uFEFF/, '')
+        .replace(/\r\n?/g, '\n')
+    : content;
 }
 
 /**
@@ -46,12 +51,16 @@ function validateTls(options) {
   if (!options.cert !== !options.key) throw new TypeError('tls.cert and tls.key must be given together');
   const loaded = load(options);
   if ([loaded.ca ?? []].flat().some((text) => !/-----BEGIN [A-Z0-9 ]*CERTIFICATE/.test(String(text)))) {
-    throw new TypeError('tls.ca contains no PEM certificate (ASCII or UTF-8 text that begins with -----BEGIN CERTIFICATE)');
+    throw new TypeError(
+      'tls.ca contains no PEM certificate (ASCII or UTF-8 text that begins with -----BEGIN CERTIFICATE)',
+    );
   }
   try {
     createSecureContext(loaded);
   } catch (cause) {
-    throw new TypeError(`the tls options are unusable; are cert and key a matching pair in PEM format? (${cause})`, { cause });
+    throw new TypeError(`the tls options are unusable; are cert and key a matching pair in PEM format? (${cause})`, {
+      cause,
+    });
   }
 }
 

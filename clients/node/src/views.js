@@ -29,10 +29,22 @@ const nameOf = ({ host, port }) => `${host}:${port}`;
 function readView(node, reply) {
   if (!Array.isArray(reply) || reply.length < 2) return undefined;
   const listed = reply.slice(2).map(([id, host, port, priority]) => {
-    return { ...node, via: undefined, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
+    return {
+      ...node,
+      via: undefined,
+      id: String(id),
+      host: String(host),
+      port: Number(port),
+      priority: Number(priority),
+    };
   });
   const id = String(reply[1]);
-  return { id, listed, priority: listed.find((member) => member.id === id)?.priority ?? 1, reach: listed.filter(({ priority }) => priority === 1).length };
+  return {
+    id,
+    listed,
+    priority: listed.find((member) => member.id === id)?.priority ?? 1,
+    reach: listed.filter(({ priority }) => priority === 1).length,
+  };
 }
 
 /** A node that lists only itself may have been removed from its cluster. @param {View} view */

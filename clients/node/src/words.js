@@ -28,7 +28,10 @@ const UNITS = { ms: 1, s: 1000, '': 1000, m: 60_000, min: 60_000, h: 3_600_000, 
  * @param {string} text
  */
 function milliseconds(text) {
-  return [...text.matchAll(/([\d.]+)([a-z]*)/g)].reduce((sum, [, number, unit]) => sum + Number(number) * UNITS[unit], 0);
+  return [...text.matchAll(/([\d.]+)([a-z]*)/g)].reduce(
+    (sum, [, number, unit]) => sum + Number(number) * UNITS[unit],
+    0,
+  );
 }
 
 /**
@@ -57,13 +60,16 @@ function encodeBody(value) {
  * @param {T} value
  */
 function queueName(value) {
-  const isName = typeof value === 'string' || (value != null && typeof value !== 'function' && !/^\[object \w+\]$/.test(String(value)));
+  const isName =
+    typeof value === 'string' ||
+    (value != null && typeof value !== 'function' && !/^\[object \w+\]$/.test(String(value)));
   if (!isName) throw new TypeError(`${typeof value === 'function' ? 'a function' : value} is no name of a queue`);
   return value;
 }
 
 /** @param {import('./index.d.ts').Backoff | undefined} value */
-const backoff = (value) => (value === undefined || typeof value === 'string' ? value : [value].flat().map(duration).join('..'));
+const backoff = (value) =>
+  value === undefined || typeof value === 'string' ? value : [value].flat().map(duration).join('..');
 
 /**
  * The options of ADDJOB, except for attributes.
@@ -71,10 +77,33 @@ const backoff = (value) => (value === undefined || typeof value === 'string' ? v
  * @param {import('./index.d.ts').AddOptions} options
  */
 function jobOptions(options) {
-  const { delay, at, retry, ttl, replicate, maxLength, asynchronous, sync, key, window, replace, keep, priority, group, prepared } = options;
+  const {
+    delay,
+    at,
+    retry,
+    ttl,
+    replicate,
+    maxLength,
+    asynchronous,
+    sync,
+    key,
+    window,
+    replace,
+    keep,
+    priority,
+    group,
+    prepared,
+  } = options;
   /** @type {Word[]} */
   const words = [];
-  for (const [name, ms] of Object.entries({ DELAY: delay, RETRY: retry, TTL: ttl, WINDOW: window, KEEP: keep, PREPARED: prepared })) {
+  for (const [name, ms] of Object.entries({
+    DELAY: delay,
+    RETRY: retry,
+    TTL: ttl,
+    WINDOW: window,
+    KEEP: keep,
+    PREPARED: prepared,
+  })) {
     if (ms !== undefined) words.push(name, duration(ms));
   }
   const time = at === undefined ? undefined : new Date(at).toISOString();
@@ -92,11 +121,22 @@ function jobOptions(options) {
 
 /** @param {{ attributes?: Record<string, string> }} options */
 function attributeOptions({ attributes }) {
-  return Object.entries(given(attributes)).flatMap(([name, value]) => (value === undefined ? [] : ['ATTR', name, value]));
+  return Object.entries(given(attributes)).flatMap(([name, value]) =>
+    value === undefined ? [] : ['ATTR', name, value],
+  );
 }
 
 /** The QCONF fields for which a number means milliseconds. */
-const DURATION_FIELDS = new Set(['retry', 'ttl', 'backoff', 'dead-ttl', 'working-limit', 'keep', 'aging', 'idle-delete']);
+const DURATION_FIELDS = new Set([
+  'retry',
+  'ttl',
+  'backoff',
+  'dead-ttl',
+  'working-limit',
+  'keep',
+  'aging',
+  'idle-delete',
+]);
 
 /** `maxDeliveries` becomes `max-deliveries`. @param {string} name */
 const policyField = (name) => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
@@ -115,4 +155,15 @@ function policyOptions(policy) {
   });
 }
 
-module.exports = { duration, milliseconds, textOrBytes, encodeBody, queueName, jobOptions, attributeOptions, policyField, policyName, policyOptions };
+module.exports = {
+  duration,
+  milliseconds,
+  textOrBytes,
+  encodeBody,
+  queueName,
+  jobOptions,
+  attributeOptions,
+  policyField,
+  policyName,
+  policyOptions,
+};

@@ -16,7 +16,9 @@ const { GiveUp, JobFailed, NoResult, Snooze, Then, TimedOut, TryAgain, Worker } 
 /** Gives each connection to the next node. */
 async function balancer(t, nodes) {
   let turn = 0;
-  const server = createServer((socket) => pipeline(socket, connect(nodes[turn++ % nodes.length].port, '127.0.0.1'), socket, () => {}));
+  const server = createServer((socket) =>
+    pipeline(socket, connect(nodes[turn++ % nodes.length].port, '127.0.0.1'), socket, () => {}),
+  );
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.after(() => server.close());
   return `127.0.0.1:${server.address().port}`;
@@ -40,8 +42,14 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     }
     // A dead letter is queued before its replicas are made.
     const first = client(t, nodes[0].address);
-    await eventually(async () => (await first.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'all.dead'))[1].length === 3, 'the first node has all');
-    for (const [queue, reachable] of [['one', nodes], ['all', nodes.slice(0, 1)]]) {
+    await eventually(
+      async () => (await first.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'all.dead'))[1].length === 3,
+      'the first node has all',
+    );
+    for (const [queue, reachable] of [
+      ['one', nodes],
+      ['all', nodes.slice(0, 1)],
+    ]) {
       const letters = await client(t, await balancer(t, reachable)).deadLetters(queue);
       assert.deepEqual(letters.map(({ body }) => String(body)).sort(), ['0', '1', '2']);
     }
@@ -51,8 +59,18 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const nodes = await cluster(t, 3, '--cluster-announce-hostname', '127.0.0.2');
     const direct = nodes.map((node) => client(t, node.address));
     // The nodes that get the client's connections, of which the first is for HELLO and the second for GETJOB.
-    for (const turns of [[1, 0, 2], [0, 0, 0, 0, 1], [1, 0, 0, 0, 0, 0, 2]]) {
-      const disque = client(t, await balancer(t, turns.map((index) => nodes[index])));
+    for (const turns of [
+      [1, 0, 2],
+      [0, 0, 0, 0, 1],
+      [1, 0, 0, 0, 0, 0, 2],
+    ]) {
+      const disque = client(
+        t,
+        await balancer(
+          t,
+          turns.map((index) => nodes[index]),
+        ),
+      );
       await disque.fetch('q', { timeout: 1 });
       await direct[0].command('CLUSTER', 'LEAVING', 'yes');
       const id = await direct[1].add('q', 'x', { replicate: 2 });
@@ -79,7 +97,10 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
         ${before}
         await new Worker('${address}').handle('${queue}', () => (process.kill(process.pid), 'done')).run();
         ${after}`;
-      const exit = once(spawn(process.execPath, ['--input-type=module', '--eval', code], { timeout: 20_000, killSignal: 'SIGKILL' }), 'exit');
+      const exit = once(
+        spawn(process.execPath, ['--input-type=module', '--eval', code], { timeout: 20_000, killSignal: 'SIGKILL' }),
+        'exit',
+      );
       assert.equal(String(await disque.call(queue, 'x')), 'done');
       assert.deepEqual(await exit, expected);
     };
@@ -112,7 +133,10 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     process.on('warning', ({ message }) => warnings.push(message));
     await disque.add('q', 'x', { attempts: 3 });
     new Worker('unused', { threads: 3 });
-    await eventually(() => /'attempts'; use 'maxDeliveries'.*'threads'; use 'concurrency'/.test(warnings), 'both are reported');
+    await eventually(
+      () => /'attempts'; use 'maxDeliveries'.*'threads'; use 'concurrency'/.test(warnings),
+      'both are reported',
+    );
   });
 
   test('returned data is a JSON result', async (t) => {
@@ -120,12 +144,17 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const returned = [{ a: [1] }, 0, false, new (class Response {})()];
     const { errors } = work(t, address, { q: (job) => returned[job.text], own: (job) => job.ack() });
     const results = await Promise.all(returned.map((_, index) => disque.call('q', String(index), { json: true })));
-    assert.deepEqual([results, await disque.call('own', 'x'), errors], [[{ a: [1] }, 0, false, undefined], undefined, []]);
+    assert.deepEqual(
+      [results, await disque.call('own', 'x'), errors],
+      [[{ a: [1] }, 0, false, undefined], undefined, []],
+    );
   });
 
   test('an odd delay does not park the job', async (t) => {
     const { address, disque } = await single(t);
-    work(t, address, { q: (job) => (job.attempt > 1 ? 'done' : Promise.reject(new TryAgain('', { delay: Number(job.text) }))) });
+    work(t, address, {
+      q: (job) => (job.attempt > 1 ? 'done' : Promise.reject(new TryAgain('', { delay: Number(job.text) }))),
+    });
     for (const delay of ['-1', 'NaN']) assert.equal(String(await disque.call('q', delay, { timeout: 20_000 })), 'done');
   });
 
@@ -204,7 +233,10 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     await Promise.all([overdue, eventually(() => started === 3, 'all run')]);
     worker.stop();
     await running;
-    assert.deepEqual((await disque.wait([limited.id, stopped.id], { timeout: 1 })).map(({ reason }) => reason), ['dead', 'dead']);
+    assert.deepEqual(
+      (await disque.wait([limited.id, stopped.id], { timeout: 1 })).map(({ reason }) => reason),
+      ['dead', 'dead'],
+    );
     assert.match((await disque.deadLetters('time limit'))[0].lastError, /time limit/);
     assert.equal(await disque.length('retried'), 1);
   });
@@ -260,7 +292,8 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
 
 test('spans link producer, worker and successor', async (t) => {
   const { SpanKind } = await import('@opentelemetry/api');
-  const { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } = await import('@opentelemetry/sdk-trace-node');
+  const { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } =
+    await import('@opentelemetry/sdk-trace-node');
   const { disable, enable } = await import('../src/opentelemetry.js');
   const exporter = new InMemorySpanExporter();
   new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
@@ -275,9 +308,18 @@ test('spans link producer, worker and successor', async (t) => {
   const named = (name) => exporter.getFinishedSpans().find((span) => span.name === name);
   const spans = ['send first', 'process first', 'send last', 'process last'].map(named);
   const ids = spans.map((span) => span.spanContext().spanId);
-  assert.deepEqual(spans.slice(1).map((span) => span.parentSpanContext.spanId), ids.slice(0, -1));
-  assert.deepEqual([spans[0].kind, spans[1].kind, spans[1].links[0].context.spanId], [SpanKind.PRODUCER, SpanKind.CONSUMER, ids[0]]);
-  assert.deepEqual(spans.slice(0, 2).map(({ attributes }) => attributes['messaging.message.id']), [id, id]);
+  assert.deepEqual(
+    spans.slice(1).map((span) => span.parentSpanContext.spanId),
+    ids.slice(0, -1),
+  );
+  assert.deepEqual(
+    [spans[0].kind, spans[1].kind, spans[1].links[0].context.spanId],
+    [SpanKind.PRODUCER, SpanKind.CONSUMER, ids[0]],
+  );
+  assert.deepEqual(
+    spans.slice(0, 2).map(({ attributes }) => attributes['messaging.message.id']),
+    [id, id],
+  );
   assert.equal(spans[3].attributes['error.type'], 'RangeError');
   const full = Object.fromEntries(Array.from({ length: 16 }, (_, n) => [n, 'x']));
   await disque.addMany('full', ['x'], { attributes: full });

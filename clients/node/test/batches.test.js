@@ -8,7 +8,8 @@ import { cluster, eventually } from './servers.js';
 import { client, latch, single } from './setup.js';
 import { serve } from './workers.js';
 
-const wasOfferedTwice = (disque, { id }) => eventually(async () => (await disque.show(id))['additional-deliveries'] >= 2, 'the callback has waited');
+const wasOfferedTwice = (disque, { id }) =>
+  eventually(async () => (await disque.show(id))['additional-deliveries'] >= 2, 'the callback has waited');
 
 describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
   test('a callback runs once, when its members of any task have ended in any way', async (t) => {
@@ -25,7 +26,10 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
     });
     serve(t, worker);
     const disque = client(t, nodes[1].address);
-    const members = [...(await disque.task('double').enqueueMany(Array(600).keys())), await disque.task('broken').enqueue()];
+    const members = [
+      ...(await disque.task('double').enqueueMany(Array(600).keys())),
+      await disque.task('broken').enqueue(),
+    ];
     const callback = await disque.task('sum').enqueue('total', { after: members, maxAttempts: 1 });
     await wasOfferedTwice(disque, callback);
     release.resolve();
@@ -71,10 +75,17 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
       const [release, finished] = [latch(), latch()];
       const order = [];
       const finish = worker.task('finish', () => finished.resolve(order.push('end')));
-      worker.task('member', async (name) => (name === 'quick' ? finish.successor(null, { group: 'g', barrier: true }) : order.push(await release)));
-      await (enqueuer === 'the worker' ? worker.disque : disque).task('member').enqueueMany(['slow', 'quick'], { group: 'g' });
+      worker.task('member', async (name) =>
+        name === 'quick' ? finish.successor(null, { group: 'g', barrier: true }) : order.push(await release),
+      );
+      await (enqueuer === 'the worker' ? worker.disque : disque)
+        .task('member')
+        .enqueueMany(['slow', 'quick'], { group: 'g' });
       serve(t, worker);
-      const hasWaited = async () => String(await disque.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'finish', 'REPLY', 'all')).includes('waits for its batch');
+      const hasWaited = async () =>
+        String(await disque.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'finish', 'REPLY', 'all')).includes(
+          'waits for its batch',
+        );
       await eventually(async () => order.length > 0 || hasWaited(), 'the barrier is offered');
       release.resolve('slow');
       await finished;

@@ -19,14 +19,22 @@ test('jobs are recorded, and run later through JSON, the schema and the hooks', 
   const { worker, tasks } = setUp(t);
   const hooked = [];
   worker.around((job, next) => (hooked.push(job.queue), next()));
-  const remind = worker.task('remind', ({ at }, job) => (job.progress('half'), { at, year: at.getUTCFullYear() }), { schema: z.object({ at: z.date() }) });
+  const remind = worker.task('remind', ({ at }, job) => (job.progress('half'), { at, year: at.getUTCFullYear() }), {
+    schema: z.object({ at: z.date() }),
+  });
   const at = new Date('2027-03-01T08:00:00Z');
   const handle = await worker.disque.task('remind').enqueue({ at }, { delay: 5000 });
-  assert.deepEqual([tasks.dataOf(remind), tasks.enqueued[0].options.delay, hooked], [[{ at: at.toISOString() }], 5000, []]);
+  assert.deepEqual(
+    [tasks.dataOf(remind), tasks.enqueued[0].options.delay, hooked],
+    [[{ at: at.toISOString() }], 5000, []],
+  );
   await assert.rejects(handle.result(), /has not run/);
   await tasks.run();
   await tasks.run();
-  assert.deepEqual([await remind.handle(handle.id).result(), hooked], [{ at: at.toISOString(), year: 2027 }, ['remind']]);
+  assert.deepEqual(
+    [await remind.handle(handle.id).result(), hooked],
+    [{ at: at.toISOString(), year: 2027 }, ['remind']],
+  );
   assert.deepEqual(await handle.status(), { state: 'succeeded', progress: 'half', attempt: 0, error: null });
 });
 
@@ -35,10 +43,18 @@ for (const eager of [false, true]) {
     const { worker, tasks } = setUp(t, { eager });
     const totals = [];
     const double = worker.task('double', (number) => 2 * number);
-    const sum = worker.task('sum', async (_, job) => void totals.push(await Promise.all(job.batch.map((handle) => handle.result()))));
-    await worker.task('split', async (numbers) => sum.successor(null, { after: await double.enqueueMany(numbers) })).enqueue([1, 2]);
+    const sum = worker.task(
+      'sum',
+      async (_, job) => void totals.push(await Promise.all(job.batch.map((handle) => handle.result()))),
+    );
+    await worker
+      .task('split', async (numbers) => sum.successor(null, { after: await double.enqueueMany(numbers) }))
+      .enqueue([1, 2]);
     if (!eager) await tasks.run();
-    assert.deepEqual([totals, tasks.enqueued.map(({ queue }) => queue)], [[[2, 4]], ['split', 'double', 'double', 'sum']]);
+    assert.deepEqual(
+      [totals, tasks.enqueued.map(({ queue }) => queue)],
+      [[[2, 4]], ['split', 'double', 'double', 'sum']],
+    );
   });
 }
 
@@ -49,7 +65,8 @@ test('errors reach the test, and nothing is retried', async (t) => {
   worker.task('strict', () => {}, { schema: z.number() });
   await worker.disque.task('strict').enqueue('text');
   await worker.disque.task('elsewhere').enqueue();
-  for (const expected of [RangeError, /Map cannot be sent/, /does not fit/, /pass its worker/]) await assert.rejects(tasks.run(), expected);
+  for (const expected of [RangeError, /Map cannot be sent/, /does not fit/, /pass its worker/])
+    await assert.rejects(tasks.run(), expected);
   await assert.rejects(handle.result(), { name: 'JobFailed', error: /^RangeError: no/ });
   await assert.rejects(worker.disque.task('q').enqueue(new Set()), /Set cannot be sent/);
 });

@@ -49,10 +49,14 @@ describe('compatibility', { concurrency: true, timeout: 60_000 }, () => {
     const { token } = late;
     const [grouped] = await twoDeliveries(disque, { group: 'g' });
     const calls = [() => disque.complete(late.id, 'x', { token }), () => late.nack({ token }), () => late.working()];
-    for (const call of [...calls, () => grouped.ack(), () => grouped.nack()]) await assert.rejects(call, { code: 'STALE' });
+    for (const call of [...calls, () => grouped.ack(), () => grouped.nack()])
+      await assert.rejects(call, { code: 'STALE' });
   });
 
-  for (const [group, expected] of [[undefined, 'done'], ['g', 'open']]) {
+  for (const [group, expected] of [
+    [undefined, 'done'],
+    ['g', 'open'],
+  ]) {
     test(`a worker's late success leaves ${group ? 'a grouped' : 'an ungrouped'} job ${expected}`, async (t) => {
       const { address, disque } = await single(t);
       const id = await disque.add('q', 'x', { keep: 60_000, group });

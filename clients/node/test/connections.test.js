@@ -49,7 +49,9 @@ describe('connections', { concurrency: true, timeout: 60_000 }, () => {
     const { address, disque: observer } = await single(t);
     const disque = client(t, address, { poolSize: 2, maxBlocking: 2 });
     const giveUp = new AbortController();
-    const stuck = times(2, () => assert.rejects(disque.call('nobody', 'x', { signal: giveUp.signal }), { name: 'AbortError' }));
+    const stuck = times(2, () =>
+      assert.rejects(disque.call('nobody', 'x', { signal: giveUp.signal }), { name: 'AbortError' }),
+    );
     await eventually(async () => (await infoNumber(observer, 'blocked_clients')) === 2, 'both connections are taken');
     const { stop } = work(t, address, { echo: (job) => job.text });
     const results = await times(300, async (n) => Number(await disque.call('echo', String(n))));

@@ -40,17 +40,38 @@ function generator(seed) {
     () => [z.string(), pick(['', 'é', AT.toISOString()])],
     () => [z.number(), pick([0, 1.5, 2 ** 53])],
     () => [pick([z.date(), z.coerce.date(), z.date().nullable()]), AT],
-    () => [z.any(), pick([null, AT, AT.toISOString(), { a: [1] }, [undefined], /a/, new Error('no'), Buffer.of(1), Uint8Array.of(1), new URL('a:b')])],
+    () => [
+      z.any(),
+      pick([
+        null,
+        AT,
+        AT.toISOString(),
+        { a: [1] },
+        [undefined],
+        /a/,
+        new Error('no'),
+        Buffer.of(1),
+        Uint8Array.of(1),
+        new URL('a:b'),
+      ]),
+    ],
   ];
   const object = (depth) => {
     const fields = ['a', 'b', 'c'].filter(() => below(3) > 0).map((name) => [name, ...model(depth)]);
     const declared = fields.filter(() => below(8) > 0).map(([name, schema]) => [name, schema]);
-    return [z.object({ ...Object.fromEntries(declared), unset: z.number().optional() }), Object.fromEntries(fields.map(([name, , value]) => [name, value]))];
+    return [
+      z.object({ ...Object.fromEntries(declared), unset: z.number().optional() }),
+      Object.fromEntries(fields.map(([name, , value]) => [name, value])),
+    ];
   };
   const model = (depth) => {
     if (depth === 0) return pick(leaves)();
     const [[schema, value], [other]] = [pick([object, object, model])(depth - 1), model(depth - 1)];
-    return pick([[schema, value], [z.array(schema), [value, value]], [z.union([other, schema]), value]]);
+    return pick([
+      [schema, value],
+      [z.array(schema), [value, value]],
+      [z.union([other, schema]), value],
+    ]);
   };
   return () => object(below(3));
 }
@@ -63,11 +84,15 @@ test('generated data arrives equal, or its enqueue throws or warns', async (t) =
     const checked = round % 4 === 0 ? undefined : schema;
     const { received, warnings, error } = await deliver(t, checked, data).catch((error) => ({ error }));
     if (error) assert.equal(error.name, 'TypeError');
-    else if (warnings.length === 0) assert.deepEqual(received, checked?.safeParse(data).data ?? data, inspect(data, { depth: null }));
+    else if (warnings.length === 0)
+      assert.deepEqual(received, checked?.safeParse(data).data ?? data, inspect(data, { depth: null }));
     if (!error && checked) assert.deepEqual(Object.keys(received).sort(), Object.keys(data));
     counts[error ? 'refused' : warnings.length > 0 ? 'warned' : 'equal']++;
   }
-  assert.ok(Object.values(counts).every((count) => count > 100), inspect(counts));
+  assert.ok(
+    Object.values(counts).every((count) => count > 100),
+    inspect(counts),
+  );
 });
 
 test('a value whose content JSON drops is refused, and one whose type it changes causes a warning', async (t) => {
@@ -77,7 +102,14 @@ test('a value whose content JSON drops is refused, and one whose type it changes
       return this.#cents;
     }
   }
-  for (const value of [new Error('no'), /a/, Uint8Array.of(1), new URLSearchParams('a=1'), new Money(), new Date(NaN)]) {
+  for (const value of [
+    new Error('no'),
+    /a/,
+    Uint8Array.of(1),
+    new URLSearchParams('a=1'),
+    new Money(),
+    new Date(NaN),
+  ]) {
     await assert.rejects(deliver(t, undefined, { list: [value] }), { name: 'TypeError', message: /^list\.0 is / });
   }
   for (const schema of [undefined, z.object({ at: z.union([z.date(), z.string()]) })]) {
@@ -95,19 +127,28 @@ test('a field that the schema would drop is refused', async (t) => {
     [z.object({ lines: z.array(charge) }), { lines: [{ cents: 5, tax: 1 }] }, /would drop lines\.0\.tax\./],
     [charge.transform(({ cents }) => cents), { cents: 5, currency: 'CHF' }, /would drop currency\./],
   ];
-  for (const [schema, data, message] of cases) await assert.rejects(deliver(t, schema, data), { name: 'TypeError', message });
+  for (const [schema, data, message] of cases)
+    await assert.rejects(deliver(t, schema, data), { name: 'TypeError', message });
 });
 
 test('a transform applies once, and may rename or remove fields', async (t) => {
-  const inPlace = z.preprocess((data) => Object.assign(data, { cents: data.cents * 100 }), z.object({ cents: z.number(), at: z.date() }));
+  const inPlace = z.preprocess(
+    (data) => Object.assign(data, { cents: data.cents * 100 }),
+    z.object({ cents: z.number(), at: z.date() }),
+  );
   const reshaping = z.object({ old: z.any(), secret: z.string() }).transform(({ old }) => ({ renamed: old }));
   const cases = [
     [z.object({ cents: z.number().transform((euros) => euros * 100) }), { cents: 5 }, { cents: 500 }],
     [inPlace, { cents: 5, at: AT }, { cents: 500, at: AT }],
     [reshaping, { old: { a: { b: 1 } }, secret: 'x' }, { renamed: { a: { b: 1 } } }],
-    [z.record(z.string(), z.any()).transform((all) => new Map(Object.entries(all))), { a: { b: 1 } }, new Map([['a', { b: 1 }]])],
+    [
+      z.record(z.string(), z.any()).transform((all) => new Map(Object.entries(all))),
+      { a: { b: 1 } },
+      new Map([['a', { b: 1 }]]),
+    ],
   ];
-  for (const [schema, data, received] of cases) assert.deepEqual(await deliver(t, schema, data), { received, warnings: [] });
+  for (const [schema, data, received] of cases)
+    assert.deepEqual(await deliver(t, schema, data), { received, warnings: [] });
 });
 
 test('a field that a worker does not know leaves the job of a task for a newer worker', async (t) => {
@@ -118,7 +159,10 @@ test('a field that a worker does not know leaves the job of a task for a newer w
   const data = { to: 'alice', locale: 'de' };
   assert.deepEqual(await disque.call('q', data, { json: true }), { to: 'alice' });
   const handle = await disque.task('q').enqueue(data, { maxAttempts: 1 });
-  await eventually(async () => /^NeedsNewerWorker: .*would drop locale/.test((await handle.status()).error), 'it waits');
+  await eventually(
+    async () => /^NeedsNewerWorker: .*would drop locale/.test((await handle.status()).error),
+    'it waits',
+  );
   const newer = new Worker(address);
   newer.task('q', (data) => data, { schema: z.object({ to: z.string(), locale: z.string() }) });
   serve(t, newer);

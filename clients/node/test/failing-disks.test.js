@@ -13,6 +13,9 @@ test('a producer moves away from a node that cannot write', async (t) => {
   await producer.add('q', 'before');
   execFileSync('prlimit', ['--pid', String(sick.process.pid), '--fsize=0']);
   await other.add('q', 'its replica cannot be written');
-  await eventually(async () => String(await observer.command('INFO', 'health')).includes('condition_disk_failing'), 'the disk fails');
+  await eventually(
+    async () => String(await observer.command('INFO', 'health')).includes('condition_disk_failing'),
+    'the disk fails',
+  );
   assert.notEqual(await other.command('SHOW', await producer.add('q', 'after')), null);
 });

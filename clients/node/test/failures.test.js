@@ -19,7 +19,10 @@ describe('failures', { concurrency: true, timeout: 60_000 }, () => {
     const id = await disque.add('q', '35000', { keep: 60_000 });
     assert.deepEqual(await disque.wait(id, { timeout: 10_000 }), [{ id, state: 'done', reason: 'acknowledged' }]);
     await stop();
-    assert.deepEqual(errors.map((error) => error.name), ['ResultDiscarded']);
+    assert.deepEqual(
+      errors.map((error) => error.name),
+      ['ResultDiscarded'],
+    );
     assert.match(errors[0].message, /70000 bytes/);
   });
 

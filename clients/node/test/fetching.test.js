@@ -10,7 +10,10 @@ import { serve } from './workers.js';
 
 describe('fetching', { concurrency: 2, timeout: 120_000 }, () => {
   // Each poll costs bus messages for every empty queue. Their total also depends on time, so it is not asserted.
-  for (const [handlers, mostPolls] of [[[], 0], [['urgent'], 3]]) {
+  for (const [handlers, mostPolls] of [
+    [[], 0],
+    [['urgent'], 3],
+  ]) {
     test(`with 20 tasks and ${handlers.length} handlers, 40 sparse jobs cause at most ${mostPolls} polls`, async (t) => {
       const { address, disque } = await single(t);
       const worker = new Worker(address).handle(handlers, () => {});

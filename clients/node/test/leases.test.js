@@ -48,7 +48,12 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     const id = await disque.add('q', 'x');
     const [started, finish] = [latch(), latch()];
     // Only the first renewal comes by itself.
-    const { errors, stop } = work(t, address, { q: (job) => (started.resolve(job), finish) }, { renewInterval: 600_000 });
+    const { errors, stop } = work(
+      t,
+      address,
+      { q: (job) => (started.resolve(job), finish) },
+      { renewInterval: 600_000 },
+    );
     const job = await started;
     for (let step = 0; step <= 10_000; step++) job.progress(`${step} rows`);
     await eventually(async () => (await disque.show(id)).progress === '10000 rows', 'the last report is shown');
@@ -93,7 +98,10 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     t.after(() => proxy.close());
     const finish = latch();
     const { errors, stop } = work(t, `127.0.0.1:${proxy.address().port}`, { q: () => finish }, OFTEN);
-    await eventually(() => sent.split('TOKEN\r\n$1\r\n1\r\n$3\r\nFOR\r\n$8\r\n600000ms').length > 3, 'the lease is renewed three times');
+    await eventually(
+      () => sent.split('TOKEN\r\n$1\r\n1\r\n$3\r\nFOR\r\n$8\r\n600000ms').length > 3,
+      'the lease is renewed three times',
+    );
     finish.resolve();
     await stop();
     assert.deepEqual(errors, []);
@@ -109,7 +117,10 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
       q: async (job) => {
         mostAtOnce = Math.max(mostAtOnce, ++running);
         reasons.push(await aborted(job));
-        await eventually(async () => (await disque.show(id))['additional-deliveries'] >= 2, 'it was delivered twice more');
+        await eventually(
+          async () => (await disque.show(id))['additional-deliveries'] >= 2,
+          'it was delivered twice more',
+        );
         running--;
       },
     });
@@ -119,7 +130,11 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     assert.deepEqual([reasons[0], mostAtOnce], ['lease-lost', 1]);
   });
 
-  for (const [name, options] of Object.entries({ plain: {}, grouped: { group: 'g' }, 'at-most-once': { retry: 0, replicate: 1 } })) {
+  for (const [name, options] of Object.entries({
+    plain: {},
+    grouped: { group: 'g' },
+    'at-most-once': { retry: 0, replicate: 1 },
+  })) {
     test(`CANCEL aborts the signal: ${name} job`, async (t) => {
       const { address, disque } = await single(t);
       const reason = latch();
@@ -177,7 +192,12 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     const { server, address, disque } = await single(t, '--appendonly', 'yes', '--appendfsync', 'always');
     await disque.add('q', 'x', { retry: 600_000 });
     let runs = 0;
-    const { errors, stop } = work(t, address, { q: () => runs++ === 0 && server.kill() }, { rounds: 1, concurrency: 1 });
+    const { errors, stop } = work(
+      t,
+      address,
+      { q: () => runs++ === 0 && server.kill() },
+      { rounds: 1, concurrency: 1 },
+    );
     await eventually(() => errors.length > 0, 'the acknowledgement fails');
     await server.start();
     await allDone(disque);
@@ -196,8 +216,14 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     const { errors, stop } = work(t, address, { q: handler }, { concurrency: 1, timeLimit });
     await eventually(() => jobs.length === 2, 'the next job runs');
     await stop();
-    assert.deepEqual(jobs.map((job) => job.signal.reason?.reason), ['time-limit', undefined]);
-    assert.deepEqual(errors.map((error) => error.reason), ['time-limit']);
+    assert.deepEqual(
+      jobs.map((job) => job.signal.reason?.reason),
+      ['time-limit', undefined],
+    );
+    assert.deepEqual(
+      errors.map((error) => error.reason),
+      ['time-limit'],
+    );
     assert.match((await disque.deadLetters('q'))[0].lastError, /time limit/);
   });
 

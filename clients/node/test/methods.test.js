@@ -15,9 +15,18 @@ const texts = async (disque, queue) => (await disque.fetch(queue, { count: 100, 
 describe('methods', { concurrency: true, timeout: 60_000 }, () => {
   test('addMany adds all jobs or none', async (t) => {
     const { disque } = await single(t);
-    const ids = await disque.addMany('q', new Set(['BODIES', { n: 1 }, Uint8Array.of(65)]), { attributes: { BODIES: 'v' } });
+    const ids = await disque.addMany('q', new Set(['BODIES', { n: 1 }, Uint8Array.of(65)]), {
+      attributes: { BODIES: 'v' },
+    });
     const jobs = await disque.fetch('q', { count: 3 });
-    assert.deepEqual(jobs.map(({ id, text }) => [id, text]), [[ids[0], 'BODIES'], [ids[1], '{"n":1}'], [ids[2], 'A']]);
+    assert.deepEqual(
+      jobs.map(({ id, text }) => [id, text]),
+      [
+        [ids[0], 'BODIES'],
+        [ids[1], '{"n":1}'],
+        [ids[2], 'A'],
+      ],
+    );
     assert.deepEqual(jobs[0].attributes, { BODIES: 'v' });
     await assert.rejects(disque.addMany('q', ['a', 'b'], { maxLength: 1 }), { code: 'MAXLEN' });
     await assert.rejects(disque.addMany('q', 'text'), TypeError);
@@ -34,15 +43,41 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
   test('schedules', async (t) => {
     const { disque } = await single(t);
     const body = Buffer.of(255);
-    await disque.setSchedule('report', { cron: '0 9 1 1 *', tz: 'Asia/Tokyo', missed: 'skip', queue: 'q', body, retry: 60_000 });
-    await disque.setSchedule('sweep', { every: 3_600_000, queue: 'other', body: { all: true }, attributes: { a: 'b' } });
+    await disque.setSchedule('report', {
+      cron: '0 9 1 1 *',
+      tz: 'Asia/Tokyo',
+      missed: 'skip',
+      queue: 'q',
+      body,
+      retry: 60_000,
+    });
+    await disque.setSchedule('sweep', {
+      every: 3_600_000,
+      queue: 'other',
+      body: { all: true },
+      attributes: { a: 'b' },
+    });
     const { nextRun, ...report } = await disque.schedule('report');
     assert.match(nextRun.toISOString(), /-01-01T00:00:00/);
-    const expected = { name: 'report', paused: false, schedule: '0 9 1 1 *', tz: 'Asia/Tokyo', missed: 'skip', queue: 'q', body };
+    const expected = {
+      name: 'report',
+      paused: false,
+      schedule: '0 9 1 1 *',
+      tz: 'Asia/Tokyo',
+      missed: 'skip',
+      queue: 'q',
+      body,
+    };
     assert.deepEqual(report, { ...expected, lastRun: null, lastJob: null, options: { retry: 60 } });
     assert.equal(await disque.runSchedule('report'), (await disque.fetch('q'))[0].id);
     await disque.pauseSchedule('report');
-    assert.deepEqual((await disque.schedules()).map(({ name, paused }) => [name, paused]), [['report', true], ['sweep', false]]);
+    assert.deepEqual(
+      (await disque.schedules()).map(({ name, paused }) => [name, paused]),
+      [
+        ['report', true],
+        ['sweep', false],
+      ],
+    );
     await disque.resumeSchedule('report');
     assert.equal((await disque.schedule('report')).paused, false);
     assert.deepEqual([await disque.deleteSchedule('report'), await disque.deleteSchedule('report')], [true, false]);
@@ -52,10 +87,19 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
 
   test('queue policy', async (t) => {
     const { disque } = await single(t);
-    await disque.setPolicy('mail.*', { maxDeliveries: 3, backoff: [1500, 3_600_000], retry: 30_000, deadExpired: true, rate: '5/s' });
+    await disque.setPolicy('mail.*', {
+      maxDeliveries: 3,
+      backoff: [1500, 3_600_000],
+      retry: 30_000,
+      deadExpired: true,
+      rate: '5/s',
+    });
     const { maxDeliveries, backoff, retry, deadExpired, rate } = await disque.policy('mail.urgent');
     assert.deepEqual([maxDeliveries, backoff, retry, deadExpired, rate], ['3', '1500ms..1h', '30s', 'yes', '5/s']);
-    assert.deepEqual([await disque.deletePolicy('mail.*', 'maxDeliveries'), await disque.deletePolicy('mail.*')], [1, 4]);
+    assert.deepEqual(
+      [await disque.deletePolicy('mail.*', 'maxDeliveries'), await disque.deletePolicy('mail.*')],
+      [1, 4],
+    );
     await assert.rejects(disque.setPolicy('q', { misspelt: 1 }), library.Refused);
   });
 
@@ -71,7 +115,12 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     const { disque } = await single(t);
     await disque.setPolicy('q', { maxLength: 1, overflow: 'drop-expiring' });
     await disque.bind('t', 'q', { where: 'BODY(n) = 1 OR BODY(n) = 2' });
-    for (const [n, ttl] of [[1, 900_000], [2, 300_000], [3, 9_000_000]]) await disque.add('t', `{"n":${n}}`, { ttl });
+    for (const [n, ttl] of [
+      [1, 900_000],
+      [2, 300_000],
+      [3, 9_000_000],
+    ])
+      await disque.add('t', `{"n":${n}}`, { ttl });
     assert.deepEqual(await texts(disque, 'q'), ['{"n":1}']);
   });
 
@@ -103,7 +152,13 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     await eventually(async () => (await disque.deadLetters('q', { count: 2 })).length === 2, 'both are listed');
     const letters = await disque.deadLetters('q');
     const { id, failedAt, ...letter } = letters.find(({ body }) => String(body) === 'two');
-    const expected = { queue: 'q', body: Buffer.from('two'), attributes: { a: 'b' }, reason: 'rejected', deliveries: 1 };
+    const expected = {
+      queue: 'q',
+      body: Buffer.from('two'),
+      attributes: { a: 'b' },
+      reason: 'rejected',
+      deliveries: 1,
+    };
     assert.deepEqual(letter, { ...expected, lastError: 'two failed' });
     assert.equal(failedAt.getTime(), Math.max(...letters.map((each) => each.failedAt)));
     assert.throws(() => disque.redrive('q', { contains: id }), /unknown option 'contains'/);
@@ -122,7 +177,13 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     await eventually(async () => (await disque.deadLetters('q')).length === 1, 'it is listed');
     const [letter] = await disque.deadLetters('q');
     const history = await disque.history(letter.id);
-    assert.deepEqual(history.map(({ attempt, cause, reason }) => [attempt, cause, reason]), [[1, 'nack', null], [2, 'nack', 'broken']]);
+    assert.deepEqual(
+      history.map(({ attempt, cause, reason }) => [attempt, cause, reason]),
+      [
+        [1, 'nack', null],
+        [2, 'nack', 'broken'],
+      ],
+    );
     assert.ok(history[0].failedAt <= history[1].failedAt);
     assert.equal(await disque.history('D-00000000-000000000000000000000000-05a1'), null);
   });
@@ -148,8 +209,14 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     const rollBack = (prepared) => ((id = prepared), Promise.reject(new RangeError()));
     await assert.rejects(disque.prepared('q', 'rolled back', rollBack), RangeError);
     assert.deepEqual([await texts(disque, 'q'), await disque.enqueue(id)], [['committed'], 0]);
-    await assert.rejects(disque.prepared('q', 'x', () => {}, { delay: 1000 }), TypeError);
-    await assert.rejects(disque.prepared('q', 'x', () => server.kill().then(() => 7)), { name: 'CommitUnconfirmed', result: 7 });
+    await assert.rejects(
+      disque.prepared('q', 'x', () => {}, { delay: 1000 }),
+      TypeError,
+    );
+    await assert.rejects(
+      disque.prepared('q', 'x', () => server.kill().then(() => 7)),
+      { name: 'CommitUnconfirmed', result: 7 },
+    );
   });
 
   test('startServer starts a temporary server, or explains why not', async (t) => {
@@ -168,7 +235,9 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     const declarations = readFileSync(new URL('../src/index.d.ts', import.meta.url), 'utf8');
     const classes = [...declarations.matchAll(/^export class (\w+)/gm)].map(([, name]) => name);
     assert.deepEqual(classes.sort(), Object.keys(library));
-    for (const method of [library.Disque, library.Worker].flatMap(({ prototype }) => Object.getOwnPropertyNames(prototype))) {
+    for (const method of [library.Disque, library.Worker].flatMap(({ prototype }) =>
+      Object.getOwnPropertyNames(prototype),
+    )) {
       assert.match(declarations, new RegExp(`^  ${method}[(<]`, 'm'));
     }
   });

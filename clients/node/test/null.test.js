@@ -36,7 +36,14 @@ describe('null', { concurrency: true, timeout: 60_000 }, () => {
       async (options) => (await disque.addMany('q', ['x'], options))[0],
     ];
     const inherited = Object.create(ADD);
-    for (const options of [{ retry: null }, ADD, inherited, Object.freeze({ ...ADD }), null, { attributes: { a: null, b: undefined } }]) {
+    for (const options of [
+      { retry: null },
+      ADD,
+      inherited,
+      Object.freeze({ ...ADD }),
+      null,
+      { attributes: { a: null, b: undefined } },
+    ]) {
       for (const add of methods) assert.deepEqual(await settings(disque, await add(options)), plain);
     }
     assert.equal((await disque.show(await disque.prepared('q', 'x', (id) => id, ADD))).retry, plain.retry);

@@ -38,12 +38,19 @@ async function application(t, code, workerOptions = {}, servers = single(t)) {
     write,
     note: (text) => writeFileSync(join(cwd, 'notes'), `${text} 0\n`, { flag: 'a' }),
     /** The processes that have made this note. */
-    pids: (text) => lines().filter((line) => line.startsWith(`${text} `)).map((line) => Number(line.split(' ').at(-1))),
+    pids: (text) =>
+      lines()
+        .filter((line) => line.startsWith(`${text} `))
+        .map((line) => Number(line.split(' ').at(-1))),
     start(...args) {
       return this.startWith([], ...args);
     },
     startWith(nodeOptions, ...args) {
-      const child = spawn(process.execPath, [...nodeOptions, COMMAND, 'tasks.mjs', ...args], { cwd, detached: true, stdio: ['ignore', 'ignore', 'pipe'] });
+      const child = spawn(process.execPath, [...nodeOptions, COMMAND, 'tasks.mjs', ...args], {
+        cwd,
+        detached: true,
+        stdio: ['ignore', 'ignore', 'pipe'],
+      });
       const command = { child, log: '', status: once(child, 'close').then(([status]) => status) };
       child.stderr.on('data', (text) => (command.log += text));
       t.after(() => isAlive(-child.pid) && process.kill(-child.pid, 'SIGKILL'));
@@ -62,14 +69,18 @@ function isAlive(pid) {
 
 describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   test('a task that ignores its time limit ends with its process, before its next attempt', async (t) => {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       const isAlive = (pid) => { try { return process.kill(pid, 0); } catch { return false; } };
       worker.task('hang', () => {
         if ([...readFileSync('notes', 'utf8').matchAll(/hang (\\d+)/g)].some(([, pid]) => isAlive(Number(pid)))) note('overlap');
         note('hang');
         return new Promise(() => {});
       }, { timeLimit: 100 });
-      worker.task('neighbour', () => (note('neighbour'), until('finish')));`, { grace: 600_000 });
+      worker.task('neighbour', () => (note('neighbour'), until('finish')));`,
+      { grace: 600_000 },
+    );
     const neighbour = await app.disque.task('neighbour').enqueue(null, { maxAttempts: 1 });
     const hung = await app.disque.task('hang').enqueue(null, { maxAttempts: 2 });
     const command = app.start();
@@ -77,12 +88,18 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     app.note('finish');
     await assert.rejects(hung.result(PATIENT), /JobAborted: the job exceeded its time limit/);
     await neighbour.result();
-    assert.deepEqual([app.pids('hang').map(isAlive), app.pids('overlap'), app.pids('neighbour').length], [[false, false], [], 1]);
+    assert.deepEqual(
+      [app.pids('hang').map(isAlive), app.pids('overlap'), app.pids('neighbour').length],
+      [[false, false], [], 1],
+    );
   });
 
   test('a task that obeys its signal fails, and keeps its process', async (t) => {
-    const app = await application(t, `
-      worker.task('q', (_, { signal }) => (note('run'), sleep(600_000, 0, { signal }).catch(() => 'partial')), { timeLimit: 50 });`);
+    const app = await application(
+      t,
+      `
+      worker.task('q', (_, { signal }) => (note('run'), sleep(600_000, 0, { signal }).catch(() => 'partial')), { timeLimit: 50 });`,
+    );
     app.start();
     await assert.rejects((await app.disque.task('q').enqueue(null, { maxAttempts: 2 })).result(PATIENT), /time limit/);
     assert.deepEqual(app.pids('run'), Array(2).fill(app.pids('run')[0]));
@@ -95,9 +112,12 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   };
   for (const [name, [code, error]] of Object.entries(culprits)) {
     test(`a task that ${name} is dead-lettered without its seven neighbours`, async (t) => {
-      const app = await application(t, `
+      const app = await application(
+        t,
+        `
         worker.task('culprit', () => { ${code} }, { timeLimit: 50 });
-        worker.task('neighbour', () => sleep(20, 'done'));`);
+        worker.task('neighbour', () => sleep(20, 'done'));`,
+      );
       const neighbours = await app.disque.task('neighbour').enqueueMany(Array(7).fill(null), { maxAttempts: 1 });
       const culprit = await app.disque.task('culprit').enqueue(null, { maxAttempts: 1 });
       app.start();
@@ -107,16 +127,26 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   }
 
   test('other jobs run while a suspect runs alone', async (t) => {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       worker.task('long', () => (note('long'), until('finish')));
       worker.task('crash', () => process.exit(1));
-      worker.task('pid', () => process.pid);`);
+      worker.task('pid', () => process.pid);`,
+    );
     const long = await app.disque.task('long').enqueue();
     app.start();
     await eventually(() => app.pids('long').length === 1, 'it runs');
-    await assert.rejects((await app.disque.task('crash').enqueue(null, { maxAttempts: 2 })).result(PATIENT), /ended with status 1$/);
+    await assert.rejects(
+      (await app.disque.task('crash').enqueue(null, { maxAttempts: 2 })).result(PATIENT),
+      /ended with status 1$/,
+    );
     await eventually(() => app.pids('long').length === 2, 'it runs again');
-    assert.equal((await app.disque.show(long.id))['additional-deliveries'], 1, 'the culprit has killed only one process with other jobs');
+    assert.equal(
+      (await app.disque.show(long.id))['additional-deliveries'],
+      1,
+      'the culprit has killed only one process with other jobs',
+    );
     process.kill(app.pids('long')[1], 'SIGKILL');
     await eventually(() => app.pids('long').length === 3, 'it runs alone');
     assert.notEqual(await (await app.disque.task('pid').enqueue()).result(), app.pids('long')[2]);
@@ -125,10 +155,13 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   });
 
   test('a process with a hung task works until its replacement is ready', async (t) => {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       worker.onStart(() => (readFileSync('notes', 'utf8').includes('start') ? (note('start'), until('ready')) : note('start')));
       worker.task('hang', () => new Promise(() => {}), { timeLimit: 50 });
-      worker.task('pid', () => process.pid);`);
+      worker.task('pid', () => process.pid);`,
+    );
     const hung = await app.disque.task('hang').enqueue(null, { maxAttempts: 1 });
     app.start();
     await eventually(() => app.pids('start').length === 2, 'the replacement is starting');
@@ -138,18 +171,24 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   });
 
   test('a long task without a time limit causes a warning', async (t) => {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       const { setTimeout } = globalThis;
       globalThis.setTimeout = (callback, ms, ...rest) => setTimeout(callback, ms === 300_000 ? 1 : ms, ...rest);
-      worker.task('q', () => new Promise(() => {}));`);
+      worker.task('q', () => new Promise(() => {}));`,
+    );
     const { id } = await app.disque.task('q').enqueue();
     const command = app.start();
     await eventually(() => command.log.includes(`job ${id} of q has run for 300 s`), 'it warns');
   });
 
   test('a task without a time limit cannot block its process for good', async (t) => {
-    const app = await application(t, `
-      worker.task('q', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));`);
+    const app = await application(
+      t,
+      `
+      worker.task('q', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));`,
+    );
     const handle = await app.disque.task('q').enqueue(null, { maxAttempts: 1 });
     const quicker = `
       const { setTimeout, setInterval } = globalThis;
@@ -160,26 +199,32 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   });
 
   test('a task that blocks the event loop keeps its lease', async (t) => {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       worker.task('q', async (_, job) => {
         await until('block');
         while (!readFileSync('notes', 'utf8').includes('finish')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
         await sleep(1);
         return [job.attempt, job.signal.aborted];
-      });`);
+      });`,
+    );
     const handle = await app.disque.task('q').enqueue(null, { lease: 10_000, maxAttempts: 1 });
     app.start();
     await eventually(async () => (await renewals(app.disque)) > 0, 'the lease is known');
     app.note('block');
     // The keeper renews once a second, so these renewals outlast the lease.
-    for (let count = 2; count <= 13; count++) await eventually(async () => (await renewals(app.disque)) >= count, 'it is renewed');
+    for (let count = 2; count <= 13; count++)
+      await eventually(async () => (await renewals(app.disque)) >= count, 'it is renewed');
     app.note('finish');
     assert.deepEqual(await handle.result(), [1, false]);
   });
 
   /** Blocks the event loop while a GETJOB waits, and resolves to a job that is delivered to that command. */
   async function deliverUnread(t, blockerOptions) {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       const fetch = worker.disque.fetch.bind(worker.disque);
       worker.disque.fetch = (queues, options) => fetch(queues, { ...options, timeout: 30_000 });
       worker.task('blocker', async () => {
@@ -187,10 +232,12 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
         note('busy');
         while (!readFileSync('notes', 'utf8').includes('finish')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
       }, ${JSON.stringify(blockerOptions)});
-      worker.task('unread', () => 'done');`);
+      worker.task('unread', () => 'done');`,
+    );
     const blocker = await app.disque.task('blocker').enqueue();
     app.start();
-    const isWaiting = async () => (await blocker.status()).state === 'running' && (await infoNumber(app.disque, 'blocked_clients')) === 1;
+    const isWaiting = async () =>
+      (await blocker.status()).state === 'running' && (await infoNumber(app.disque, 'blocked_clients')) === 1;
     await eventually(isWaiting, 'the worker waits for another job');
     app.note('block');
     await eventually(() => app.pids('busy').length > 0, 'its loop is blocked');
@@ -207,7 +254,10 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   test('a job that a blocked process has not read keeps its lease', async (t) => {
     const { app, unread } = await deliverUnread(t, {});
     let before = Infinity;
-    await eventually(async () => before < (before = (await app.disque.show(unread.id))['next-requeue-within']), 'it is renewed');
+    await eventually(
+      async () => before < (before = (await app.disque.show(unread.id))['next-requeue-within']),
+      'it is renewed',
+    );
     app.note('finish');
     assert.equal(await unread.result(), 'done');
   });
@@ -221,7 +271,12 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   test('a task that kills its process uses up its attempts also if the worker may not use SHOW', async (t) => {
     const { address, disque } = await single(t);
     await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@consume', '+@connection');
-    const app = await application(t, `worker.task('q', () => process.exit(1));`, {}, { address: `disque://worker:secret@${address}`, disque });
+    const app = await application(
+      t,
+      `worker.task('q', () => process.exit(1));`,
+      {},
+      { address: `disque://worker:secret@${address}`, disque },
+    );
     app.start();
     await assert.rejects((await disque.task('q').enqueue(null, { maxAttempts: 1 })).result(PATIENT), /ProcessDied/);
   });
@@ -229,7 +284,10 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   test('the jobs of a killed process return at once, except one that runs at most once', async (t) => {
     const app = await application(t, `worker.task('q', () => (note('run'), until('finish')));`);
     const task = app.disque.task('q');
-    const [retried, unretried] = [await task.enqueue(null, { maxAttempts: 1, lease: 600_000 }), await task.enqueue(null, { lease: 0 })];
+    const [retried, unretried] = [
+      await task.enqueue(null, { maxAttempts: 1, lease: 600_000 }),
+      await task.enqueue(null, { lease: 0 }),
+    ];
     app.start();
     await eventually(() => app.pids('run').length === 2, 'both run');
     process.kill(app.pids('run')[0], 'SIGKILL');
@@ -252,14 +310,23 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     await handle.result({ timeout: 60_000 });
   });
 
-  for (const [option, value, expected] of [['--max-tasks', '2', [2, 2]], ['--max-memory', '1mb', [1, 1, 1, 1]]]) {
+  for (const [option, value, expected] of [
+    ['--max-tasks', '2', [2, 2]],
+    ['--max-memory', '1mb', [1, 1, 1, 1]],
+  ]) {
     test(`${option} replaces processes, each of which runs the hooks`, async (t) => {
-      const app = await application(t, `
-        worker.onStart(() => note('start')).onStop(() => note('stop')).task('q', () => process.pid);`);
+      const app = await application(
+        t,
+        `
+        worker.onStart(() => note('start')).onStop(() => note('stop')).task('q', () => process.pid);`,
+      );
       const handles = await app.disque.task('q').enqueueMany(Array(4).fill(null));
       const command = app.start(option, value, '--concurrency', '1');
       const pids = await Promise.all(handles.map((handle) => handle.result(PATIENT)));
-      assert.deepEqual([...new Set(pids)].map((pid) => pids.filter((other) => other === pid).length), expected);
+      assert.deepEqual(
+        [...new Set(pids)].map((pid) => pids.filter((other) => other === pid).length),
+        expected,
+      );
       command.child.kill();
       assert.equal(await command.status, 0);
       assert.deepEqual(app.pids('stop').sort(), app.pids('start').sort());
@@ -268,9 +335,12 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   }
 
   test('SIGTERM lets the jobs of all processes finish', async (t) => {
-    const app = await application(t, `
+    const app = await application(
+      t,
+      `
       worker.task('q', () => (note('run'), until('finish')));
-      worker.task('other', () => note('other'));`);
+      worker.task('other', () => note('other'));`,
+    );
     await app.disque.task('other').enqueue();
     const handles = await app.disque.task('q').enqueueMany([1, 2]);
     const command = app.start('--processes', '2', '--concurrency', '1', '--exclude', 'other');
@@ -283,7 +353,10 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
   });
 
   test('a process stops when its supervisor is killed', async (t) => {
-    const app = await application(t, `worker.onStart(() => note('start')).onStop(() => note('stop')).task('q', () => {});`);
+    const app = await application(
+      t,
+      `worker.onStart(() => note('start')).onStop(() => note('stop')).task('q', () => {});`,
+    );
     const command = app.start();
     await eventually(() => app.pids('start').length === 1, 'it has started');
     command.child.kill('SIGKILL');

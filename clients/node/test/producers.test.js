@@ -13,23 +13,38 @@ const ID = 'D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-a8c1';
 
 function encode(value) {
   if (value instanceof Error) return `-${value.message}\r\n`;
-  return Array.isArray(value) ? `*${value.length}\r\n${value.map(encode).join('')}` : `$${String(value).length}\r\n${value}\r\n`;
+  return Array.isArray(value)
+    ? `*${value.length}\r\n${value.map(encode).join('')}`
+    : `$${String(value).length}\r\n${value}\r\n`;
 }
 
 /** Nodes that list each other. `add(words, socket)` answers ADDJOB, or returns nothing to stay silent. `priorities` is the node's view. */
 async function scripted(t, ...scripts) {
-  const nodes = scripts.map((script, index) => ({ id: `node-${index}`, commands: [], priorities: scripts.map(() => 1), ...script }));
+  const nodes = scripts.map((script, index) => ({
+    id: `node-${index}`,
+    commands: [],
+    priorities: scripts.map(() => 1),
+    ...script,
+  }));
   for (const node of nodes) {
     const answer = (words, socket) => {
-      if (words[0] === 'HELLO') return [1, node.id, ...nodes.map(({ id, port }, at) => [id, '127.0.0.1', port, node.priorities[at]])];
+      if (words[0] === 'HELLO')
+        return [1, node.id, ...nodes.map(({ id, port }, at) => [id, '127.0.0.1', port, node.priorities[at]])];
       if (words[0] !== 'QCONF') node.commands.push(words.join(' '));
       return words[0] === 'ADDJOB' ? node.add(words, socket) : [];
     };
     const server = createServer((socket) => {
       socket.on('error', (error) => node.onError?.(error.code));
       socket.on('data', (bytes) => {
-        for (const request of node.isFrozen ? [] : String(bytes).split(/^\*\d+\r\n/m).slice(1)) {
-          const reply = answer(request.split('\r\n').filter((_, line) => line % 2), socket);
+        for (const request of node.isFrozen
+          ? []
+          : String(bytes)
+              .split(/^\*\d+\r\n/m)
+              .slice(1)) {
+          const reply = answer(
+            request.split('\r\n').filter((_, line) => line % 2),
+            socket,
+          );
           if (reply) socket.write(encode(reply));
         }
       });
@@ -53,7 +68,10 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     assert.equal((await disque.task('q').enqueue(1, { enqueueTimeout: 60_000 })).id, ID);
     const [first, second] = nodes.map(({ commands }) => commands[0]);
     assert.ok(keyOf(first) && keyOf(first) === keyOf(second));
-    assert.deepEqual([first.includes('WITHSTATE'), second.includes('WITHSTATE'), await reset], [false, true, 'ECONNRESET']);
+    assert.deepEqual(
+      [first.includes('WITHSTATE'), second.includes('WITHSTATE'), await reset],
+      [false, true, 'ECONNRESET'],
+    );
   });
 
   test('a node that only waits for replicas is not left', async (t) => {
@@ -64,23 +82,36 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
 
   test('a job is not resent if its key could not find it', async (t) => {
     const { nodes, disque } = await scripted(t, { add: drop });
-    for (const options of [{ lease: 0 }, { prepared: 1000 }, { keep: 5000 }]) await assert.rejects(disque.task('q').enqueue(1, options), ReplyLost);
+    for (const options of [{ lease: 0 }, { prepared: 1000 }, { keep: 5000 }])
+      await assert.rejects(disque.task('q').enqueue(1, options), ReplyLost);
     assert.deepEqual(nodes[0].commands.map(keyOf), [undefined, undefined, undefined]);
   });
 
   test('a refusal after a lost reply does not claim that nothing was added', async (t) => {
-    const { disque } = await scripted(t, { add: (words, socket) => (words.includes('WITHSTATE') ? new Error('OOM full') : drop(words, socket)) });
-    await assert.rejects(disque.task('q').enqueue(1), (error) => error instanceof ReplyLost && error.cause.code === 'OOM');
+    const { disque } = await scripted(t, {
+      add: (words, socket) => (words.includes('WITHSTATE') ? new Error('OOM full') : drop(words, socket)),
+    });
+    await assert.rejects(
+      disque.task('q').enqueue(1),
+      (error) => error instanceof ReplyLost && error.cause.code === 'OOM',
+    );
   });
 
   test('a server without keys gets the job without one', async (t) => {
-    const { disque } = await scripted(t, { add: (words) => (words.includes('DEDUP') ? new Error('ERR syntax error') : ID) });
+    const { disque } = await scripted(t, {
+      add: (words) => (words.includes('DEDUP') ? new Error('ERR syntax error') : ID),
+    });
     assert.equal((await disque.task('q').enqueue(1)).id, ID);
   });
 
   test('after NOREPL, a job is cancelled and sent to a node that reaches more members', async (t) => {
     const cutOff = { priorities: [1, 10, 10], add: () => new Error('NOREPL Timeout reached before replicating') };
-    const { nodes, disque } = await scripted(t, cutOff, { priorities: [10, 1, 10], add: accept }, { priorities: [10, 1, 1], add: accept });
+    const { nodes, disque } = await scripted(
+      t,
+      cutOff,
+      { priorities: [10, 1, 10], add: accept },
+      { priorities: [10, 1, 1], add: accept },
+    );
     await disque.task('q').enqueue(1);
     const [[refused, cancel], unused, [added]] = nodes.map(({ commands }) => commands);
     assert.deepEqual([cancel, unused], [`CANCEL KEY q ${keyOf(refused)}`, []]);
@@ -89,19 +120,35 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
 
   test('a client stays with the last survivor, and one that fetches leaves a node that is cut off', async (t) => {
     const refuse = () => new Error('NOREPL Not enough reachable nodes');
-    const { nodes, disque } = await scripted(t, { priorities: [1, 10], add: refuse }, { priorities: [10, 1], add: accept });
+    const { nodes, disque } = await scripted(
+      t,
+      { priorities: [1, 10], add: refuse },
+      { priorities: [10, 1], add: accept },
+    );
     await assert.rejects(disque.add('q', 'x'), { code: 'NOREPL' });
     nodes[1].priorities = [1, 1];
-    await eventually(async () => (await disque.fetch('q', { timeout: 0 }), nodes[1].commands.length > 0), 'it fetches at the other node');
+    await eventually(
+      async () => (await disque.fetch('q', { timeout: 0 }), nodes[1].commands.length > 0),
+      'it fetches at the other node',
+    );
   });
 
   test('calls fail at their deadline while the cluster is frozen, then at once, and work again afterwards', async (t) => {
     const nodes = await cluster(t, 2);
-    const task = client(t, nodes[0].address, { replyTimeout: 600_000, connectTimeout: 600_000 }).task('q', { enqueueTimeout: 1000, replicate: 1 });
+    const task = client(t, nodes[0].address, { replyTimeout: 600_000, connectTimeout: 600_000 }).task('q', {
+      enqueueTimeout: 1000,
+      replicate: 1,
+    });
     const handle = await task.enqueue(1, { enqueueTimeout: 60_000 });
     for (const node of nodes) node.process.kill('SIGSTOP');
     await assert.rejects(task.enqueue(2), { message: /within the call's 1250 ms/ });
-    for (const call of [() => task.enqueue(3), () => task.enqueueMany([4]), () => handle.status(), () => handle.cancel(), () => handle.result()]) {
+    for (const call of [
+      () => task.enqueue(3),
+      () => task.enqueueMany([4]),
+      () => handle.status(),
+      () => handle.cancel(),
+      () => handle.result(),
+    ]) {
       await assert.rejects(call(), (error) => error instanceof Unreachable && /fail at once/.test(error.message));
     }
     nodes[1].process.kill('SIGCONT');
@@ -122,7 +169,12 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     const { nodes, disque } = await scripted(t, { add: () => controller.abort() });
     const [task, options] = [disque.task('q', { enqueueTimeout: 0 }), { signal: controller.signal }];
     const handle = task.handle(ID);
-    for (const call of [() => task.enqueue(1, options), () => task.enqueueMany([1], options), () => handle.status(options), () => handle.cancel(options)]) {
+    for (const call of [
+      () => task.enqueue(1, options),
+      () => task.enqueueMany([1], options),
+      () => handle.status(options),
+      () => handle.cancel(options),
+    ]) {
       await assert.rejects(call(), { name: 'AbortError' });
     }
     assert.equal(nodes[0].commands.length, 1);

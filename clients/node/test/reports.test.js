@@ -15,13 +15,20 @@ test('a thrown object and an AggregateError keep their contents', async (t) => {
   const cases = [
     [{ status: 502, body: { code: 'busy' } }, /^Error: .*status: 502, body: \{ code: 'busy' \}/],
     [{ message: 'declined', code: 51 }, /^Error: .*message: 'declined', code: 51/],
-    [new AggregateError([new RangeError('first'), { code: 2 }]), /^AggregateError: \[RangeError: first; Error: \{ code: 2 \}\]\n +at /],
-    [new TypeError('fetch failed', { cause: new AggregateError([new Error('ECONNREFUSED')]) }), /\nCaused by AggregateError: \[Error: ECONNREFUSED\]/],
+    [
+      new AggregateError([new RangeError('first'), { code: 2 }]),
+      /^AggregateError: \[RangeError: first; Error: \{ code: 2 \}\]\n +at /,
+    ],
+    [
+      new TypeError('fetch failed', { cause: new AggregateError([new Error('ECONNREFUSED')]) }),
+      /\nCaused by AggregateError: \[Error: ECONNREFUSED\]/,
+    ],
     ['text', /^Error: text$/],
   ];
   const task = worker.task('q', (index) => Promise.reject(cases[index][0]), { maxAttempts: 1 });
   serve(t, worker);
-  for (const [index, [, error]] of cases.entries()) await assert.rejects((await task.enqueue(index)).result(), { error });
+  for (const [index, [, error]] of cases.entries())
+    await assert.rejects((await task.enqueue(index)).result(), { error });
   await assert.rejects((await task.enqueue(0, { lease: 0 })).result(), /status: 502/);
 });
 
@@ -43,7 +50,9 @@ test('a worker logs each job that it dead-letters, and no other failure', async 
   const errors = serve(t, worker);
   await eventually(() => errors.length === 5, 'all attempts have failed');
   await worker.stop();
-  const expected = [`${id} of q`, `${raw} of raw`].map((job) => `disque-client: job ${job} is dead-lettered: RangeError: no`);
+  const expected = [`${id} of q`, `${raw} of raw`].map(
+    (job) => `disque-client: job ${job} is dead-lettered: RangeError: no`,
+  );
   assert.deepEqual(log.mock.calls.map((call) => call.arguments[0]).sort(), expected.sort());
 });
 
@@ -53,13 +62,19 @@ test('hooks see a time limit once, whether or not the task stops', async (t) => 
   const release = latch();
   worker.around((job, next) => next().catch((error) => seen.push([job.queue, error.reason])));
   const options = { timeLimit: 10, maxAttempts: 1 };
-  const handles = [await worker.task('obeys', (_, job) => once(job.signal, 'abort'), options).enqueue(), await worker.task('hangs', () => release, options).enqueue()];
+  const handles = [
+    await worker.task('obeys', (_, job) => once(job.signal, 'abort'), options).enqueue(),
+    await worker.task('hangs', () => release, options).enqueue(),
+  ];
   serve(t, worker);
   for (const handle of handles) await assert.rejects(handle.result(), /time limit/);
   await eventually(() => seen.length === 2, 'the hooks have seen both');
   release.resolve();
   await worker.stop();
-  assert.deepEqual(seen, [['obeys', 'time-limit'], ['hangs', 'time-limit']]);
+  assert.deepEqual(seen, [
+    ['obeys', 'time-limit'],
+    ['hangs', 'time-limit'],
+  ]);
 });
 
 test('a job that is given back at a shutdown leaves no timer of its limit', async (t) => {
@@ -69,6 +84,10 @@ test('a job that is given back at a shutdown leaves no timer of its limit', asyn
     import { Worker } from '${new URL('../src/index.js', import.meta.url)}';
     const worker = new Worker('${address}', { grace: 0, timeLimit: 600_000 });
     await worker.handle('q', () => new Promise(() => worker.stop())).run();`;
-  const child = spawn(process.execPath, ['--input-type=module', '--eval', code], { stdio: 'ignore', timeout: 60_000, killSignal: 'SIGKILL' });
+  const child = spawn(process.execPath, ['--input-type=module', '--eval', code], {
+    stdio: 'ignore',
+    timeout: 60_000,
+    killSignal: 'SIGKILL',
+  });
   assert.deepEqual(await once(child, 'exit'), [0, null]);
 });

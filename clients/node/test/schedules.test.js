@@ -11,8 +11,12 @@ import { eventually } from './servers.js';
 import { single } from './setup.js';
 import { serve } from './workers.js';
 
-const names = async (disque) => (await disque.schedules()).map(({ name, paused }) => name.replace('disque-task:q:', '') + (paused ? ' paused' : '')).sort();
-const hasSchedules = (disque, ...expected) => eventually(async () => String(await names(disque)) === String(expected), `the schedules are ${expected}`);
+const names = async (disque) =>
+  (await disque.schedules())
+    .map(({ name, paused }) => name.replace('disque-task:q:', '') + (paused ? ' paused' : ''))
+    .sort();
+const hasSchedules = (disque, ...expected) =>
+  eventually(async () => String(await names(disque)) === String(expected), `the schedules are ${expected}`);
 
 /** Runs a version of the application, and resolves to it when it has begun a round. */
 async function deploy(t, address, ...schedules) {
@@ -56,7 +60,11 @@ describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
   test('an old version takes over from a newer one that has long been silent', async (t) => {
     const { address, disque } = await single(t);
     await disque.setSchedule('disque-task:q:added', { cron: '@yearly', queue: 'q', body: 'null' });
-    await disque.add('q.schedules', { owner: 'newer', first_seen: { newer: 1 } }, { key: 'owner', delay: 600_000, ttl: 700_000 });
+    await disque.add(
+      'q.schedules',
+      { owner: 'newer', first_seen: { newer: 1 } },
+      { key: 'owner', delay: 600_000, ttl: 700_000 },
+    );
     await deploy(t, address);
     await hasSchedules(disque);
   });

@@ -22,7 +22,10 @@ for (const url of ['http://:PW@h', 'disque://user:PW', 'disque://:PW', ' disques
 
 test('each URL in a list keeps its scheme and password', () => {
   const parsed = addresses(`disque://a,disques://:${SECRET}@b`).map(({ host, tls, password }) => [host, tls, password]);
-  assert.deepEqual(parsed, [['a', false, undefined], ['b', true, SECRET]]);
+  assert.deepEqual(parsed, [
+    ['a', false, undefined],
+    ['b', true, SECRET],
+  ]);
 });
 
 test('clients, workers and authentication errors hide the password', async (t) => {

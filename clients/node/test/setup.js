@@ -32,7 +32,8 @@ export async function infoNumber(disque, name) {
   return Number(new RegExp(`^${name}:(\\d+)`, 'm').exec(await disque.command('INFO'))[1]);
 }
 
-export const allDone = (disque) => eventually(async () => (await infoNumber(disque, 'registered_jobs')) === 0, 'all jobs are done');
+export const allDone = (disque) =>
+  eventually(async () => (await infoNumber(disque, 'registered_jobs')) === 0, 'all jobs are done');
 
 /** Resolves to the reason once the job's signal aborts. */
 export async function aborted({ signal }) {

@@ -22,16 +22,29 @@ describe('startup', { concurrency: 4, timeout: 120_000 }, () => {
     await eventually(() => ticks.length >= 3, 'it has run three times');
     assert.deepEqual([ticks[0][0], new Set(ticks.map(([, due]) => due)).size], [{ size: 7 }, ticks.length]);
     const [schedule, ...others] = await client(t, nodes[0].address).schedules();
-    assert.deepEqual([schedule.name, schedule.options['max-deliveries'], schedule.options.dedup, others], ['disque-task:tick', 2, 'disque-task:tick', []]);
+    assert.deepEqual(
+      [schedule.name, schedule.options['max-deliveries'], schedule.options.dedup, others],
+      ['disque-task:tick', 2, 'disque-task:tick', []],
+    );
   });
 
   test('a worker deletes only the schedules that its own tasks no longer have', async (t) => {
     const { address, disque } = await single(t);
-    for (const [name, queue] of [['disque-task:q:old', 'q'], ['disque-task:other', 'other'], ['manual', 'q']]) {
+    for (const [name, queue] of [
+      ['disque-task:q:old', 'q'],
+      ['disque-task:other', 'other'],
+      ['manual', 'q'],
+    ]) {
       await disque.setSchedule(name, { cron: '@yearly', queue, body: 'null' });
     }
     const worker = new Worker(address);
-    serve(t, worker.schedule(worker.task('q', () => {}), { cron: '@yearly', name: 'new' }));
+    serve(
+      t,
+      worker.schedule(
+        worker.task('q', () => {}),
+        { cron: '@yearly', name: 'new' },
+      ),
+    );
     await eventually(async () => !(await names(disque)).includes('disque-task:q:old'), 'the old one is deleted');
     assert.deepEqual(await names(disque), ['disque-task:other', 'disque-task:q:new', 'manual']);
   });
@@ -40,7 +53,13 @@ describe('startup', { concurrency: 4, timeout: 120_000 }, () => {
     const { server, address, disque } = await single(t);
     await server.kill();
     const worker = new Worker(address, { rounds: 1 });
-    const errors = serve(t, worker.schedule(worker.task('q', () => {}), { cron: '@yearly' }));
+    const errors = serve(
+      t,
+      worker.schedule(
+        worker.task('q', () => {}),
+        { cron: '@yearly' },
+      ),
+    );
     await eventually(() => errors.length > 1, 'it has tried');
     await server.start();
     await eventually(async () => (await names(disque)).length === 1, 'it is set');
@@ -55,7 +74,10 @@ describe('startup', { concurrency: 4, timeout: 120_000 }, () => {
     const { address } = await single(t);
     const events = [];
     const note = (event) => async () => void events.push(await event);
-    const worker = new Worker(address).onStart(note('start')).onStop(note('stop 1')).onStop(() => Promise.reject(new Error('stop 2')));
+    const worker = new Worker(address)
+      .onStart(note('start'))
+      .onStop(note('stop 1'))
+      .onStop(() => Promise.reject(new Error('stop 2')));
     worker.on('error', ({ message }) => events.push(message));
     await worker.task('q', () => (worker.stop(), note('job')())).enqueue();
     await worker.run();
@@ -67,7 +89,9 @@ describe('startup', { concurrency: 4, timeout: 120_000 }, () => {
     const { address } = await single(t);
     const events = [];
     const [started, release] = [latch(), latch()];
-    const worker = new Worker(address, { grace: 600_000 }).onStop(async () => (await worker.stop(), events.push('hook')));
+    const worker = new Worker(address, { grace: 600_000 }).onStop(
+      async () => (await worker.stop(), events.push('hook')),
+    );
     const task = worker.task('q', async () => {
       started.resolve();
       await release;

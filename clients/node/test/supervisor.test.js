@@ -34,8 +34,18 @@ async function supervise(t, code, ...args) {
   const notes = join(cwd, 'notes');
   writeFileSync(join(cwd, 'tasks.mjs'), PRELUDE + code);
   writeFileSync(notes, '');
-  const words = [fileURLToPath(new URL('../src/processes/cli.js', import.meta.url)), 'tasks.mjs', '--grace', '0', ...args];
-  const child = spawn(process.execPath, words, { cwd, env: { ...process.env, ADDRESS: address }, stdio: ['ignore', 'ignore', 'pipe'] });
+  const words = [
+    fileURLToPath(new URL('../src/processes/cli.js', import.meta.url)),
+    'tasks.mjs',
+    '--grace',
+    '0',
+    ...args,
+  ];
+  const child = spawn(process.execPath, words, {
+    cwd,
+    env: { ...process.env, ADDRESS: address },
+    stdio: ['ignore', 'ignore', 'pipe'],
+  });
   const app = {
     server,
     child,
@@ -45,7 +55,8 @@ async function supervise(t, code, ...args) {
     pid: async () => (await app.enqueue('pid')).result(PATIENT),
     note: (word) => appendFileSync(notes, `${word}\n`),
     /** The rest of each note that begins with the word. */
-    notes: (word) => [...readFileSync(notes, 'utf8').matchAll(new RegExp(`^${word} (.*)`, 'gm'))].map(([, rest]) => rest),
+    notes: (word) =>
+      [...readFileSync(notes, 'utf8').matchAll(new RegExp(`^${word} (.*)`, 'gm'))].map(([, rest]) => rest),
     noted: (word, count = 1) => eventually(() => app.notes(word).length >= count, `${word} is noted ${count} times`),
     logged: (text) => eventually(() => app.log.includes(text), `the log says: ${text}`),
   };
@@ -69,13 +80,16 @@ function isRunning(pid) {
 
 describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
   test("another task's block does not count against a time limit", async (t) => {
-    const app = await supervise(t, `
+    const app = await supervise(
+      t,
+      `
       worker.task('mail', () => (note('mail', 1), until('computed')), { timeLimit: 2000 });
       worker.task('compute', async () => {
         await until('mail');
         execFileSync('sleep', ['6']);
         note('computed', 1);
-      }, { timeLimit: 120_000 });`);
+      }, { timeLimit: 120_000 });`,
+    );
     const handles = [await app.enqueue('compute'), await app.enqueue('mail')];
     await Promise.all(handles.map((handle) => handle.result(PATIENT)));
     assert.doesNotMatch(app.log, /was killed/);
@@ -112,10 +126,13 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
   });
 
   test('subprocesses end before the next attempt, and at SIGHUP', { skip: process.platform !== 'linux' }, async (t) => {
-    const app = await supervise(t, `
+    const app = await supervise(
+      t,
+      `
       const start = () => spawn('sh', ['-c', 'sleep 600 & echo sleeps $! >> notes; wait'], { stdio: 'ignore' });
       worker.task('limited', (_, { signal }) => (start(), sleep(600_000, 0, { signal })), { timeLimit: 500 });
-      worker.task('unlimited', () => (start(), never()));`);
+      worker.task('unlimited', () => (start(), never()));`,
+    );
     await assert.rejects((await app.enqueue('limited')).result(PATIENT), /time limit/);
     assert.deepEqual(app.notes('sleeps').map(isRunning), [false]);
     await app.enqueue('unlimited');
@@ -126,11 +143,14 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
   });
 
   test('an application that listens recovers from a crash and a hung job, and its hooks see them', async (t) => {
-    const app = await supervise(t, `
+    const app = await supervise(
+      t,
+      `
       worker.onStart(() => void createServer().listen('\\0' + process.cwd()));
       worker.around((job, next) => next().catch((error) => (note(job.queue, error.name, error.isCounted, job.text), Promise.reject(error))));
       worker.task('crash', () => process.exit(1));
-      worker.task('hang', never, { timeLimit: 50 });`);
+      worker.task('hang', never, { timeLimit: 50 });`,
+    );
     const long = await app.enqueue('long');
     await app.noted('long');
     const crash = await app.enqueue('crash');
@@ -139,35 +159,57 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
     await long.result(PATIENT);
     await assert.rejects(crash.result(PATIENT), /ProcessDied/);
     await assert.rejects((await app.enqueue('hang')).result(PATIENT), /time limit/);
-    assert.deepEqual([app.notes('crash'), app.notes('hang')], [['ProcessDied false null', 'ProcessDied true null'], ['JobAborted  null']]);
+    assert.deepEqual(
+      [app.notes('crash'), app.notes('hang')],
+      [['ProcessDied false null', 'ProcessDied true null'], ['JobAborted  null']],
+    );
     assert.match(app.log, /replaced in place/);
     assert.ok(app.log.includes(`job ${crash.id} of crash is dead-lettered: ProcessDied`));
   });
 
   test('a hook that blocks is not entered again for the job whose process it has ended', async (t) => {
-    const app = await supervise(t, `
+    const app = await supervise(
+      t,
+      `
       worker.around((job, next) => { while (job.queue === 'blocks'); return next(); });
-      worker.task('blocks', () => {}, { timeLimit: 50 });`);
+      worker.task('blocks', () => {}, { timeLimit: 50 });`,
+    );
     await assert.rejects((await app.enqueue('blocks')).result(PATIENT), /time limit/);
     await app.pid();
     assert.equal(app.log.match(/process \d+ was killed/g).length, 1);
   });
 
   test('health checks follow the start, the cluster and the stop', async (t) => {
-    const app = await supervise(t, `worker.onStart(() => until('start')).onStop(() => until('stop'));`, '--health-port', '127.0.0.1:0');
+    const app = await supervise(
+      t,
+      `worker.onStart(() => until('start')).onStop(() => until('stop'));`,
+      '--health-port',
+      '127.0.0.1:0',
+    );
     await app.logged('health checks are served');
     const get = async (path) => {
       const response = await fetch(`http://${/served on (\S+)/.exec(app.log)[1]}${path}`);
       return `${response.status} ${(await response.text()).trim()}`;
     };
     const becomes = (text) => eventually(async () => (await get('/health/ready')) === text, `readiness is ${text}`);
-    assert.deepEqual([await get('/health/live?a'), await get('/health/ready'), await get('/')], ['200 ok', '503 starting', '404 not found']);
+    assert.deepEqual(
+      [await get('/health/live?a'), await get('/health/ready'), await get('/')],
+      ['200 ok', '503 starting', '404 not found'],
+    );
     app.note('start');
     await becomes('200 ok');
     await app.enqueue('long');
     await app.pid();
-    const samples = ['ready 1', 'processes{state="serving"} 1', 'jobs_running{queue="long"} 1', 'attempts_total{queue="pid",outcome="succeeded"} 1'];
-    await eventually(() => get('/metrics').then((text) => samples.every((sample) => text.includes(`\ndisque_worker_${sample}\n`))), 'the metrics show it');
+    const samples = [
+      'ready 1',
+      'processes{state="serving"} 1',
+      'jobs_running{queue="long"} 1',
+      'attempts_total{queue="pid",outcome="succeeded"} 1',
+    ];
+    await eventually(
+      () => get('/metrics').then((text) => samples.every((sample) => text.includes(`\ndisque_worker_${sample}\n`))),
+      'the metrics show it',
+    );
     app.note('finish');
     await app.server.kill();
     await becomes('503 no node answers');

@@ -58,11 +58,16 @@ describe('task options', { concurrency: 4, timeout: 120_000 }, () => {
       [{ giveUpOn: Error }, () => Promise.reject(new TryAgain('busy')), 3],
       [{ retryOn: [], timeLimit: 10 }, () => latch(), 3],
     ];
-    const handles = await Promise.all(cases.map(([options, run], n) => worker.task(`q${n}`, run, { maxAttempts: 3, backoff: 1, ...options }).enqueue()));
+    const handles = await Promise.all(
+      cases.map(([options, run], n) => worker.task(`q${n}`, run, { maxAttempts: 3, backoff: 1, ...options }).enqueue()),
+    );
     serve(t, worker);
     await Promise.all(handles.map((handle) => assert.rejects(handle.result(), { reason: 'dead' })));
     const statuses = await Promise.all(handles.map((handle) => handle.status()));
-    assert.deepEqual(statuses.map(({ attempt }) => attempt), cases.map(([, , attempts]) => attempts));
+    assert.deepEqual(
+      statuses.map(({ attempt }) => attempt),
+      cases.map(([, , attempts]) => attempts),
+    );
     assert.match(statuses[1].error, /^RangeError: no\n +at /);
     assert.throws(() => worker.task('odd', () => {}, { retryOn: () => true }), /error class/);
   });
@@ -72,7 +77,10 @@ describe('task options', { concurrency: 4, timeout: 120_000 }, () => {
     await disque.setPolicy('*', { maxDeliveries: 7, backoff: 1 });
     const worker = new Worker(address);
     const fail = () => Promise.reject(new Error('no'));
-    const handles = [await worker.task('default', fail).enqueue(), await worker.task('stated', fail, { maxAttempts: 5 }).enqueue()];
+    const handles = [
+      await worker.task('default', fail).enqueue(),
+      await worker.task('stated', fail, { maxAttempts: 5 }).enqueue(),
+    ];
     serve(t, worker);
     for (const handle of handles) await assert.rejects(handle.result(), { reason: 'dead' });
     assert.deepEqual(await Promise.all(handles.map(async (handle) => (await handle.status()).attempt)), [7, 5]);
@@ -85,6 +93,9 @@ describe('task options', { concurrency: 4, timeout: 120_000 }, () => {
     await b.enqueue();
     worker.run({ only: ['a', 'raw'] });
     t.after(() => worker.stop());
-    assert.deepEqual([await (await a.enqueue()).result(), String(await disque.call('raw', 'x')), await disque.length('shop:b')], ['shop:a', 'raw', 1]);
+    assert.deepEqual(
+      [await (await a.enqueue()).result(), String(await disque.call('raw', 'x')), await disque.length('shop:b')],
+      ['shop:a', 'raw', 1],
+    );
   });
 });

@@ -4,7 +4,16 @@ import { mock } from 'node:test';
 
 import { z } from 'zod';
 
-import { Disque, type Job, type ResultOf, type RunningJob, type Task, type TaskHandle, type TaskOptions, Worker } from '../src/index.js';
+import {
+  Disque,
+  type Job,
+  type ResultOf,
+  type RunningJob,
+  type Task,
+  type TaskHandle,
+  type TaskOptions,
+  Worker,
+} from '../src/index.js';
 
 const worker = new Worker();
 
@@ -17,7 +26,9 @@ worker.task('b', (data: { list?: { at: Date | null }[] }, job) => [data, job.id]
 worker.task('c', (data: { at: Date | string; until: Date | number }) => data).enqueue({ at: '', until: 1 });
 
 // It can if the function takes a string there too, or if the function is elsewhere: that may have a schema, or be Python's.
-await worker.task('d', (data: { at: Date | string; list?: (Date | string | null)[] }) => new Date(data.at)).enqueue({ at: new Date() });
+await worker
+  .task('d', (data: { at: Date | string; list?: (Date | string | null)[] }) => new Date(data.at))
+  .enqueue({ at: new Date() });
 await worker.task('e', (data: { at: Date } | { at: string }) => new Date(data.at)).enqueue({ at: new Date() });
 type Nested = Date | string | Nested[] | { [key: string]: Nested };
 await worker.task('f', (data: Nested) => typeof data).enqueue([new Date()]);
@@ -32,7 +43,10 @@ await new Disque().task<Date>('h').enqueue(new Date());
 
 // With a schema, it arrives as a Date.
 const schema = z.object({ at: z.date(), copies: z.number().default(1) });
-const remind = worker.task('remind', ({ at, copies }, job) => at.getTime() + copies + job.json().at.length, { schema, maxAttempts: 3 });
+const remind = worker.task('remind', ({ at, copies }, job) => at.getTime() + copies + job.json().at.length, {
+  schema,
+  maxAttempts: 3,
+});
 export const time: number = await (await remind.enqueue({ at: new Date() })).result();
 // @ts-expect-error The schema wants a Date.
 await remind.enqueue({ at: 'today' });
@@ -53,7 +67,11 @@ worker.schedule(remind, { every: 1000 });
 worker.schedule(remind, { every: 1000, data: { at: 1 } });
 
 // What compiled against 0.5.8 still does: generic wrappers, recursive and loose data, test doubles and subclasses.
-export function define<Data>(queue: string, run: (data: Data, job: RunningJob<Data>) => number, options?: TaskOptions): Task<Data, number> {
+export function define<Data>(
+  queue: string,
+  run: (data: Data, job: RunningJob<Data>) => number,
+  options?: TaskOptions,
+): Task<Data, number> {
   return worker.task(queue, run, options);
 }
 export async function send<Data>(queue: string, data: Data): Promise<TaskHandle<string>> {
@@ -63,12 +81,23 @@ type Tree = string | Tree[] | { [key: string]: Tree };
 await worker.task('tree', (tree: Tree) => typeof tree).enqueue({ a: ['b'] });
 await worker.task('loose', (data: Record<string, unknown>) => data).enqueue({ a: 1 });
 await worker.task('parsed', (data: ReturnType<typeof JSON.parse>) => data).enqueue(1);
-export const literal: { state: 'ok' } = await (await worker.task<number, { state: 'ok' }>('literal', () => ({ state: 'ok' }), {}).enqueue(1)).result();
+export const literal: { state: 'ok' } = await (
+  await worker.task<number, { state: 'ok' }>('literal', () => ({ state: 'ok' }), {}).enqueue(1)
+).result();
 await worker.task<number>('explicit', (number, job: Job) => void [number.toFixed(), job], { retry: null }).enqueue(1);
 const handle: TaskHandle<number> = { id: 'D-1', result: async () => 1, cancel: async () => {} };
-export const double: Task<string, number> = { queue: 'q', enqueue: async () => handle, handle: () => handle, successor: () => report.successor() };
+export const double: Task<string, number> = {
+  queue: 'q',
+  enqueue: async () => handle,
+  handle: () => handle,
+  successor: () => report.successor(),
+};
 export class LoggingWorker extends Worker {
-  override task<Data = void, Result = void>(queue: string, run: (data: Data, job: RunningJob<Data>) => Result, options?: TaskOptions) {
+  override task<Data = void, Result = void>(
+    queue: string,
+    run: (data: Data, job: RunningJob<Data>) => Result,
+    options?: TaskOptions,
+  ) {
     return super.task(queue, run, options);
   }
 }

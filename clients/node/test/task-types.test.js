@@ -8,7 +8,13 @@ import ts from 'typescript';
 
 test('a Date needs a schema, and earlier uses of tasks compile', () => {
   const path = (name) => fileURLToPath(new URL(name, import.meta.url));
-  const options = { strict: true, noEmit: true, module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2023, types: ['node'] };
+  const options = {
+    strict: true,
+    noEmit: true,
+    module: ts.ModuleKind.NodeNext,
+    target: ts.ScriptTarget.ES2023,
+    types: ['node'],
+  };
   const host = { ...ts.createCompilerHost(options), getCurrentDirectory: () => path('..') };
   const files = [path('task-programs.ts'), path('../src/tasks.d.ts')];
   const program = ts.createProgram(files, options, host);

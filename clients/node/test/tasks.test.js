@@ -13,7 +13,8 @@ import { serve } from './workers.js';
 const DAY = 86_400_000;
 
 const fail = () => Promise.reject(new RangeError('no'));
-const reaches = (handle, state) => eventually(async () => (await handle.status()).state === state, `the job is ${state}`);
+const reaches = (handle, state) =>
+  eventually(async () => (await handle.status()).state === state, `the job is ${state}`);
 
 describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
   test('a task waits for 30 days after it is due, unless it has a ttl', async (t) => {
@@ -30,7 +31,10 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     for (const [options, expected] of cases) {
       assert.equal(await days((await task.enqueue(1, options)).id), expected);
       assert.equal(await days((await disque.task('q', options).enqueue(1)).id), expected);
-      assert.equal(await days(await disque.chain(await disque.add('first', 'x'), task.successor(1, options))), expected);
+      assert.equal(
+        await days(await disque.chain(await disque.add('first', 'x'), task.successor(1, options))),
+        expected,
+      );
     }
   });
 
@@ -43,7 +47,11 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     assert.deepEqual(await settings('q'), [60, 720]);
     assert.deepEqual(await settings('q', { lease: 7000 }), [7, 720]);
     assert.deepEqual(await settings('q', { ttl: 20_000 }), [2, 0]);
-    for (const [policy, expected] of [[{ ttl: '90d' }, [60, 2160]], [{ ttl: '1m30s' }, [9, 0]], [{ retry: 0 }, [0, 720]]]) {
+    for (const [policy, expected] of [
+      [{ ttl: '90d' }, [60, 2160]],
+      [{ ttl: '1m30s' }, [9, 0]],
+      [{ retry: 0 }, [0, 720]],
+    ]) {
       await disque.deletePolicy('q*');
       await disque.setPolicy('q*', policy);
       assert.deepEqual(await settings('q'), expected);
@@ -64,7 +72,9 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     const { disque } = await single(t);
     const warnings = [];
     process.on('warning', ({ message }) => warnings.push(message));
-    const { id } = await disque.task('clear', { maxDeliveries: 9 }).enqueue(1, { maxAttempts: 2, lease: 900, enqueueTimeout: 9000 });
+    const { id } = await disque
+      .task('clear', { maxDeliveries: 9 })
+      .enqueue(1, { maxAttempts: 2, lease: 900, enqueueTimeout: 9000 });
     assert.equal((await disque.show(id))['max-deliveries'], 2);
     assert.throws(() => disque.task('q', { lease: 1, retry: 1 }), /lease and retry are two names/);
     disque.task('trap', { timeout: 5000, retry: 3 });
@@ -101,7 +111,10 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     const letter = (await disque.deadLetters('q')).find(({ id }) => /[+/]/.test(id));
     await disque.cancel(letter.id);
     const id = letter.id.replaceAll('+', '-').replaceAll('/', '_');
-    assert.deepEqual((await disque.wait([id, letter.id], { timeout: 1 })).map((end) => end.id), [id, letter.id]);
+    assert.deepEqual(
+      (await disque.wait([id, letter.id], { timeout: 1 })).map((end) => end.id),
+      [id, letter.id],
+    );
   });
 
   test('snoozes raise the attempt, but are no failures', async (t) => {
@@ -113,7 +126,12 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     });
     serve(t, worker);
     await (await task.enqueue()).result();
-    assert.deepEqual(seen, [[1, 0, 1], [2, 0, 1], [3, 1, 2], [4, 1, 2]]);
+    assert.deepEqual(seen, [
+      [1, 0, 1],
+      [2, 0, 1],
+      [3, 1, 2],
+      [4, 1, 2],
+    ]);
   });
 
   test('a successor waits for room, and its refusal is no failure', async (t) => {
@@ -145,8 +163,16 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
       await release;
     });
     const task = client(t, nodes[1].address).task('q', { replicate: 2, backoff: 600_000 });
-    const observed = async (...args) => client(t, nodes[2].address).task('q').handle((await task.enqueue(...args)).id);
-    const [slow, retried, failed, later] = [await observed('slow'), await observed('retry'), await observed('fail'), await observed(1, { delay: DAY })];
+    const observed = async (...args) =>
+      client(t, nodes[2].address)
+        .task('q')
+        .handle((await task.enqueue(...args)).id);
+    const [slow, retried, failed, later] = [
+      await observed('slow'),
+      await observed('retry'),
+      await observed('fail'),
+      await observed(1, { delay: DAY }),
+    ];
     await reaches(slow, 'waiting');
     await reaches(later, 'delayed');
     await later.cancel();
@@ -159,7 +185,12 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     await reaches(slow, 'succeeded');
     await eventually(async () => /^RangeError: no\n +at /.test((await retried.status()).error), 'it has failed once');
     await reaches(retried, 'retrying');
-    await assert.rejects(failed.result(), { name: 'JobFailed', reason: 'dead', message: /no such user$/, error: /Caused by Error: not found/ });
+    await assert.rejects(failed.result(), {
+      name: 'JobFailed',
+      reason: 'dead',
+      message: /no such user$/,
+      error: /Caused by Error: not found/,
+    });
     await reaches(failed, 'failed');
     assert.match((await failed.status()).error, /no such user/);
   });
@@ -171,13 +202,18 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     const dead = await worker.task('dead', fail, { keep: 200, maxAttempts: 1 }).enqueue();
     serve(t, worker);
     const clients = nodes.map((node) => client(t, node.address));
-    const isForgotten = async ({ id }) => (await Promise.all(clients.map((disque) => disque.show(id)))).every((shown) => !shown);
+    const isForgotten = async ({ id }) =>
+      (await Promise.all(clients.map((disque) => disque.show(id)))).every((shown) => !shown);
     await eventually(async () => (await isForgotten(done)) && isForgotten(dead), 'both are forgotten');
     for (const timeout of [1, 20_000]) {
       // While a node is slow to answer, the job may still exist there. To a short WAITJOB alone, it is open however often it asks.
       const conclusion = async (handle) => {
         let result;
-        const isConclusive = () => (result = handle.result({ timeout })).then(() => true, ({ name }) => name !== 'TimedOut');
+        const isConclusive = () =>
+          (result = handle.result({ timeout })).then(
+            () => true,
+            ({ name }) => name !== 'TimedOut',
+          );
         await eventually(isConclusive, 'all nodes have answered');
         return result;
       };
@@ -190,14 +226,21 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
   test('with a schema, dates arrive as dates, text stays text, and the body is plain JSON', async (t) => {
     const { address, disque } = await single(t);
     const worker = new Worker(address);
-    const schema = z.object({ at: z.date(), note: z.string(), list: z.array(z.union([z.object({ on: z.date() }), z.number()])) });
+    const schema = z.object({
+      at: z.date(),
+      note: z.string(),
+      list: z.array(z.union([z.object({ on: z.date() }), z.number()])),
+    });
     const received = [];
     const task = worker.task('q', (data) => void received.push(data), { schema });
     const at = new Date('2027-03-01T08:00:00Z');
     const data = { at, note: at.toISOString(), list: [1, { on: at }] };
     const handle = await task.enqueue(data);
     assert.equal((await disque.show(handle.id)).body, JSON.stringify(data));
-    await assert.rejects(task.enqueue({ ...data, note: 1 }), { name: 'TypeError', message: /does not fit the task q: note: [^;]*$/ });
+    await assert.rejects(task.enqueue({ ...data, note: 1 }), {
+      name: 'TypeError',
+      message: /does not fit the task q: note: [^;]*$/,
+    });
     serve(t, worker);
     await handle.result();
     await disque.call('q', { ...data, at: '2027-03-01T09:00:00.000000+01:00' });
@@ -230,7 +273,10 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
 
   test('such a job is dead-lettered after the deploy window, and a raw job at once', async (t) => {
     const { address, disque } = await single(t);
-    for (const [queue, deployWindow] of [['short', 1500], ['long', DAY]]) {
+    for (const [queue, deployWindow] of [
+      ['short', 1500],
+      ['long', DAY],
+    ]) {
       const worker = new Worker(address, { deployWindow });
       worker.task(queue, () => {}, { schema: z.number() });
       serve(t, worker);
@@ -285,7 +331,10 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
       await raw('plain', 'default'),
       await raw('policy', 'policy'),
     ];
-    assert.deepEqual((await disque.wait(ids)).map(({ reason }) => reason), Array(6).fill('dead'));
+    assert.deepEqual(
+      (await disque.wait(ids)).map(({ reason }) => reason),
+      Array(6).fill('dead'),
+    );
     assert.deepEqual(Object.fromEntries(runs), { raw: 1, 'own 3': 3, remote: 1, 'own 5': 5, default: 5, policy: 7 });
   });
 
@@ -296,7 +345,10 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     worker.task('lease', () => latch(), { lease: 20_000 });
     serve(t, worker);
     const [failing, running] = [await disque.add('backoff', '1'), await disque.add('lease', '1')];
-    await eventually(async () => (await disque.show(failing))['next-requeue-within'] > 3_000_000, 'it waits for an hour');
+    await eventually(
+      async () => (await disque.show(failing))['next-requeue-within'] > 3_000_000,
+      'it waits for an hour',
+    );
     await eventually(async () => (await disque.show(running))['next-requeue-within'] <= 20_000, 'its lease is short');
   });
 
@@ -315,10 +367,17 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     const ids = await disque.addMany('q', ['"a"', '"b"', '"c"'], { retry: 600_000, keep: 60_000 });
     const spent = await disque.add('once', '"spent"', { retry: 600_000, keep: 60_000 });
     assert.equal((await disque.fetch(['q', 'once'], { count: 4, lease: 100 })).length, 4);
-    await eventually(async () => (await disque.length('q')) + (await disque.length('once')) === 4, 'the leases have expired');
+    await eventually(
+      async () => (await disque.length('q')) + (await disque.length('once')) === 4,
+      'the leases have expired',
+    );
     serve(t, worker);
     await disque.wait(ids);
     await assert.rejects(disque.task('once').handle(spent).result(), /ProcessDied: the lease/);
-    assert.deepEqual(seen.sort(), [['a', 1], ['b', 1], ['c', 1]]);
+    assert.deepEqual(seen.sort(), [
+      ['a', 1],
+      ['b', 1],
+      ['c', 1],
+    ]);
   });
 });

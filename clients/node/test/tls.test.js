@@ -11,7 +11,8 @@ import { Disque, Unreachable } from '../src/index.js';
 import { eventually, start } from './servers.js';
 import { client } from './setup.js';
 
-const file = (name) => join(process.env.DISQUE_CERTIFICATES ?? fileURLToPath(new URL('../../../tests/tls', import.meta.url)), name);
+const file = (name) =>
+  join(process.env.DISQUE_CERTIFICATES ?? fileURLToPath(new URL('../../../tests/tls', import.meta.url)), name);
 const tls = { ca: file('dns-authority.crt'), cert: file('client.crt'), key: file('client.key') };
 
 /** Restarts a server with TLS instead of its plain port. */
@@ -27,7 +28,10 @@ test('failover verifies an IP address against the name of the seed', async (t) =
   const [first, second] = [await startEncrypted(t), await startEncrypted(t)];
   const disque = client(t, `disques://localhost:${first.port}`, { tls, refresh: 0 });
   await disque.command('CLUSTER', 'MEET', '127.0.0.1', second.port);
-  await eventually(async () => String(await disque.command('INFO', 'cluster')).includes('reachable_nodes:1'), 'the nodes meet');
+  await eventually(
+    async () => String(await disque.command('INFO', 'cluster')).includes('reachable_nodes:1'),
+    'the nodes meet',
+  );
   await disque.length('q');
   await first.kill();
   await disque.add('q', 'x', { replicate: 1 });
@@ -55,5 +59,8 @@ test('unusable TLS options are refused at once, without showing the key', () => 
   assert.throws(() => new Disque('localhost', { tls: { ca: tls.key } }), /no PEM certificate/);
   assert.throws(() => new Disque('localhost', { tls: { cert: tls.cert } }), /together/);
   assert.throws(() => new Disque('localhost', { tls: { ...tls, key } }), hidesKey);
-  assert.throws(() => new Disque('localhost', { tls: { ...tls, key: key.split('\n').slice(1, -2).join('') } }), hidesKey);
+  assert.throws(
+    () => new Disque('localhost', { tls: { ...tls, key: key.split('\n').slice(1, -2).join('') } }),
+    hidesKey,
+  );
 });

@@ -52,5 +52,7 @@ export async function startRun(invoices: z.input<typeof invoiceSchema>[]) {
   return closeRun.enqueue(undefined, { after: await writeInvoice.enqueueMany(invoices) });
 }
 
-const purge = worker.task('purge', ({ days }: { days: number }) => archive.deleteOlderThan(new Date(Date.now() - days * DAY)));
+const purge = worker.task('purge', ({ days }: { days: number }) =>
+  archive.deleteOlderThan(new Date(Date.now() - days * DAY)),
+);
 worker.schedule(purge, { cron: '0 3 * * *', tz: 'Europe/Berlin', data: { days: 3650 } });

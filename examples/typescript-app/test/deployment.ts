@@ -26,7 +26,9 @@ async function startCluster(t: TestContext): Promise<string[]> {
   const clients = nodes.map(({ address }) => new Disque(address));
   for (const { port } of nodes.slice(1)) await clients[0].command('CLUSTER', 'MEET', '127.0.0.1', port);
   for (const disque of clients) {
-    await eventually('the nodes have met', async () => String(await disque.command('INFO')).includes('cluster_reachable_nodes:2'));
+    await eventually('the nodes have met', async () =>
+      String(await disque.command('INFO')).includes('cluster_reachable_nodes:2'),
+    );
     disque.close();
   }
   return nodes.map(({ address }) => address);
@@ -56,15 +58,22 @@ export async function deploy(t: TestContext) {
 
   return {
     disque,
-    startWorker: (file: string, ...options: string[]) => start(addresses[1], path('../../node_modules/.bin/disque-worker'), path(file), ...options),
+    startWorker: (file: string, ...options: string[]) =>
+      start(addresses[1], path('../../node_modules/.bin/disque-worker'), path(file), ...options),
     /** Starts a billing run, and resolves to a function that waits for its summary. */
     async startRun(invoices: object[]) {
-      const { url } = (await (await fetch(`${origin}/runs`, { method: 'POST', body: JSON.stringify(invoices) })).json()) as { url: string };
-      const read = async () => ((await (await fetch(origin + url)).json()) as { summary?: { written: number; errors: string[] } }).summary;
+      const { url } = (await (
+        await fetch(`${origin}/runs`, { method: 'POST', body: JSON.stringify(invoices) })
+      ).json()) as { url: string };
+      const read = async () =>
+        ((await (await fetch(origin + url)).json()) as { summary?: { written: number; errors: string[] } }).summary;
       return async () => (await eventually('the run has ended', read), (await read())!);
     },
     /** For each job that has begun to wait for `proceed`, its process. */
-    waiting: () => (existsSync(join(cwd, 'waiting')) ? readFileSync(join(cwd, 'waiting'), 'utf8').match(/\d+/g)?.map(Number) : undefined) ?? [],
+    waiting: () =>
+      (existsSync(join(cwd, 'waiting'))
+        ? readFileSync(join(cwd, 'waiting'), 'utf8').match(/\d+/g)?.map(Number)
+        : undefined) ?? [],
     proceed: () => writeFileSync(join(cwd, 'proceed'), ''),
     invoices: () => readdirSync(join(cwd, 'invoices')).map((name) => readFileSync(join(cwd, 'invoices', name), 'utf8')),
     async deadCustomers(): Promise<string[]> {

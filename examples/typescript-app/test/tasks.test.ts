@@ -22,7 +22,10 @@ test('a run writes an invoice for each customer, and adds them up', async (t) =>
     { customer: 'alice', dueAt, lines: [1000, 250] },
     { customer: 'bob', dueAt, lines: [500] },
   ]);
-  assert.deepEqual(tasks.dataOf(writeInvoice).map(({ customer }) => customer), ['alice', 'bob']);
+  assert.deepEqual(
+    tasks.dataOf(writeInvoice).map(({ customer }) => customer),
+    ['alice', 'bob'],
+  );
   await tasks.run();
   assert.deepEqual(await run.result(), { written: 2, cents: 1750, errors: [] });
   assert.equal(readFileSync(join(invoices, 'alice-2027-03-01.txt'), 'utf8'), '12.50 EUR, due on 2027-03-01\n');

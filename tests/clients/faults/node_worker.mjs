@@ -36,7 +36,10 @@ const ACTIONS = {
     while (!existsSync(`${env.FAULTS_DIR}/${name}`)) await sleep(20);
   },
   async fork(name) {
-    const child = spawn(process.execPath, [process.argv[1]], { env: { ...env, FAULTS_ROLE: 'add' }, stdio: ['pipe', 'ignore', 'inherit'] });
+    const child = spawn(process.execPath, [process.argv[1]], {
+      env: { ...env, FAULTS_ROLE: 'add' },
+      stdio: ['pipe', 'ignore', 'inherit'],
+    });
     child.stdin.end(`first ${name}.child ok\n`);
     await once(child, 'exit');
   },

@@ -20,8 +20,10 @@ import roundTrip from './round-trip.js';
 const cwd = new URL('.', import.meta.url);
 const EXPECTED = [{ twice: 42 }, { ok: true }, 'dead'];
 
-const node = (...words) => promisify(execFile)(process.execPath, words, { cwd }).catch((error) => assert.fail(error.stdout + error.stderr));
-const compile = (...words) => node('node_modules/typescript/bin/tsc', '--strict', '--noEmit', '--skipLibCheck', '--types', 'node', ...words);
+const node = (...words) =>
+  promisify(execFile)(process.execPath, words, { cwd }).catch((error) => assert.fail(error.stdout + error.stderr));
+const compile = (...words) =>
+  node('node_modules/typescript/bin/tsc', '--strict', '--noEmit', '--skipLibCheck', '--types', 'node', ...words);
 
 describe('the installed package', { concurrency: true }, () => {
   test('works from ESM, with the classes that require gives', async () => {
@@ -31,7 +33,8 @@ describe('the installed package', { concurrency: true }, () => {
 
   test('works from CommonJS in a Node that cannot require ESM', async () => {
     const flags = process.features.require_module ? ['--no-experimental-require-module'] : [];
-    const code = "require('./round-trip.js')(require('disque-client'), require('disque-client/testing')).then(JSON.stringify).then(console.log)";
+    const code =
+      "require('./round-trip.js')(require('disque-client'), require('disque-client/testing')).then(JSON.stringify).then(console.log)";
     assert.deepEqual(JSON.parse((await node(...flags, '--eval', code)).stdout), EXPECTED);
   });
 
@@ -44,10 +47,16 @@ describe('the installed package', { concurrency: true }, () => {
     const script = `${command.replace('/path/to/disque/clients/node', source)} && npm install &&
       node --eval "require('disque-client')" && node_modules/.bin/disque-worker --help`;
     const env = { ...process.env, npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
-    assert.match((await promisify(execFile)('sh', ['-c', script], { cwd: project, env })).stdout, /Usage: disque-worker/);
+    assert.match(
+      (await promisify(execFile)('sh', ['-c', script], { cwd: project, env })).stdout,
+      /Usage: disque-worker/,
+    );
   });
 
-  for (const [format, file] of [['cjs', 'bundle.cjs'], ['esm', 'bundle.mjs']]) {
+  for (const [format, file] of [
+    ['cjs', 'bundle.cjs'],
+    ['esm', 'bundle.mjs'],
+  ]) {
     test(`disque-worker runs a minified ${format} bundle`, async (t) => {
       const [server, directory] = [await startServer(), mkdtempSync(join(tmpdir(), 'disque-bundle-'))];
       const contents = `
@@ -55,7 +64,12 @@ describe('the installed package', { concurrency: true }, () => {
         export const worker = new Worker('${server.address}');
         worker.task('blocks', () => { for (;;); }, { timeLimit: 50 });
         worker.task('hangs', () => new Promise(() => {}), { timeLimit: 50 });`;
-      const banner = { js: format === 'esm' ? "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);" : '' };
+      const banner = {
+        js:
+          format === 'esm'
+            ? "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);"
+            : '',
+      };
       const [stdin, outfile] = [{ contents, resolveDir: fileURLToPath(cwd) }, join(directory, file)];
       await build({ stdin, outfile, format, banner, bundle: true, minify: true, platform: 'node' });
       const command = spawn(process.execPath, ['node_modules/.bin/disque-worker', outfile], { cwd, stdio: 'ignore' });
@@ -66,8 +80,14 @@ describe('the installed package', { concurrency: true }, () => {
         await server.stop();
         rmSync(directory, { recursive: true });
       });
-      for (const [queue, error] of [['hangs', /dead: JobAborted/], ['blocks', /blocked beyond the time limit/]]) {
-        await assert.rejects((await disque.task(queue).enqueue(null, { maxAttempts: 1 })).result({ timeout: 60_000 }), error);
+      for (const [queue, error] of [
+        ['hangs', /dead: JobAborted/],
+        ['blocks', /blocked beyond the time limit/],
+      ]) {
+        await assert.rejects(
+          (await disque.task(queue).enqueue(null, { maxAttempts: 1 })).result({ timeout: 60_000 }),
+          error,
+        );
       }
     });
   }

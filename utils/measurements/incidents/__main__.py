@@ -39,10 +39,20 @@ def make_parser() -> argparse.ArgumentParser:
     add("names", nargs="*", metavar="DRILL", help="names, or patterns such as '*disk*' [all but the optional ones]")
     add("--list", action="store_true", help="lists the drills")
     add("--short", action="store_true", help="less load for less time; too few adds for a reliable p99")
-    add("--bin", type=Path, default=os.environ.get("DISQUE_BIN", RELEASE), metavar="DIR",
-        help="the folder with disque-server and disque [DISQUE_BIN, or the release build]")
-    add("--clients", type=Path, default=Path(ROOT, "clients"), metavar="DIR",
-        help="the folder with the packages python and node [that of this checkout]")
+    add(
+        "--bin",
+        type=Path,
+        default=os.environ.get("DISQUE_BIN", RELEASE),
+        metavar="DIR",
+        help="the folder with disque-server and disque [DISQUE_BIN, or the release build]",
+    )
+    add(
+        "--clients",
+        type=Path,
+        default=Path(ROOT, "clients"),
+        metavar="DIR",
+        help="the folder with the packages python and node [that of this checkout]",
+    )
     add("--servers", nargs="+", choices=SERVERS, help="[both; with --short, disque]")
     add("--parallel", type=int, metavar="N", help=f"drills at a time [1; with --short, {SHORT_PARALLEL}]")
     add("--logs", type=Path, metavar="DIR", help="keeps each drill's logs and ledger there")

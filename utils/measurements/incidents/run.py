@@ -109,9 +109,7 @@ class Run(Generic[N]):
         """Describes a program that writes to the ledger."""
         return Process(words, self.folder / f"{name}.log", {FOLDER_VARIABLE: str(self.folder), **(environment or {})})
 
-    def python_program(
-        self, module: str, *arguments: object, environment: Mapping[str, str] | None = None
-    ) -> Process:
+    def python_program(self, module: str, *arguments: object, environment: Mapping[str, str] | None = None) -> Process:
         words = [self.settings.packages.program("python"), "-m", f"incidents.programs.{module}", *arguments]
         return self.program(module, words, environment)
 

@@ -175,8 +175,13 @@ def main() -> int:
     add("--seconds", type=int, default=10, help="of each measurement [10]")
     add("--rounds", type=int, default=3, help="[3]")
     add("--servers", nargs="+", choices=list(SERVERS), default=list(SERVERS), help="[all]")
-    add("--bin", type=Path, default=os.environ.get("DISQUE_BIN", RELEASE), metavar="DIR",
-        help="the folder with disque-server and disque [DISQUE_BIN, or the release build]")
+    add(
+        "--bin",
+        type=Path,
+        default=os.environ.get("DISQUE_BIN", RELEASE),
+        metavar="DIR",
+        help="the folder with disque-server and disque [DISQUE_BIN, or the release build]",
+    )
     add("--instructions", type=Path, metavar="DIR", help="count instructions, and write the profiles to this folder")
     options = parser.parse_args()
     if min(options.rate, options.seconds, options.rounds) < 1:

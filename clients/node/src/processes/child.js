@@ -27,11 +27,17 @@ async function loadWorker() {
   // The exports of a CommonJS module are its default export.
   const isCommonJs = typeof loaded.default === 'object' && !loaded.default?.[SERVE];
   const exported = { ...loaded, ...(isCommonJs ? loaded.default : {}) };
-  const found = new Set((exportName ? [exported[exportName]] : Object.values(exported)).filter((value) => typeof value?.[SERVE]?.protocol === 'number'));
+  const found = new Set(
+    (exportName ? [exported[exportName]] : Object.values(exported)).filter(
+      (value) => typeof value?.[SERVE]?.protocol === 'number',
+    ),
+  );
   if (found.size > 1) throw new LoadError(`${file} exports several workers; choose one with ${file}:NAME`);
   const [only] = found;
   if (only?.[SERVE].protocol === PROTOCOL) return only[SERVE].serve;
-  throw new LoadError(`${file} exports no Worker${exportName ? ` named ${exportName}` : ''} of the version of disque-client that this command belongs to`);
+  throw new LoadError(
+    `${file} exports no Worker${exportName ? ` named ${exportName}` : ''} of the version of disque-client that this command belongs to`,
+  );
 }
 
 function endUnlessLoaded() {

@@ -101,7 +101,8 @@ function count(name, text) {
 function bytes(text) {
   if (text === undefined) return undefined;
   const [, number, unit] = /^(\d+(?:\.\d+)?)([kmg]b)$/.exec(text.toLowerCase()) ?? [];
-  if (!(Number(number) > 0)) throw new Error(`--max-memory must be a size in kb, mb or gb, such as 500mb, not '${text}'`);
+  if (!(Number(number) > 0))
+    throw new Error(`--max-memory must be a size in kb, mb or gb, such as 500mb, not '${text}'`);
   return Number(number) * UNITS[unit];
 }
 

@@ -32,12 +32,19 @@ function killOwnGroup() {
 function ownSubprocesses() {
   if (process.platform !== 'linux') return [];
   const uptime = 1000 * Number.parseFloat(readText('/proc/uptime'));
-  const pids = uptime > 0 ? readdirSync('/proc').map(Number).filter((pid) => pid > 0 && pid !== process.pid) : [];
+  const pids =
+    uptime > 0
+      ? readdirSync('/proc')
+          .map(Number)
+          .filter((pid) => pid > 0 && pid !== process.pid)
+      : [];
   return pids.flatMap((pid) => {
     const stat = readText(`/proc/${pid}/stat`);
     // The fields follow the program's name, which may contain anything.
     const [state, , group, ...rest] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-    return Number(group) === process.pid ? [{ isZombie: state === 'Z', age: uptime - MS_PER_TICK * Number(rest[16]) }] : [];
+    return Number(group) === process.pid
+      ? [{ isZombie: state === 'Z', age: uptime - MS_PER_TICK * Number(rest[16]) }]
+      : [];
   });
 }
 
@@ -51,6 +58,7 @@ function readText(path) {
 }
 
 /** Whether a subprocess that was started within the last `ms` is still running. @param {number} ms */
-const hasSubprocessSince = (ms) => ownSubprocesses().some(({ isZombie, age }) => !isZombie && age <= ms + 2 * MS_PER_TICK);
+const hasSubprocessSince = (ms) =>
+  ownSubprocesses().some(({ isZombie, age }) => !isZombie && age <= ms + 2 * MS_PER_TICK);
 
 module.exports = { HAS_GROUPS, killGroup, killOwnGroup, hasSubprocessSince };

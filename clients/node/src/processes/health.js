@@ -58,7 +58,9 @@ async function serveHealth({ host, port }, supervisor) {
     const isRead = request.method === 'GET' || request.method === 'HEAD';
     const path = isRead ? String(request.url).split('?')[0] : '';
     const [status, text] = answer(path, supervisor);
-    response.writeHead(status, { 'content-type': `text/plain; ${path === '/metrics' ? 'version=0.0.4; ' : ''}charset=utf-8` }).end(`${text}\n`);
+    response
+      .writeHead(status, { 'content-type': `text/plain; ${path === '/metrics' ? 'version=0.0.4; ' : ''}charset=utf-8` })
+      .end(`${text}\n`);
   });
   try {
     await once(server.listen({ host, port }), 'listening');
@@ -88,7 +90,9 @@ function answer(path, supervisor) {
 /** @param {Supervisor} supervisor */
 function readiness({ isStopping, processes }) {
   if (isStopping) return 'stopping';
-  const answers = processes.filter(({ isRunning, isIsolator }) => isRunning && !isIsolator).map(({ isAnswered }) => isAnswered);
+  const answers = processes
+    .filter(({ isRunning, isIsolator }) => isRunning && !isIsolator)
+    .map(({ isAnswered }) => isAnswered);
   if (answers.includes(true)) return 'ok';
   return answers.includes(false) ? 'no node answers' : 'starting';
 }
@@ -105,9 +109,11 @@ function metrics(supervisor) {
   const { processes, counters } = supervisor;
   const [states, running] = [processes.map(stateOf), processes.flatMap(({ queues }) => queues)];
   /** @type {(label: string, values: Iterable<string>, all: string[]) => Sample[]} */
-  const tally = (label, values, all) => Array.from(values, (value) => [{ [label]: value }, all.filter((each) => each === value).length]);
+  const tally = (label, values, all) =>
+    Array.from(values, (value) => [{ [label]: value }, all.filter((each) => each === value).length]);
   /** @type {(label: string, counts: Record<string, number>, others?: object) => Sample[]} */
-  const list = (label, counts, others) => Object.entries(counts).map(([value, count]) => [{ ...others, [label]: value }, count]);
+  const list = (label, counts, others) =>
+    Object.entries(counts).map(([value, count]) => [{ ...others, [label]: value }, count]);
   const attempts = [...counters.attempts].flatMap(([queue, counts]) => list('outcome', counts, { queue }));
   return [
     family('ready', 'gauge', 'Whether /health/ready succeeds.', [[{}, Number(readiness(supervisor) === 'ok')]]),
@@ -131,7 +137,9 @@ function metrics(supervisor) {
 function family(suffix, type, help, samples) {
   const name = `disque_worker_${suffix}`;
   const lines = samples.map(([labels, value]) => {
-    const pairs = Object.entries(labels).map(([label, text]) => `${label}="${String(text).replace(/[\\"]/g, '\\$&').replaceAll('\n', '\\n')}"`);
+    const pairs = Object.entries(labels).map(
+      ([label, text]) => `${label}="${String(text).replace(/[\\"]/g, '\\$&').replaceAll('\n', '\\n')}"`,
+    );
     return `${name}${pairs.length > 0 ? `{${pairs.join(',')}}` : ''} ${value}`;
   });
   return [`# HELP ${name} ${help}`, `# TYPE ${name} ${type}`, ...lines].join('\n');

@@ -39,12 +39,17 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
   const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${message}${mark}`;
   const shown = queue === '' ? undefined : await show(disque, job);
-  const count = await disque.nack(id, { token, reason, count: isCounted, dead }).catch((error) => (isOutdated(error) ? 0 : Promise.reject(error)));
+  const count = await disque
+    .nack(id, { token, reason, count: isCounted, dead })
+    .catch((error) => (isOutdated(error) ? 0 : Promise.reject(error)));
   if (count === 0 || !shown) return undefined;
   const isDead = dead || (isCounted && shown.isLastAttempt);
   if (isDead) logDeadLetter(job, reason);
   // The hooks have already seen the error of a hung job, a hook that blocks would do so again, and an isolator may end before its job begins.
-  const loss = isHung || job.isInHook || (isIsolator && !isAlone) ? undefined : { row: shown.row, message, isCounted: isCounted || dead, isOverdue };
+  const loss =
+    isHung || job.isInHook || (isIsolator && !isAlone)
+      ? undefined
+      : { row: shown.row, message, isCounted: isCounted || dead, isOverdue };
   return { queue, loss, ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned' };
 }
 
@@ -60,7 +65,13 @@ async function show(disque, { id, queue, token }) {
   const shown = fields(reply);
   if (shown?.state !== 'active') return { row: [queue, id, '', 'token', token], isLastAttempt: false };
   const failures = countFailures(shown);
-  const details = { token, nacks: shown.nacks, 'additional-deliveries': shown['additional-deliveries'], attributes: shown.attributes, attempt: failures + 1 };
+  const details = {
+    token,
+    nacks: shown.nacks,
+    'additional-deliveries': shown['additional-deliveries'],
+    attributes: shown.attributes,
+    attempt: failures + 1,
+  };
   const policy = await disque[POLICIES].of(queue).catch(() => ({}));
   return {
     row: [queue, id, Buffer.from(pairs(reply).body ?? '').toString('base64'), ...Object.entries(details).flat()],

@@ -117,7 +117,10 @@ class SupervisorLink {
         return this.#onSuspect();
       case 'loss': {
         const { row, message, isCounted, isOverdue } = order.loss;
-        return this.#worker?.onLoss(isOverdue ? new JobAborted('time-limit') : new ProcessDied(message, isCounted), this.#job(row, undefined));
+        return this.#worker?.onLoss(
+          isOverdue ? new JobAborted('time-limit') : new ProcessDied(message, isCounted),
+          this.#job(row, undefined),
+        );
       }
     }
   }
@@ -141,22 +144,37 @@ class SupervisorLink {
     const { id, queue, token, nacks, additionalDeliveries } = job;
     const { host, port } = job[STATE].node;
     const attributes = Object.entries(job.attributes).flat();
-    const details = { token, nacks, 'additional-deliveries': additionalDeliveries, attributes, attempt: job.failures + 1 };
+    const details = {
+      token,
+      nacks,
+      'additional-deliveries': additionalDeliveries,
+      attributes,
+      attempt: job.failures + 1,
+    };
     const answer = new Promise((resolve) => this.#onAnswer.set(id, resolve));
-    this.send({ type: 'isolate', suspect: { id, token, row: [queue, id, body.toString('base64'), ...Object.entries(details).flat()], host, port } });
+    this.send({
+      type: 'isolate',
+      suspect: { id, token, row: [queue, id, body.toString('base64'), ...Object.entries(details).flat()], host, port },
+    });
     const place = await answer.finally(() => this.#onAnswer.delete(id));
     if (place !== 'nowhere') return place === 'isolator';
     // The random delay keeps the suspects of one crash from asking at the same moment again.
-    const delay = Math.min(ISOLATION_PAUSES[0] * deliveryNumber(job), ISOLATION_PAUSES[1]) * (0.2 + 0.8 * Math.random());
+    const delay =
+      Math.min(ISOLATION_PAUSES[0] * deliveryNumber(job), ISOLATION_PAUSES[1]) * (0.2 + 0.8 * Math.random());
     throw new Snooze(`${PROCESS_DIED} ${RUN_ALONE}`, { delay });
   }
 
   /** Takes the place of a fetch in an isolator. @param {number} timeout */
   async takeSuspects(timeout) {
-    if (this.#suspects.length === 0) await atMost(new Promise((resolve) => (this.#onSuspect = () => resolve(undefined))), timeout);
+    if (this.#suspects.length === 0)
+      await atMost(new Promise((resolve) => (this.#onSuspect = () => resolve(undefined))), timeout);
     if (this.#suspects.length === 0) return [];
     const nodes = await this.#disque[CLUSTER].discover();
-    return this.#suspects.splice(0).map(({ row, host, port }) => this.#job(row, nodes.find((node) => node.host === host && node.port === port) ?? nodes[0]));
+    return this.#suspects
+      .splice(0)
+      .map(({ row, host, port }) =>
+        this.#job(row, nodes.find((node) => node.host === host && node.port === port) ?? nodes[0]),
+      );
   }
 
   /** Resolves when the report has left the process, after those about jobs that have ended. @param {Report} report */
@@ -168,7 +186,8 @@ class SupervisorLink {
 
   /** @param {HeldJob[]} [held] */
   flush(held = []) {
-    if (held.length > 0 || this.#released.length > 0) return sendReport({ type: 'jobs', released: this.#released.splice(0), held });
+    if (held.length > 0 || this.#released.length > 0)
+      return sendReport({ type: 'jobs', released: this.#released.splice(0), held });
   }
 
   /** Reports whether a node has answered the latest fetch, if that has changed. @param {boolean} isAnswered */

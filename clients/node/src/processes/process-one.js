@@ -28,10 +28,16 @@ const PR_SET_CHILD_SUBREAPER = 36;
 async function runBelowShell() {
   if (process.pid !== 1 || !existsSync(SHELL)) return undefined;
   const words = [SHELL, '-c', INIT_SCRIPT, 'sh', process.execPath, ...process.execArgv, ...process.argv.slice(1)];
-  /** @type {{ execve?: (file: string, words: string[], env: object) => never }} */ (process).execve?.(SHELL, words, { ...process.env });
+  /** @type {{ execve?: (file: string, words: string[], env: object) => never }} */ (process).execve?.(SHELL, words, {
+    ...process.env,
+  });
   // Before Node.js 22.15 a process cannot become the shell. Perl, which Debian's images have, makes a child inherit the orphans instead.
   if (!PRCTL[process.arch] || !existsSync(PERL)) return undefined;
-  const shell = spawn(PERL, ['-e', `syscall(${PRCTL[process.arch]}, ${PR_SET_CHILD_SUBREAPER}, 1); exec @ARGV`, ...words], { stdio: 'inherit' });
+  const shell = spawn(
+    PERL,
+    ['-e', `syscall(${PRCTL[process.arch]}, ${PR_SET_CHILD_SUBREAPER}, 1); exec @ARGV`, ...words],
+    { stdio: 'inherit' },
+  );
   for (const name of SIGNALS) process.on(name, () => shell.kill(name));
   const [status] = await once(shell, 'exit');
   return status ?? 1;

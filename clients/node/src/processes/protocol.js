@@ -24,7 +24,11 @@ const sendReport = (report) => new Promise((resolve) => process.send?.({ disque:
 
 /** The application may exchange messages of its own with a process manager. @param {(order: import('./link.js').Order) => void} listener */
 function onOrder(listener) {
-  process.on('message', (/** @type {{ disque?: import('./link.js').Order } | null} */ message) => message?.disque && listener(message.disque));
+  process.on(
+    'message',
+    (/** @type {{ disque?: import('./link.js').Order } | null} */ message) =>
+      message?.disque && listener(message.disque),
+  );
 }
 
 module.exports = { PROTOCOL, SERVE, IS_LOADING, KEEPER_FD, sendReport, onOrder };

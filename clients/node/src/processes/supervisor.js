@@ -50,7 +50,9 @@ class Supervisor {
   /** @param {import('./cli.js').Settings} settings */
   constructor(settings) {
     this.#settings = settings;
-    this.#isolators = new Isolators(settings.processes, () => (this.#isPaused || this.isStopping ? undefined : this.#spawn('isolator')));
+    this.#isolators = new Isolators(settings.processes, () =>
+      this.#isPaused || this.isStopping ? undefined : this.#spawn('isolator'),
+    );
   }
 
   get processes() {
@@ -110,15 +112,21 @@ class Supervisor {
     }
     const wanted = this.#settings.processes;
     for (const each of this.#processes) if (each.isWorn && !each.isRetiring) this.#replace(each);
-    const active = () => this.processes.filter(({ isIsolator, isRetiring, awaitsReplacement }) => !isIsolator && !isRetiring && !awaitsReplacement);
-    while (!this.#isPaused && (this.#isInPlace ? this.#processes.size : active().length) < wanted) this.#spawn('fetcher');
+    const active = () =>
+      this.processes.filter(
+        ({ isIsolator, isRetiring, awaitsReplacement }) => !isIsolator && !isRetiring && !awaitsReplacement,
+      );
+    while (!this.#isPaused && (this.#isInPlace ? this.#processes.size : active().length) < wanted)
+      this.#spawn('fetcher');
   }
 
   /** @param {WorkerProcess} worn */
   #replace(worn) {
     if (this.#isInPlace || worn.isIsolator) return worn.retire();
     if (worn.awaitsReplacement) return undefined;
-    const leaving = this.processes.filter(({ isIsolator, isRetiring, awaitsReplacement }) => !isIsolator && (isRetiring || awaitsReplacement));
+    const leaving = this.processes.filter(
+      ({ isIsolator, isRetiring, awaitsReplacement }) => !isIsolator && (isRetiring || awaitsReplacement),
+    );
     if (leaving.length < Math.max(FEWEST_RETIRING, this.#settings.processes)) {
       // A process with a hung job is otherwise healthy, so no fetching is lost to the start of its replacement.
       worn.awaitsReplacement = worn.hasHung;
@@ -134,9 +142,18 @@ class Supervisor {
   #spawn(role) {
     const isIsolator = role === 'isolator';
     const isExtra = this.#processes.size >= this.#settings.processes;
-    const settings = { ...this.#settings, isFirstStart: !this.#hasScheduled && !isIsolator, isIsolator, threadFile: THREAD_FILE, known: this.#known };
+    const settings = {
+      ...this.#settings,
+      isFirstStart: !this.#hasScheduled && !isIsolator,
+      isIsolator,
+      threadFile: THREAD_FILE,
+      known: this.#known,
+    };
     /** @type {WorkerProcess} */
-    const child = new WorkerProcess(settings, { onReport: (report) => this.#onReport(child, report), onJobEnd: (job) => this.#onJobEnd(job) });
+    const child = new WorkerProcess(settings, {
+      onReport: (report) => this.#onReport(child, report),
+      onJobEnd: (job) => this.#onJobEnd(job),
+    });
     this.#processes.add(child);
     child.ended.then((reason) => {
       this.counters.countExit(reason);
@@ -175,7 +192,9 @@ class Supervisor {
 
   /** Lets the hooks of a process see the jobs whose processes have died. */
   #passOnLosses() {
-    const heir = this.processes.find(({ isRunning, isRetiring, isIsolator }) => isRunning && !isRetiring && !isIsolator);
+    const heir = this.processes.find(
+      ({ isRunning, isRetiring, isIsolator }) => isRunning && !isRetiring && !isIsolator,
+    );
     if (heir) for (const loss of this.#losses.splice(0)) heir.order({ type: 'loss', loss });
   }
 
@@ -194,7 +213,8 @@ class Supervisor {
     else if (isBroken) {
       log('waiting for a change');
       this.#isPaused = true;
-    } else if (!child.isRetiring && !child.hasLeftJobs && !this.#isPaused) this.#pause(hasNotStarted ? this.#failedStarts++ : 0);
+    } else if (!child.isRetiring && !child.hasLeftJobs && !this.#isPaused)
+      this.#pause(hasNotStarted ? this.#failedStarts++ : 0);
     this.#update();
   }
 

@@ -36,10 +36,15 @@ function watchSources(root, onChange) {
   const add = (directory) => {
     watchers.get(directory)?.close();
     try {
-      watchers.set(directory, watch(directory, (_, name) => visit(directory, name)).on('error', () => {}));
-      for (const entry of readdirSync(directory, { withFileTypes: true })) if (!entry.isSymbolicLink()) visit(directory, entry.name);
+      watchers.set(
+        directory,
+        watch(directory, (_, name) => visit(directory, name)).on('error', () => {}),
+      );
+      for (const entry of readdirSync(directory, { withFileTypes: true }))
+        if (!entry.isSymbolicLink()) visit(directory, entry.name);
     } catch (error) {
-      if (/** @type {NodeJS.ErrnoException} */ (error).code !== 'ENOENT') console.error(`disque-worker: cannot watch ${directory}: ${error}`);
+      if (/** @type {NodeJS.ErrnoException} */ (error).code !== 'ENOENT')
+        console.error(`disque-worker: cannot watch ${directory}: ${error}`);
     }
   };
 

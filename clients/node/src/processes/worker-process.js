@@ -81,18 +81,30 @@ class WorkerProcess {
     this.isIsolator = settings.isIsolator;
     const execArgv = [...process.execArgv, ...settings.imports.map((name) => `--import=${name}`)];
     // In a session of its own, the process and its subprocesses do not get the terminal's Ctrl-C.
-    this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], { execArgv, detached: HAS_GROUPS, stdio: [0, 1, 2, 'ipc', 'pipe'] });
+    this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], {
+      execArgv,
+      detached: HAS_GROUPS,
+      stdio: [0, 1, 2, 'ipc', 'pipe'],
+    });
     this.pid = this.#child.pid;
     this.#child.on('error', (error) => log(`process ${this.pid}: ${error.message}`));
     // The application may send messages of its own, for a process manager.
-    this.#child.on('message', (/** @type {{ disque?: Report } | null} */ message) => message?.disque && this.#receive(message.disque));
+    this.#child.on(
+      'message',
+      (/** @type {{ disque?: Report } | null} */ message) => message?.disque && this.#receive(message.disque),
+    );
     const keeper = /** @type {import('node:stream').Readable | undefined} */ (this.#child.stdio?.[KEEPER_FD]);
-    if (keeper) createInterface({ input: keeper }).on('line', (line) => this.#receive(JSON.parse(line))).on('error', () => {});
+    if (keeper)
+      createInterface({ input: keeper })
+        .on('line', (line) => this.#receive(JSON.parse(line)))
+        .on('error', () => {});
     this.#child.on('exit', () => {
       killGroup(this.pid);
       keeper?.destroy();
     });
-    this.ended = new Promise((resolve) => this.#child.on('close', (status, signal) => resolve(this.#onClose(status, signal))));
+    this.ended = new Promise((resolve) =>
+      this.#child.on('close', (status, signal) => resolve(this.#onClose(status, signal))),
+    );
   }
 
   /** The queue of each job that it holds. */
@@ -163,7 +175,9 @@ class WorkerProcess {
     switch (report.type) {
       case 'ready':
         [this.isReady, this.#worker] = [true, report];
-        return log(`process ${this.pid} has started${this.isIsolator ? ', to run jobs alone that were in a crash' : ''}`);
+        return log(
+          `process ${this.pid} has started${this.isIsolator ? ', to run jobs alone that were in a crash' : ''}`,
+        );
       case 'fetch':
         return void (this.isAnswered = report.isAnswered);
       case 'nodes':
@@ -207,9 +221,13 @@ class WorkerProcess {
   /** @param {{ id: string, isInHook: boolean }[]} candidates The jobs that may be what blocks the event loop. All are beyond their time limits. */
   #onOverdue(candidates) {
     if (this.#killed) return;
-    for (const { id, isInHook } of candidates) Object.assign(this.#jobs.get(id) ?? {}, { isInHook, isLikelyCause: true, isOverdue: candidates.length === 1 });
+    for (const { id, isInHook } of candidates)
+      Object.assign(this.#jobs.get(id) ?? {}, { isInHook, isLikelyCause: true, isOverdue: candidates.length === 1 });
     const [{ id }] = candidates;
-    this.#kill(`its event loop was blocked beyond the time limit of job ${id} of ${this.#jobs.get(id)?.queue ?? 'another process'}`, false);
+    this.#kill(
+      `its event loop was blocked beyond the time limit of job ${id} of ${this.#jobs.get(id)?.queue ?? 'another process'}`,
+      false,
+    );
   }
 
   /** A handler without a time limit may block for as long as the `retry` of its job allows. */
@@ -227,7 +245,8 @@ class WorkerProcess {
     this.#killed = { why, isForShutdown };
     // The process must not go on during the search, or a job that is found could be with another worker by the end of it.
     const { connection, name } = this.#worker ?? {};
-    if (connection && name && HAS_GROUPS && this.#child.kill('SIGSTOP')) await atMost(this.#addUnreadJobs(connection, name), SEARCH);
+    if (connection && name && HAS_GROUPS && this.#child.kill('SIGSTOP'))
+      await atMost(this.#addUnreadJobs(connection, name), SEARCH);
     this.#child.kill('SIGKILL');
   }
 
@@ -278,7 +297,8 @@ class WorkerProcess {
       const disque = connect(this.#worker.connection, this.#known);
       const results = await Promise.allSettled(jobs.map((job) => giveBack(disque, job, end)));
       disque.close();
-      for (const result of results) if (result.status === 'fulfilled' && result.value) this.#listener.onJobEnd(result.value);
+      for (const result of results)
+        if (result.status === 'fulfilled' && result.value) this.#listener.onJobEnd(result.value);
       for (const result of results) if (result.status === 'rejected') throw result.reason;
     } catch (error) {
       log(`the jobs of process ${this.pid} return when their leases expire, since they cannot be given back: ${error}`);

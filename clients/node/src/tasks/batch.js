@@ -26,7 +26,8 @@ const REMEMBERED_GROUPS = 1000;
  */
 async function snoozeUntilEnded(disque, job, ids) {
   /** @type {(some: string[], timeout: number) => Promise<string[]>} */
-  const stillOpen = async (some, timeout) => (await disque.wait(some, { timeout })).filter(({ state }) => state === 'open').map(({ id }) => id);
+  const stillOpen = async (some, timeout) =>
+    (await disque.wait(some, { timeout })).filter(({ state }) => state === 'open').map(({ id }) => id);
   let why = 'the callback waits for its batch';
   try {
     let open = /** @type {string[]} */ ([]);

@@ -33,7 +33,8 @@ function decodeBody(text) {
   const data = JSON.parse(text);
   warnOfRoundedInteger(text);
   if (data?.$barrier === true && Object.keys(data).length === 1) return { isBarrier: true };
-  const isEnvelope = Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
+  const isEnvelope =
+    Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
   return isEnvelope ? { data: data.$body, members: data.$after } : { data };
 }
 
@@ -58,8 +59,10 @@ const isMember = (value) => Array.isArray(value) && typeof value[0] === 'string'
  * @returns {Member[]}
  */
 function membersOf(handles) {
-  const members = Symbol.iterator in Object(handles) ? Array.from(handles, (handle) => [handle?.queue, handle?.id]) : [undefined];
-  if (!members.every(isMember)) throw new TypeError('after must be a list of the handles that enqueue resolves to; is an await missing?');
+  const members =
+    Symbol.iterator in Object(handles) ? Array.from(handles, (handle) => [handle?.queue, handle?.id]) : [undefined];
+  if (!members.every(isMember))
+    throw new TypeError('after must be a list of the handles that enqueue resolves to; is an await missing?');
   return /** @type {Member[]} */ (members);
 }
 

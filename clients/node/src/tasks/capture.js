@@ -49,7 +49,9 @@ class Capture {
 
   /** @param {{ queue: string } | string} task */
   dataOf(task) {
-    return this.enqueued.filter(({ queue }) => queue === (typeof task === 'string' ? task : task.queue)).map(({ data }) => data);
+    return this.enqueued
+      .filter(({ queue }) => queue === (typeof task === 'string' ? task : task.queue))
+      .map(({ data }) => data);
   }
 
   async run() {
@@ -72,7 +74,8 @@ class Capture {
    */
   async #add(queue, bodies, options) {
     const isUnfinished = (/** @type {Entry} */ { status }) => status.state === 'waiting' || status.state === 'running';
-    const holdsKey = (/** @type {Entry} */ entry) => entry.job.queue === queue && entry.job.options.key === options.key && isUnfinished(entry);
+    const holdsKey = (/** @type {Entry} */ entry) =>
+      entry.job.queue === queue && entry.job.options.key === options.key && isUnfinished(entry);
     const duplicate = options.key == null ? undefined : [...this.#entries.values()].find(holdsKey);
     if (duplicate && !(options.replace && duplicate.status.state === 'waiting')) return [duplicate.job.id];
     if (duplicate) this.#entries.delete(duplicate.job.id);
@@ -93,7 +96,11 @@ class Capture {
     const { id, queue, options } = entry.job;
     const run = this.#workers.map((worker) => worker[RUN_HERE](queue)).find(Boolean);
     if (!run) throw new TypeError(`the task ${queue} cannot be run: pass its worker, as in capture({ worker })`);
-    const job = new Job(undefined, [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()], undefined);
+    const job = new Job(
+      undefined,
+      [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()],
+      undefined,
+    );
     Object.assign(job, { batch: unwrap(job).members.map((member) => CAPTURE.current?.handle(...member)) });
     Object.assign(job[STATE], { onProgress: (/** @type {string} */ text) => (entry.status.progress = text) });
     Object.assign(entry.status, { state: 'running', attempt: 1 });
@@ -108,7 +115,11 @@ class Capture {
     entry.result = returned instanceof Then ? returned.result : returned;
     if (!(returned instanceof Then)) return;
     const successor = await /** @type {any} */ (returned)[PREPARE]?.();
-    await this.#add(returned.queue, successor?.bodies ?? [String(returned.body)], successor?.options ?? returned.options);
+    await this.#add(
+      returned.queue,
+      successor?.bodies ?? [String(returned.body)],
+      successor?.options ?? returned.options,
+    );
   }
 }
 
@@ -130,8 +141,12 @@ class CapturedHandle {
   async result() {
     const { state, error } = await this.status();
     if (state === 'unknown') throw new ResultExpired(`job ${this.id} was not captured`);
-    if (state === 'failed' || state === 'cancelled') throw new JobFailed(this.id, state === 'failed' ? 'dead' : state, error ?? undefined);
-    if (state !== 'succeeded') throw new TimedOut(`job ${this.id} has not run; await the capture's run() first, or use capture({ eager: true })`);
+    if (state === 'failed' || state === 'cancelled')
+      throw new JobFailed(this.id, state === 'failed' ? 'dead' : state, error ?? undefined);
+    if (state !== 'succeeded')
+      throw new TimedOut(
+        `job ${this.id} has not run; await the capture's run() first, or use capture({ eager: true })`,
+      );
     const result = this.#find()?.result;
     if (result === undefined) throw new NoResult(`job ${this.id} is done, but has no result`);
     return JSON.parse(String(result));

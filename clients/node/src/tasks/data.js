@@ -32,7 +32,9 @@ function findChanges(value, path = [], changes = []) {
     const kind = value.constructor?.name || 'object';
     if (kind === 'Date' && Number.isNaN(Number(value))) throw new TypeError(`${describePath(path)} is an invalid Date`);
     if (!hasOwnJson && hasHiddenContent(value)) {
-      throw new TypeError(`${describePath(path)} is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`);
+      throw new TypeError(
+        `${describePath(path)} is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`,
+      );
     }
     changes.push({ path: [...path], kind });
     if (hasOwnJson) return changes;

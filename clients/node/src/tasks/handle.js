@@ -26,7 +26,13 @@ const OTHER_NODES = 1000;
 const DEAD_LETTER_PAUSES = [20, 200];
 
 /** @type {Record<string, TaskStatus['state']>} By the reason for which a job has ended. Every other reason is a failure. */
-const FINAL_STATES = { acknowledged: 'succeeded', distributed: 'succeeded', cancelled: 'cancelled', replaced: 'cancelled', expired: 'expired' };
+const FINAL_STATES = {
+  acknowledged: 'succeeded',
+  distributed: 'succeeded',
+  cancelled: 'cancelled',
+  replaced: 'cancelled',
+  expired: 'expired',
+};
 
 class TaskHandle {
   #disque;
@@ -58,15 +64,25 @@ class TaskHandle {
       }
       return JSON.parse(String(result));
     }
-    if (state === 'done') throw new JobFailed(this.id, reason, reason === 'dead' ? errorOf(await this.#awaitDeadLetter(deadline)) : undefined);
+    if (state === 'done')
+      throw new JobFailed(
+        this.id,
+        reason,
+        reason === 'dead' ? errorOf(await this.#awaitDeadLetter(deadline)) : undefined,
+      );
     // A cluster needs most of a second to find that no node knows a job, and until then it calls the job open.
     if (state === 'open') {
-      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], this.id, deadline).catch(() => ({ shown: null, hasAllAnswers: false }));
+      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], this.id, deadline).catch(() => ({
+        shown: null,
+        hasAllAnswers: false,
+      }));
       if (shown || !hasAllAnswers) throw new TimedOut(`job ${this.id} has not ended yet`);
     }
     const letter = await this.#deadLetter(deadline);
     if (letter) throw new JobFailed(this.id, 'dead', errorOf(letter));
-    throw new ResultExpired(`no node remembers job ${this.id}; a result is stored for the task's keep time, unless it is evicted at maxmemory`);
+    throw new ResultExpired(
+      `no node remembers job ${this.id}; a result is stored for the task's keep time, unless it is evicted at maxmemory`,
+    );
   }
 
   /**
@@ -77,10 +93,16 @@ class TaskHandle {
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
     // An ID from a URL can be any text.
     if (!isJobId(this.id)) return { state: 'unknown', progress: null, attempt: 0, error: null };
-    const { shown } = await showAnywhere(this.#disque[CLUSTER], this.id, deadline, (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1);
+    const { shown } = await showAnywhere(
+      this.#disque[CLUSTER],
+      this.id,
+      deadline,
+      (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1,
+    );
     if (shown && !hasEnded(shown)) return openStatus(shown);
     const reason = shown?.ended;
-    if (reason && reason !== 'dead') return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: 0, error: null };
+    if (reason && reason !== 'dead')
+      return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: 0, error: null };
     const letter = await (reason ? this.#awaitDeadLetter(deadline) : this.#deadLetter(deadline));
     const attempt = Number(fields(letter?.['dead-letter'] ?? [])?.deliveries ?? 0);
     return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
@@ -88,13 +110,20 @@ class TaskHandle {
 
   /** @param {{ signal?: AbortSignal }} [options] */
   async cancel(options) {
-    await this.#disque[CLUSTER].send(['CANCEL', this.id], { repeatable: true, deadline: Deadline.ofTask(this.#enqueueTimeout, options?.signal) });
+    await this.#disque[CLUSTER].send(['CANCEL', this.id], {
+      repeatable: true,
+      deadline: Deadline.ofTask(this.#enqueueTimeout, options?.signal),
+    });
   }
 
   /** @param {Deadline} deadline */
   async #deadLetter(deadline) {
     // A user who may not read the dead-letter queue still learns of the failure.
-    return (await showAnywhere(this.#disque[CLUSTER], deadLetterId(this.id), deadline).catch(() => deadline.signal?.throwIfAborted()))?.shown;
+    return (
+      await showAnywhere(this.#disque[CLUSTER], deadLetterId(this.id), deadline).catch(() =>
+        deadline.signal?.throwIfAborted(),
+      )
+    )?.shown;
   }
 
   /** @param {Deadline} deadline */
@@ -131,7 +160,8 @@ function openStatus(shown) {
   else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
   else if (shown.state === 'active' && (shown.delay > 0 || shown['additional-deliveries'] > 0)) state = 'delayed';
   // The numbers in a history include snoozes, so they are used only once it may have dropped entries.
-  const failures = shown.history.length < MAX_HISTORY ? shown.history.length : Number(fields(shown.history.at(-1))?.attempt);
+  const failures =
+    shown.history.length < MAX_HISTORY ? shown.history.length : Number(fields(shown.history.at(-1))?.attempt);
   const attempt = failures + (isRunning ? 1 : 0);
   return { state, progress: shown.progress ?? null, attempt, error: shown['last-error'] ?? null };
 }

@@ -96,7 +96,8 @@ async function afterFailure(disque, job, task) {
   if (record.failures + 1 >= record.serverLimit) return { isLast: !record.shown['dead-letter'] };
   if (record.failures + 1 >= record.workerLimit) return { dead: true };
   if (record.backoff == null) return {};
-  const bounds = typeof record.backoff === 'string' ? record.backoff.split('..').map(milliseconds) : [record.backoff].flat();
+  const bounds =
+    typeof record.backoff === 'string' ? record.backoff.split('..').map(milliseconds) : [record.backoff].flat();
   const delay = Math.min(bounds[0] * 2 ** Math.min(record.failures, 64), bounds[bounds.length - 1]);
   return { delay: delay * (0.9 + 0.2 * Math.random()) };
 }
@@ -120,10 +121,16 @@ async function screen(disque, job, task, mode) {
   // A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
   const hasTimedOut = isTimeout && history.at(-1)?.attempt >= job.failures - 1;
   if (failures >= workerLimit && workerLimit < serverLimit) {
-    return { finalError: isTimeout ? `${PROCESS_DIED} the lease of the last attempt expired` : (shown['last-error'] ?? 'Error: no attempt is left') };
+    return {
+      finalError: isTimeout
+        ? `${PROCESS_DIED} the lease of the last attempt expired`
+        : (shown['last-error'] ?? 'Error: no attempt is left'),
+    };
   }
   const lastError = String(shown['last-error']);
-  const isAfterCrash = lastError.startsWith(PROCESS_DIED) && (deliveryNumber(job) >= FIRST_DELIVERY_ALONE || lastError.endsWith(RUN_ALONE));
+  const isAfterCrash =
+    lastError.startsWith(PROCESS_DIED) &&
+    (deliveryNumber(job) >= FIRST_DELIVERY_ALONE || lastError.endsWith(RUN_ALONE));
   const isLastChance = failures + 1 >= Math.min(serverLimit, workerLimit);
   return { isSuspect: isAfterCrash || (hasTimedOut && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE)) };
 }
@@ -133,7 +140,19 @@ async function screen(disque, job, task, mode) {
  * @param {string | undefined} reason
  */
 function logDeadLetter({ id, queue }, reason) {
-  console.error(`disque-client: job ${id} of ${queue} is dead-lettered: ${(reason ?? 'no attempt is left').split('\n', 1)[0]}`);
+  console.error(
+    `disque-client: job ${id} of ${queue} is dead-lettered: ${(reason ?? 'no attempt is left').split('\n', 1)[0]}`,
+  );
 }
 
-module.exports = { PROCESS_DIED, RUN_ALONE, logDeadLetter, countFailures, serverLimit, showJob, hasOwnOptions, afterFailure, screen };
+module.exports = {
+  PROCESS_DIED,
+  RUN_ALONE,
+  logDeadLetter,
+  countFailures,
+  serverLimit,
+  showJob,
+  hasOwnOptions,
+  afterFailure,
+  screen,
+};

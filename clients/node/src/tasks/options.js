@@ -55,8 +55,13 @@ function readOptions(queue, options, others) {
 function warnOfTraps(queue, { timeout, retry }) {
   /** @type {(name: string, text: string) => void} */
   const warn = (name, text) => warnOnce('DISQUE_MISLEADING_OPTION', `task ${queue}: ${text}`, `${name} ${queue}`);
-  if (timeout != null) warn('timeout', 'timeout limits how long enqueueing takes. Write enqueueTimeout for that, or timeLimit to limit the task');
-  if (retry > 0 && retry < 1000) warn('retry', `retry is a lease of ${retry} ms. Write lease for that, or maxAttempts for the number of attempts`);
+  if (timeout != null)
+    warn(
+      'timeout',
+      'timeout limits how long enqueueing takes. Write enqueueTimeout for that, or timeLimit to limit the task',
+    );
+  if (retry > 0 && retry < 1000)
+    warn('retry', `retry is a lease of ${retry} ms. Write lease for that, or maxAttempts for the number of attempts`);
 }
 
 /**
@@ -102,4 +107,12 @@ function withDefaults(options, policy) {
   return { ...defaults, ...options };
 }
 
-module.exports = { DEFAULT_ATTEMPTS, SERVER_LEASE, OWN_OPTIONS, readOptions, mergeOptions, withPlainDefaults, withDefaults };
+module.exports = {
+  DEFAULT_ATTEMPTS,
+  SERVER_LEASE,
+  OWN_OPTIONS,
+  readOptions,
+  mergeOptions,
+  withPlainDefaults,
+  withDefaults,
+};

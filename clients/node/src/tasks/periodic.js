@@ -24,9 +24,14 @@ class PeriodicTasks {
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (every !== undefined) duration(every);
     const fullName = `${PREFIX}${task.queue}${name === undefined ? '' : `:${name}`}`;
-    if (this.#declared.has(fullName)) throw new TypeError(`two schedules of the task ${task.queue} need different names`);
+    if (this.#declared.has(fullName))
+      throw new TypeError(`two schedules of the task ${task.queue} need different names`);
     // With a key, the server skips a tick while the previous job is unfinished.
-    this.#declared.set(fullName, { name: fullName, job: task.successor(data, overlap ? {} : { key: fullName }), timing: { cron, every, tz, missed } });
+    this.#declared.set(fullName, {
+      name: fullName,
+      job: task.successor(data, overlap ? {} : { key: fullName }),
+      timing: { cron, every, tz, missed },
+    });
   }
 
   get declared() {

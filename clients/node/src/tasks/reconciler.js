@@ -61,7 +61,10 @@ class Reconciler {
    */
   async round(declared, queues) {
     try {
-      const pause = await this.#reconcile(declared.filter(({ job }) => queues.includes(job.queue)), queues);
+      const pause = await this.#reconcile(
+        declared.filter(({ job }) => queues.includes(job.queue)),
+        queues,
+      );
       this.#isStart = false;
       return pause;
     } catch (error) {
@@ -76,17 +79,24 @@ class Reconciler {
    */
   async #reconcile(declared, queues) {
     // The list is read before the records, since a new owner writes its record before its schedules.
-    const all = await this.#disque.schedules().catch((error) => (isPermanent(error) ? undefined : Promise.reject(error)));
+    const all = await this.#disque
+      .schedules()
+      .catch((error) => (isPermanent(error) ? undefined : Promise.reject(error)));
     if (!all) {
       // A worker without periodic tasks needs no permission for CRON, and one with them may be able to set them.
       await this.#set(this.#isStart ? declared : [], []);
       return Infinity;
     }
-    const listed = all.filter((/** @type {Schedule} */ { name, queue }) => name.startsWith(PREFIX) && queues.includes(queue));
+    const listed = all.filter(
+      (/** @type {Schedule} */ { name, queue }) => name.startsWith(PREFIX) && queues.includes(queue),
+    );
     for (const { name, paused } of listed) this.#paused[paused ? 'add' : 'delete'](name);
     let pause = IDLE_INTERVAL;
     for (const queue of queues) {
-      const [own, found] = [declared.filter(({ job }) => job.queue === queue), listed.filter((/** @type {Schedule} */ each) => each.queue === queue)];
+      const [own, found] = [
+        declared.filter(({ job }) => job.queue === queue),
+        listed.filter((/** @type {Schedule} */ each) => each.queue === queue),
+      ];
       if (own.length + found.length > 0) pause = Math.min(pause, await this.#reconcileQueue(queue, own, found));
     }
     return pause;
@@ -100,7 +110,8 @@ class Reconciler {
   async #reconcileQueue(queue, declared, listed) {
     const version = versionOf(declared);
     const known = this.#ownerships.get(queue);
-    if (known !== null && known?.version !== version) this.#ownerships.set(queue, new Ownership(this.#disque[CLUSTER], queue, version));
+    if (known !== null && known?.version !== version)
+      this.#ownerships.set(queue, new Ownership(this.#disque[CLUSTER], queue, version));
     const role = await this.#findRole(queue);
     if (role === 'follower') return INTERVAL;
     const ownership = this.#ownerships.get(queue);
@@ -111,7 +122,10 @@ class Reconciler {
       await this.#delete(listed.filter(({ name }) => !declared.some((each) => each.name === name)));
     } else if (ownership && !ownership.hasNewerOwner) {
       // While the record cannot be written, missing schedules are restored, but none is changed.
-      await this.#set(declared.filter(({ name }) => !listed.some((each) => each.name === name)), listed);
+      await this.#set(
+        declared.filter(({ name }) => !listed.some((each) => each.name === name)),
+        listed,
+      );
     }
     if (isOwner && version === EMPTY) await ownership?.release();
     return role === 'new owner' ? CONFIRM_AFTER : INTERVAL;
@@ -137,7 +151,10 @@ class Reconciler {
       if (!(error instanceof Refused) || isOutage(error)) throw error;
       if (!isPermanent(error)) return 'unknown';
       this.#ownerships.set(queue, null);
-      warnOnce('DISQUE_SCHEDULES_SET_ONCE', `the schedules of ${queue} are set only when a worker starts, since it cannot use the queue ${queue}.schedules: ${error.message}`);
+      warnOnce(
+        'DISQUE_SCHEDULES_SET_ONCE',
+        `the schedules of ${queue} are set only when a worker starts, since it cannot use the queue ${queue}.schedules: ${error.message}`,
+      );
       return 'unknown';
     }
   }
@@ -178,13 +195,16 @@ class Reconciler {
 /** @param {Periodic[]} declared */
 function versionOf(declared) {
   const texts = declared.map(({ name, job, timing }) => JSON.stringify([name, timing, String(job.body), job.options]));
-  return declared.length === 0 ? EMPTY : createHash('sha256').update(texts.sort().join('\n')).digest('hex').slice(0, 16);
+  return declared.length === 0
+    ? EMPTY
+    : createHash('sha256').update(texts.sort().join('\n')).digest('hex').slice(0, 16);
 }
 
 /**
  * @param {object} wanted
  * @param {Schedule | null} found
  */
-const describe = (wanted, found) => JSON.stringify([wanted, found?.schedule, found?.tz, found?.missed, String(found?.body), found?.options]);
+const describe = (wanted, found) =>
+  JSON.stringify([wanted, found?.schedule, found?.tz, found?.missed, String(found?.body), found?.options]);
 
 module.exports = { Reconciler, isPermanent };

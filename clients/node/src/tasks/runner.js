@@ -63,14 +63,21 @@ class TaskRunner {
    */
   async open(job) {
     const { members, isBarrier } = this.unpack(job);
-    if (members.length > 0) await snoozeUntilEnded(this.#context.disque, job, members.map(([, id]) => id));
+    if (members.length > 0)
+      await snoozeUntilEnded(
+        this.#context.disque,
+        job,
+        members.map(([, id]) => id),
+      );
     return !isBarrier;
   }
 
   /** The part of `open` that does not wait. @param {Job} job */
   unpack(job) {
     const content = unwrap(job);
-    Object.assign(job, { batch: content.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)) });
+    Object.assign(job, {
+      batch: content.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)),
+    });
     return content;
   }
 
@@ -109,7 +116,9 @@ class TaskRunner {
       result = exactJson(returned instanceof Then ? returned.result : returned);
     } catch (error) {
       // The function has done its work, so the job must not run again.
-      report(new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`));
+      report(
+        new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`),
+      );
     }
     if (!(returned instanceof Then)) return result;
     const prepare = /** @type {any} */ (returned)[PREPARE];
@@ -144,7 +153,8 @@ class TaskRunner {
     const why = `the body does not fit the task ${job.queue}: ${problem ?? loss}`;
     if (problem || (loss && (await this.#wasEnqueuedAsTask(job)))) throw await onMismatch(why);
     // The body of a plain job, such as a webhook's, often has more fields than its task wants.
-    if (loss) warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a plain job, although ${loss}`, `dropped ${job.queue}`);
+    if (loss)
+      warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a plain job, although ${loss}`, `dropped ${job.queue}`);
     return value;
   }
 
@@ -171,11 +181,18 @@ class TaskRunner {
     const waited = Date.now() - since;
     // A task leaves its options to a policy that sets them.
     const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
-    const isPlainJob = shown && signsOfTask({ ...shown, keep: undefined }) === 0 && policy?.['max-deliveries'] === undefined;
+    const isPlainJob =
+      shown && signsOfTask({ ...shown, keep: undefined }) === 0 && policy?.['max-deliveries'] === undefined;
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
-    if (!recorded) report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
-    const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(0, 1000);
-    return new Snooze(reason, { delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE });
+    if (!recorded)
+      report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
+    const reason = `NeedsNewerWorker: since ${new Date(since).toISOString().replace(/\.\d+/, '')}: ${why}`.slice(
+      0,
+      1000,
+    );
+    return new Snooze(reason, {
+      delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE,
+    });
   }
 }
 
@@ -187,12 +204,14 @@ class TaskRunner {
 function errorClasses(name, option) {
   if (option === undefined) return undefined;
   const types = /** @type {any[]} */ ([option].flat());
-  if (!types.every((type) => typeof type === 'function' && type.prototype)) throw new TypeError(`${name} must be an error class or a list of them`);
+  if (!types.every((type) => typeof type === 'function' && type.prototype))
+    throw new TypeError(`${name} must be an error class or a list of them`);
   return types;
 }
 
 /** Counts the options of a job that a task would have given it. @param {import('./handle.js').Shown} shown */
-const signsOfTask = (shown) => [shown['max-deliveries'] !== undefined, shown.keep !== undefined, shown.ttl > ONE_DAY].filter(Boolean).length;
+const signsOfTask = (shown) =>
+  [shown['max-deliveries'] !== undefined, shown.keep !== undefined, shown.ttl > ONE_DAY].filter(Boolean).length;
 
 /**
  * Replaces the body of a callback with its data, which hooks and `job.json()` expect there.

@@ -62,7 +62,8 @@ class Ownership {
     else if (record?.id !== this.#record?.id) this.#unchangedSince = performance.now();
     this.#record = record;
     this.owner = record?.owner ?? this.owner;
-    for (const [version, time] of record?.firstSeen ?? []) this.#firstSeen.set(version, Math.min(time, this.#firstSeen.get(version) ?? time));
+    for (const [version, time] of record?.firstSeen ?? [])
+      this.#firstSeen.set(version, Math.min(time, this.#firstSeen.get(version) ?? time));
     if (this.version === EMPTY || this.#firstSeen.has(this.version)) return;
     this.#firstSeen.set(this.version, Math.max(Date.now(), Math.max(0, ...this.#firstSeen.values()) + 1));
   }
@@ -78,7 +79,22 @@ class Ownership {
     const oldest = [...this.#firstSeen.keys()].sort((a, b) => this.#compare(a, b)).slice(0, -VERSIONS);
     for (const version of oldest) if (version !== this.version) this.#firstSeen.delete(version);
     const body = JSON.stringify({ owner: this.version, first_seen: Object.fromEntries(this.#firstSeen) });
-    await this.#cluster.send(['ADDJOB', this.#queue, body, SENDING.patience, 'DEDUP', KEY, 'REPLACE', 'DELAY', RECORD_TTL - 1, 'TTL', RECORD_TTL], SENDING);
+    await this.#cluster.send(
+      [
+        'ADDJOB',
+        this.#queue,
+        body,
+        SENDING.patience,
+        'DEDUP',
+        KEY,
+        'REPLACE',
+        'DELAY',
+        RECORD_TTL - 1,
+        'TTL',
+        RECORD_TTL,
+      ],
+      SENDING,
+    );
     this.owner = this.version;
   }
 
@@ -105,7 +121,12 @@ function parseRecord(reply) {
     const { id, ttl, body } = fields(reply) ?? {};
     const { owner, first_seen: firstSeen } = JSON.parse(body);
     const entries = Object.entries(firstSeen).filter(([, time]) => Number.isFinite(time));
-    return { id, age: 1000 * (RECORD_TTL - ttl), owner: String(owner), firstSeen: /** @type {[string, number][]} */ (entries) };
+    return {
+      id,
+      age: 1000 * (RECORD_TTL - ttl),
+      owner: String(owner),
+      firstSeen: /** @type {[string, number][]} */ (entries),
+    };
   } catch {
     // There is none, or it is some other job.
     return undefined;

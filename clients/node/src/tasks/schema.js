@@ -44,7 +44,8 @@ async function applySchema(schema, json) {
   let firstProblem;
   for (;;) {
     const result = await schema['~standard'].validate(parse());
-    if (!result.issues) return { value: result.value, guessedDates, loss: await describeLoss(schema, parse(), result.value) };
+    if (!result.issues)
+      return { value: result.value, guessedDates, loss: await describeLoss(schema, parse(), result.value) };
     const [data, known] = [parse(), dates.length];
     const problems = [];
     for (const { message, path } of result.issues) {
@@ -104,7 +105,10 @@ async function describeLoss(schema, data, output) {
     return read ? !read.has(path[path.length - 1]) : isOutputPlain;
   });
   if (unknown.length === 0) return undefined;
-  return `the schema would drop ${unknown.slice(0, NAMED_FIELDS).map(({ path }) => describePath(path)).join(', ')}`;
+  return `the schema would drop ${unknown
+    .slice(0, NAMED_FIELDS)
+    .map(({ path }) => describePath(path))
+    .join(', ')}`;
 }
 
 /**
@@ -119,7 +123,8 @@ function findMissing(data, output, path, missing = []) {
   if (!isPlain(data)) return missing;
   for (const [key, value] of Object.entries(data)) {
     const isKept = typeof output === 'object' && output !== null && Object.hasOwn(output, key);
-    if (!isKept && !Array.isArray(data)) missing.push({ parent: data, path: [...path, key], isOutputPlain: isPlain(output) });
+    if (!isKept && !Array.isArray(data))
+      missing.push({ parent: data, path: [...path, key], isOutputPlain: isPlain(output) });
     if (typeof value === 'object') findMissing(value, isKept ? output[key] : undefined, [...path, key], missing);
   }
   return missing;
@@ -168,7 +173,8 @@ async function recordReads(schema, data) {
 function readDeeply(value, seen) {
   if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value) || seen.has(value)) return;
   seen.add(value);
-  for (const inner of value instanceof Map || value instanceof Set ? value.values() : Object.values(value)) readDeeply(inner, seen);
+  for (const inner of value instanceof Map || value instanceof Set ? value.values() : Object.values(value))
+    readDeeply(inner, seen);
 }
 
 module.exports = { checkSchema, applySchema };

@@ -75,10 +75,12 @@ class Task {
    * @param {Options} [options]
    */
   async enqueueMany(items, options) {
-    if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items))) throw new TypeError('enqueueMany needs a list of data');
+    if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items)))
+      throw new TypeError('enqueueMany needs a list of data');
     const { bodies, options: adding } = await this.#prepare(this.#call([...items], options));
     /** @type {string[]} */
-    const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ?? this.#disque.addMany(this.queue, bodies, adding));
+    const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ??
+      this.#disque.addMany(this.queue, bodies, adding));
     return ids.map((id) => this.handle(id));
   }
 
@@ -88,13 +90,22 @@ class Task {
    */
   successor(data, options) {
     const request = this.#request([data], options, ['after']);
-    const then = new Then(this.queue, encodeBody(request.jsons[0], request.members), withPlainDefaults(request.options));
-    return Object.assign(then, { [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) => this.#prepare(request, predecessorQueue) });
+    const then = new Then(
+      this.queue,
+      encodeBody(request.jsons[0], request.members),
+      withPlainDefaults(request.options),
+    );
+    return Object.assign(then, {
+      [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) =>
+        this.#prepare(request, predecessorQueue),
+    });
   }
 
   /** @param {string} id */
   handle(id) {
-    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options.timeout);
+    return (
+      CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options.timeout)
+    );
   }
 
   /**
@@ -133,11 +144,16 @@ class Task {
    * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
    */
   async #prepare({ jsons, changes, options, members, deadline }, predecessorQueue) {
-    for (const [at, json] of jsons.entries()) if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
-    if (CAPTURE.current) return { bodies: jsons.map((json) => encodeBody(json, members)), options: withPlainDefaults(options) };
+    for (const [at, json] of jsons.entries())
+      if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
+    if (CAPTURE.current)
+      return { bodies: jsons.map((json) => encodeBody(json, members)), options: withPlainDefaults(options) };
     const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
     const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
-    return { bodies: jsons.map((json) => encodeBody(json, awaited)), options: await this.#addOptions(this.queue, options, deadline) };
+    return {
+      bodies: jsons.map((json) => encodeBody(json, awaited)),
+      options: await this.#addOptions(this.queue, options, deadline),
+    };
   }
 
   /**
@@ -201,7 +217,10 @@ class Task {
       warnOnce('DISQUE_MISLEADING_OPTION', text);
     }
     /** @type {(queue: string) => Promise<Member>} */
-    const addBarrier = async (queue) => [queue, await this.#disque.add(queue, BARRIER_BODY, await this.#addOptions(queue, { group, barrier }, deadline))];
+    const addBarrier = async (queue) => [
+      queue,
+      await this.#disque.add(queue, BARRIER_BODY, await this.#addOptions(queue, { group, barrier }, deadline)),
+    ];
     return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
   }
 }

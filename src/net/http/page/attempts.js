@@ -14,7 +14,9 @@ const TIMEOUT = 'lease expired';
  * @returns {Element[]}
  */
 export function firstFailure(history, now) {
-  return history.slice(0, 1).map(({ at }) => make('span', { class: 'since' }, `first failed ${span(Math.max(0, now - at))} ago`));
+  return history
+    .slice(0, 1)
+    .map(({ at }) => make('span', { class: 'since' }, `first failed ${span(Math.max(0, now - at))} ago`));
 }
 
 /**
@@ -28,9 +30,13 @@ export function historySection(history, now) {
   const list = make('dl', { class: 'facts', id: 'attempts' });
   history.forEach(({ attempt, at, cause, reason }, index) => {
     const skipped = index === 0 ? 0 : attempt - history[index - 1].attempt - 1;
-    if (skipped > 0) list.append(make('dt', {}, '…'), make('dd', { class: 'soft' }, `${counted(skipped, 'attempt')} not recorded`));
+    if (skipped > 0)
+      list.append(make('dt', {}, '…'), make('dd', { class: 'soft' }, `${counted(skipped, 'attempt')} not recorded`));
     const why = cause === 'timeout' ? TIMEOUT : shown(reason ?? 'NACK without a reason');
-    list.append(make('dt', {}, `Attempt ${attempt}`), make('dd', {}, make('div', { class: 'bad' }, why), make('div', { class: 'soft' }, moment(at, now))));
+    list.append(
+      make('dt', {}, `Attempt ${attempt}`),
+      make('dd', {}, make('div', { class: 'bad' }, why), make('div', { class: 'soft' }, moment(at, now))),
+    );
   });
   return [make('h3', {}, 'Failed attempts'), list];
 }

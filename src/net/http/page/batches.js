@@ -19,15 +19,38 @@ export const waitsForBatch = ({ body, extras }) =>
  * @returns {Promise<Element[]>}
  */
 export async function batchSection(job) {
-  const { group, members, unfinished, succeeded, failed, unknown, truncated } = await ask(`api/batch?id=${coded(job.id)}`);
+  const { group, members, unfinished, succeeded, failed, unknown, truncated } = await ask(
+    `api/batch?id=${coded(job.id)}`,
+  );
   if (group !== undefined) {
-    const link = make('a', { href: addressOfList(coded(job.queue ?? ''), 'waiting', { group }) }, `group ${shown(group)}`);
-    return [make('h3', {}, 'Batch'), make('p', {}, `${counted(unfinished, 'other job')} of `, link, unfinished === 1 ? ' is unfinished.' : ' are unfinished.')];
+    const link = make(
+      'a',
+      { href: addressOfList(coded(job.queue ?? ''), 'waiting', { group }) },
+      `group ${shown(group)}`,
+    );
+    return [
+      make('h3', {}, 'Batch'),
+      make(
+        'p',
+        {},
+        `${counted(unfinished, 'other job')} of `,
+        link,
+        unfinished === 1 ? ' is unfinished.' : ' are unfinished.',
+      ),
+    ];
   }
-  const parts = [`${count(succeeded)} succeeded`, `${count(failed)} failed`, ...(unknown > 0 ? [`${count(unknown)} no longer known`] : [])];
+  const parts = [
+    `${count(succeeded)} succeeded`,
+    `${count(failed)} failed`,
+    ...(unknown > 0 ? [`${count(unknown)} no longer known`] : []),
+  ];
   return [
     make('h3', {}, 'Batch'),
     make('progress', { max: members, value: members - unfinished, 'aria-label': 'Members that have ended' }),
-    make('p', {}, `Ended: ${count(members - unfinished)} of ${truncated ? 'the first ' : ''}${counted(members, 'member')}; ${parts.join(', ')}.`),
+    make(
+      'p',
+      {},
+      `Ended: ${count(members - unfinished)} of ${truncated ? 'the first ' : ''}${counted(members, 'member')}; ${parts.join(', ')}.`,
+    ),
   ];
 }

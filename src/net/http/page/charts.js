@@ -6,7 +6,12 @@ import { make, timeOfDay } from './words.js';
 /** @typedef {{ label: string, current: string, values: (number | null)[] }} Series */
 
 const MINUTE = 60000;
-const RANGES = new Map([[5 * MINUTE, '5 minutes'], [15 * MINUTE, '15 minutes'], [60 * MINUTE, 'hour'], [360 * MINUTE, '6 hours']]);
+const RANGES = new Map([
+  [5 * MINUTE, '5 minutes'],
+  [15 * MINUTE, '15 minutes'],
+  [60 * MINUTE, 'hour'],
+  [360 * MINUTE, '6 hours'],
+]);
 const COLORS = ['first', 'second'];
 /** The size of the SVG's coordinate system, which CSS stretches. */
 const SIZE = 1000;
@@ -24,14 +29,23 @@ export function begin(refresh) {
   try {
     const saved = Number(localStorage.getItem('range'));
     if (RANGES.has(saved)) range = saved;
-  } catch { /* Storage is disabled. */ }
+  } catch {
+    /* Storage is disabled. */
+  }
   const selectors = Array.from(document.querySelectorAll('select')).filter((select) => select.matches('.range'));
-  const showRange = () => selectors.forEach((select) => { select.value = String(range); });
+  const showRange = () =>
+    selectors.forEach((select) => {
+      select.value = String(range);
+    });
   for (const select of selectors) {
     select.append(...Array.from(RANGES, ([millis, name]) => make('option', { value: millis }, `Last ${name} (UTC)`)));
     select.addEventListener('change', () => {
       range = Number(select.value);
-      try { localStorage.setItem('range', select.value); } catch { /* Storage is disabled. */ }
+      try {
+        localStorage.setItem('range', select.value);
+      } catch {
+        /* Storage is disabled. */
+      }
       showRange();
       refresh();
     });
@@ -46,7 +60,9 @@ export function begin(refresh) {
  * @returns {(number | null)[]}
  */
 export function perSecond(counts, times) {
-  return counts.map((count, at) => (at > 0 && times[at] > times[at - 1] ? (count * 1000) / (times[at] - times[at - 1]) : null));
+  return counts.map((count, at) =>
+    at > 0 && times[at] > times[at - 1] ? (count * 1000) / (times[at] - times[at - 1]) : null,
+  );
 }
 
 /**
@@ -70,7 +86,12 @@ function axisMaximum(value) {
  */
 export function chart(title, now, times, series, format = compact.format) {
   const top = axisMaximum(Math.max(0, ...series.flatMap(({ values }) => values.map((value) => value ?? 0))));
-  const drawing = make('svg', { viewBox: `0 0 ${SIZE} ${SIZE}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': title });
+  const drawing = make('svg', {
+    viewBox: `0 0 ${SIZE} ${SIZE}`,
+    preserveAspectRatio: 'none',
+    role: 'img',
+    'aria-label': title,
+  });
   for (const y of [0, SIZE / 2, SIZE]) drawing.append(make('line', { x1: 0, x2: SIZE, y1: y, y2: y }));
   series.forEach(({ values }, index) => {
     const points = values.flatMap((value, at) => {
@@ -78,12 +99,25 @@ export function chart(title, now, times, series, format = compact.format) {
       return value === null || x < 0 ? [] : [`${x.toFixed(1)},${(SIZE * (1 - value / top)).toFixed(1)}`];
     });
     // The first point is repeated, so that a single one is drawn as a dot.
-    if (points.length > 0) drawing.append(make('polyline', { points: [points[0], ...points].join(' '), class: points.length > 1 ? COLORS[index] : `${COLORS[index]} dot` }));
+    if (points.length > 0)
+      drawing.append(
+        make('polyline', {
+          points: [points[0], ...points].join(' '),
+          class: points.length > 1 ? COLORS[index] : `${COLORS[index]} dot`,
+        }),
+      );
   });
-  const legend = series.map(({ label, current }, index) => make('span', { class: `key ${COLORS[index]}` }, make('b', {}, current), ` ${label}`));
+  const legend = series.map(({ label, current }, index) =>
+    make('span', { class: `key ${COLORS[index]}` }, make('b', {}, current), ` ${label}`),
+  );
   const yLabels = [top, top / 2, 0].map((value) => make('span', {}, format(value)));
   const xLabels = [5, 4, 3, 2, 1, 0].map((step) => make('span', {}, timeOfDay(now - (range * step) / 5).slice(0, 5)));
-  return make('figure', { class: 'card chart' },
+  return make(
+    'figure',
+    { class: 'card chart' },
     make('figcaption', {}, make('span', { class: 'soft' }, title), ...legend),
-    make('div', { class: 'y-axis' }, ...yLabels), drawing, make('div', { class: 'x-axis' }, ...xLabels));
+    make('div', { class: 'y-axis' }, ...yLabels),
+    drawing,
+    make('div', { class: 'x-axis' }, ...xLabels),
+  );
 }

@@ -57,14 +57,18 @@ function redriveButton(group, suffix, refresh) {
  */
 function row(group, now, refresh) {
   const { queue, state, error, example, uniform } = group;
-  const title = error === null ? 'Other errors' : make('a', { href: addressOf(group, error) }, uniform ? example : shown(error));
-  return make('tr', { 'data-key': JSON.stringify([queue, state, error]) },
+  const title =
+    error === null ? 'Other errors' : make('a', { href: addressOf(group, error) }, uniform ? example : shown(error));
+  return make(
+    'tr',
+    { 'data-key': JSON.stringify([queue, state, error]) },
     cell('', 'name wrap', title, ...(uniform ? [] : [make('div', { class: 'soft example' }, `Latest: ${example}`)])),
     cell('queue', 'wrap', queueLink(queue)),
     cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
     cell('first', 'number', ago(group.first, now)),
     cell('last', 'number', ago(group.last, now)),
-    cell('', 'buttons', ...redriveButton(group, count(group.count), refresh)));
+    cell('', 'buttons', ...redriveButton(group, count(group.count), refresh)),
+  );
 }
 
 /**
@@ -74,10 +78,23 @@ function row(group, now, refresh) {
  */
 export function draw({ now, total, silent, groups, lacks_older_nodes: isPartial }, queue, refresh) {
   setText('failures-title', queue === null ? 'Failures by exception' : `Failures of ${shown(decoded(queue))}`);
-  const emptyText = silent > 0 ? 'The nodes that answered have no failed job. The others may have some.' : 'No job is dead or waiting for a retry.';
-  fill('failures', groups.map((group) => row(group, now, refresh)), emptyText);
-  const summary = groups.length < total ? `The ${count(groups.length)} largest of ${counted(total, 'group')}.` : `${counted(total, 'group')}.`;
-  setText('failures-shown', `${summary} A * stands for a value that differs.${isPartial ? ' Jobs on nodes of an older release are missing.' : ''}`);
+  const emptyText =
+    silent > 0
+      ? 'The nodes that answered have no failed job. The others may have some.'
+      : 'No job is dead or waiting for a retry.';
+  fill(
+    'failures',
+    groups.map((group) => row(group, now, refresh)),
+    emptyText,
+  );
+  const summary =
+    groups.length < total
+      ? `The ${count(groups.length)} largest of ${counted(total, 'group')}.`
+      : `${counted(total, 'group')}.`;
+  setText(
+    'failures-shown',
+    `${summary} A * stands for a value that differs.${isPartial ? ' Jobs on nodes of an older release are missing.' : ''}`,
+  );
 }
 
 /**
@@ -87,12 +104,23 @@ export function draw({ now, total, silent, groups, lacks_older_nodes: isPartial 
  */
 export function drawFailingQueues({ total, queues }, mayList) {
   const links = queues.map(({ name, dead, retrying }) => {
-    const counts = [dead > 0 && `${count(dead)} dead`, retrying > 0 && `${count(retrying)} retrying`].filter(Boolean).join(', ');
-    const link = make('a', { 'data-key': coded(name), class: 'failing-queue' }, make('b', {}, shown(name)), ' ', make('span', { class: dead > 0 ? 'bad' : 'warn' }, counts));
+    const counts = [dead > 0 && `${count(dead)} dead`, retrying > 0 && `${count(retrying)} retrying`]
+      .filter(Boolean)
+      .join(', ');
+    const link = make(
+      'a',
+      { 'data-key': coded(name), class: 'failing-queue' },
+      make('b', {}, shown(name)),
+      ' ',
+      make('span', { class: dead > 0 ? 'bad' : 'warn' }, counts),
+    );
     if (mayList) link.setAttribute('href', `#queue=${coded(name)}&failures`);
     return link;
   });
-  const more = total > queues.length ? [make('a', mayList ? { href: '#failures' } : {}, `and ${count(total - queues.length)} more`)] : [];
+  const more =
+    total > queues.length
+      ? [make('a', mayList ? { href: '#failures' } : {}, `and ${count(total - queues.length)} more`)]
+      : [];
   el('failing')?.toggleAttribute('hidden', total === 0);
   patch(el('failing'), make('span', { class: 'soft' }, 'Failing:'), ...links, ...more);
 }
@@ -106,9 +134,19 @@ export function drawFailingQueues({ total, queues }, mayList) {
 export async function alikeSection({ queue, state, error }, refresh) {
   /** @type {{ now: number, groups: Group[] }} */
   const { now, groups } = await ask(`api/failures?queue=${coded(queue)}&error=${coded(error)}`);
-  return groups.filter((group) => group.state === state).flatMap((group) => [
-    make('p', {}, make('a', { href: addressOf(group, error) }, jobsOf(group)), ' failed like this, the first ',
-      ago(group.first, now), ` (${clock(group.first)}) and the last `, ago(group.last, now), '.'),
-    ...(group.count > 1 ? redriveButton(group, `all ${count(group.count)}`, refresh) : []),
-  ]);
+  return groups
+    .filter((group) => group.state === state)
+    .flatMap((group) => [
+      make(
+        'p',
+        {},
+        make('a', { href: addressOf(group, error) }, jobsOf(group)),
+        ' failed like this, the first ',
+        ago(group.first, now),
+        ` (${clock(group.first)}) and the last `,
+        ago(group.last, now),
+        '.',
+      ),
+      ...(group.count > 1 ? redriveButton(group, `all ${count(group.count)}`, refresh) : []),
+    ]);
 }

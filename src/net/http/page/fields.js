@@ -25,7 +25,9 @@ function deadLetterRows({ from, reason, deliveries, added, ...others }, now) {
     ['Deliveries', shown(deliveries ?? '–')],
     ['Original queue', shown(from ?? '–')],
     ['First added', Number(added) > 0 ? moment(Number(added), now) : '–'],
-    ...Object.entries(others).map(([name, value]) => /** @type {[string, string]} */ ([`Original ${name}`, shown(value)])),
+    ...Object.entries(others).map(
+      ([name, value]) => /** @type {[string, string]} */ ([`Original ${name}`, shown(value)]),
+    ),
   ];
 }
 

@@ -34,7 +34,10 @@ function control({ name, label, value = '', example = '', help = [], kind, choic
   input.readOnly = kind === 'fixed' || typeof value !== 'string';
   // Browsers change line breaks, so a value that was not edited is sent as it came.
   const initial = input.value;
-  return { element: make('label', {}, label, input, ...help.map((text) => make('small', {}, text))), read: () => (input.value === initial ? value : input.value) };
+  return {
+    element: make('label', {}, label, input, ...help.map((text) => make('small', {}, text))),
+    read: () => (input.value === initial ? value : input.value),
+  };
 }
 
 /**
@@ -50,7 +53,14 @@ function openForm(title, fields, verb, submit) {
   const yes = /** @type {HTMLButtonElement} */ (make('button', { type: 'submit', class: 'yes' }, verb));
   const no = make('button', { type: 'button' }, 'Back');
   const problem = make('div');
-  const form = make('form', {}, make('h2', {}, title), ...controls.map(({ element }) => element), problem, make('div', { class: 'actions' }, no, yes));
+  const form = make(
+    'form',
+    {},
+    make('h2', {}, title),
+    ...controls.map(({ element }) => element),
+    problem,
+    make('div', { class: 'actions' }, no, yes),
+  );
   no.addEventListener('click', () => dialog.close());
   form.addEventListener('submit', async (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -72,15 +82,20 @@ function openForm(title, fields, verb, submit) {
  * @param {() => void} refresh
  */
 export function addJob(queue, refresh) {
-  openForm('Add a job', [
-    { name: 'queue', label: 'Queue', value: queue, kind: 'required' },
-    { name: 'body', label: 'Body', kind: 'lines' },
-    { name: 'options', label: 'ADDJOB options', example: 'DELAY 10m ATTR user alice' },
-  ], 'Add', async (values) => {
-    const { id } = await post('api/add-job', values);
-    refresh();
-    return `Job ${id} is in ${shown(values.queue)}.`;
-  });
+  openForm(
+    'Add a job',
+    [
+      { name: 'queue', label: 'Queue', value: queue, kind: 'required' },
+      { name: 'body', label: 'Body', kind: 'lines' },
+      { name: 'options', label: 'ADDJOB options', example: 'DELAY 10m ATTR user alice' },
+    ],
+    'Add',
+    async (values) => {
+      const { id } = await post('api/add-job', values);
+      refresh();
+      return `Job ${id} is in ${shown(values.queue)}.`;
+    },
+  );
 }
 
 /**
@@ -88,14 +103,19 @@ export function addJob(queue, refresh) {
  * @param {() => void} refresh
  */
 export function pauseFor(queue, refresh) {
-  openForm(`Pause ${shown(queue)} for a time, on all nodes`, [
-    { name: 'for', label: 'Duration', example: '30s, 10m or 2h', kind: 'required' },
-    { name: 'state', label: 'What stops', choices: { out: 'Delivery', in: 'Input', all: 'Both' } },
-  ], 'Pause', async (values) => {
-    await post('api/pause', { queue, ...values });
-    refresh();
-    return `${shown(queue)}: paused for at least ${shown(values.for)}. Resume ends it earlier.`;
-  });
+  openForm(
+    `Pause ${shown(queue)} for a time, on all nodes`,
+    [
+      { name: 'for', label: 'Duration', example: '30s, 10m or 2h', kind: 'required' },
+      { name: 'state', label: 'What stops', choices: { out: 'Delivery', in: 'Input', all: 'Both' } },
+    ],
+    'Pause',
+    async (values) => {
+      await post('api/pause', { queue, ...values });
+      refresh();
+      return `${shown(queue)}: paused for at least ${shown(values.for)}. Resume ends it earlier.`;
+    },
+  );
 }
 
 /**
@@ -113,11 +133,16 @@ export const withoutMarkdown = (text) => text.replace(/\[(.*?)\]\(.*?\)/g, '$1')
 export function editPolicy(queue, row, refresh) {
   const { field, value } = row;
   const help = [withoutMarkdown(row.help), `Value: ${row.unit}. Default: ${shown(row.default)}.`];
-  openForm(`Policy of ${shown(queue)}, on all nodes`, [{ name: 'value', label: field, value, help, kind: 'required' }], 'Save', async (values) => {
-    await post('api/set-policy', { queue, field, value: values.value });
-    refresh();
-    return `${shown(queue)}: ${field} is ${shown(values.value)}.`;
-  });
+  openForm(
+    `Policy of ${shown(queue)}, on all nodes`,
+    [{ name: 'value', label: field, value, help, kind: 'required' }],
+    'Save',
+    async (values) => {
+      await post('api/set-policy', { queue, field, value: values.value });
+      refresh();
+      return `${shown(queue)}: ${field} is ${shown(values.value)}.`;
+    },
+  );
 }
 
 /**
@@ -125,22 +150,36 @@ export function editPolicy(queue, row, refresh) {
  * @param {() => void} refresh
  */
 export function editSchedule(schedule, refresh) {
-  openForm(schedule ? 'Edit the schedule' : 'Add a schedule', [
-    { name: 'name', label: 'Name', value: schedule?.name, kind: schedule ? 'fixed' : 'required' },
-    { name: 'schedule', label: 'When', value: schedule?.schedule, example: '0 3 * * * or EVERY 10m', kind: 'required' },
-    { name: 'tz', label: 'Time zone', value: schedule?.tz, example: 'UTC' },
-    { name: 'queue', label: 'Queue', value: schedule?.queue, kind: 'required' },
-    { name: 'body', label: 'Body', value: schedule?.body, kind: 'lines' },
-    { name: 'options', label: 'CRON SET options', value: schedule?.options, example: 'MISSED skip TTL 1h' },
-  ], 'Save', async (values) => {
-    // CRON SET would replace it without a word.
-    if (schedule === null && (await ask('api/schedules')).schedules.some((/** @type {Schedule} */ { name }) => name === values.name)) {
-      throw new Error(`A schedule named ${shown(values.name)} exists already.`);
-    }
-    await post('api/set-schedule', values);
-    refresh();
-    return `${shown(values.name)}: saved.`;
-  });
+  openForm(
+    schedule ? 'Edit the schedule' : 'Add a schedule',
+    [
+      { name: 'name', label: 'Name', value: schedule?.name, kind: schedule ? 'fixed' : 'required' },
+      {
+        name: 'schedule',
+        label: 'When',
+        value: schedule?.schedule,
+        example: '0 3 * * * or EVERY 10m',
+        kind: 'required',
+      },
+      { name: 'tz', label: 'Time zone', value: schedule?.tz, example: 'UTC' },
+      { name: 'queue', label: 'Queue', value: schedule?.queue, kind: 'required' },
+      { name: 'body', label: 'Body', value: schedule?.body, kind: 'lines' },
+      { name: 'options', label: 'CRON SET options', value: schedule?.options, example: 'MISSED skip TTL 1h' },
+    ],
+    'Save',
+    async (values) => {
+      // CRON SET would replace it without a word.
+      if (
+        schedule === null &&
+        (await ask('api/schedules')).schedules.some((/** @type {Schedule} */ { name }) => name === values.name)
+      ) {
+        throw new Error(`A schedule named ${shown(values.name)} exists already.`);
+      }
+      await post('api/set-schedule', values);
+      refresh();
+      return `${shown(values.name)}: saved.`;
+    },
+  );
 }
 
 /**

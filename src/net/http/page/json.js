@@ -19,11 +19,20 @@ export function prettyPrint(text) {
   const newline = () => '\n' + '  '.repeat(Math.min(depth, MAX_INDENT));
   const tokens = Array.from(text.matchAll(TOKENS), ([token]) => {
     switch (token) {
-      case '{': case '[': depth += 1; return token + newline();
-      case '}': case ']': depth -= 1; return newline() + token;
-      case ',': return token + newline();
-      case ':': return ': ';
-      default: return token;
+      case '{':
+      case '[':
+        depth += 1;
+        return token + newline();
+      case '}':
+      case ']':
+        depth -= 1;
+        return newline() + token;
+      case ',':
+        return token + newline();
+      case ':':
+        return ': ';
+      default:
+        return token;
     }
   });
   return tokens.join('');

@@ -11,7 +11,12 @@ import { count, make, size, span, timeOfDay } from './words.js';
 
 export const path = 'api/nodes';
 
-const STATES = { good: ['up', 'good'], suspected: ['unreachable', 'warn'], failing: ['down', 'bad'], handshake: ['joining', 'soft'] };
+const STATES = {
+  good: ['up', 'good'],
+  suspected: ['unreachable', 'warn'],
+  failing: ['down', 'bad'],
+  handshake: ['joining', 'soft'],
+};
 
 /**
  * @param {Memory} memory
@@ -19,7 +24,14 @@ const STATES = { good: ['up', 'good'], suspected: ['unreachable', 'warn'], faili
  */
 function memoryUse({ used, max }) {
   if (max === 0) return [`${size(used)}, no limit`];
-  const meter = make('meter', { value: used, max, low: max * 0.75, high: max * 0.95, optimum: 0, 'aria-label': 'Share of maxmemory' });
+  const meter = make('meter', {
+    value: used,
+    max,
+    low: max * 0.75,
+    high: max * 0.95,
+    optimum: 0,
+    'aria-label': 'Share of maxmemory',
+  });
   return [meter, ` ${size(used)} of ${size(max)}`];
 }
 
@@ -48,23 +60,31 @@ function spillState({ status, bodies, bytes, max }) {
  * @param {Report[]} reports Missing for nodes that are down or run an older release.
  */
 export function draw(members, reports) {
-  fill('nodes', members.map((member) => {
-    const [state, kind] = STATES[member.state];
-    const report = reports.find(({ id }) => id === member.id);
-    const notes = [member.leaving && 'leaving', member.myself ? 'this node' : !member.linked && 'no link'].filter(Boolean);
-    return make('tr', { 'data-key': member.id },
-      cell('', 'mono name', make('span', { title: member.id }, member.id.slice(0, 8))),
-      cell('', 'mono', member.address ?? `port ${member.port}`),
-      cell('', kind, [state, ...notes].join(', ')),
-      cell('memory', '', ...(report ? memoryUse(report.memory) : ['–'])),
-      cell('jobs', 'number', report ? count(report.jobs) : '–'),
-      cell('clients', 'number', report ? count(report.clients) : '–'),
-      cell('AOF', 'number', report ? aofState(report.aof) : '–'),
-      cell('spilled', 'number', report?.spill ? spillState(report.spill) : '–'),
-      cell('version', '', report?.version ?? '–'),
-      cell('uptime', 'number', report ? span(report.uptime) : '–'),
-      cell('last seen', 'number', member.myself || member.heard === null ? '–' : `${span(member.heard)} ago`));
-  }));
+  fill(
+    'nodes',
+    members.map((member) => {
+      const [state, kind] = STATES[member.state];
+      const report = reports.find(({ id }) => id === member.id);
+      const notes = [member.leaving && 'leaving', member.myself ? 'this node' : !member.linked && 'no link'].filter(
+        Boolean,
+      );
+      return make(
+        'tr',
+        { 'data-key': member.id },
+        cell('', 'mono name', make('span', { title: member.id }, member.id.slice(0, 8))),
+        cell('', 'mono', member.address ?? `port ${member.port}`),
+        cell('', kind, [state, ...notes].join(', ')),
+        cell('memory', '', ...(report ? memoryUse(report.memory) : ['–'])),
+        cell('jobs', 'number', report ? count(report.jobs) : '–'),
+        cell('clients', 'number', report ? count(report.clients) : '–'),
+        cell('AOF', 'number', report ? aofState(report.aof) : '–'),
+        cell('spilled', 'number', report?.spill ? spillState(report.spill) : '–'),
+        cell('version', '', report?.version ?? '–'),
+        cell('uptime', 'number', report ? span(report.uptime) : '–'),
+        cell('last seen', 'number', member.myself || member.heard === null ? '–' : `${span(member.heard)} ago`),
+      );
+    }),
+  );
 }
 
 /** The conditions under which a node still accepts jobs. */
@@ -88,9 +108,11 @@ const WARNINGS = [
 export function conditions(members, reports) {
   return reports.flatMap((report) => {
     const name = `${members.find((member) => member.id === report.id)?.address ?? 'with the ID'} (${report.id.slice(0, 8)})`;
-    return (report.conditions ?? []).filter(({ code }) => code !== 'peer-failed').map(({ code, cause, remedy, since }) => ({
-      kind: WARNINGS.includes(code) ? 'warn' : 'bad',
-      text: `Node ${name} ${cause}. ${remedy}. Since ${timeOfDay(since)}.`,
-    }));
+    return (report.conditions ?? [])
+      .filter(({ code }) => code !== 'peer-failed')
+      .map(({ code, cause, remedy, since }) => ({
+        kind: WARNINGS.includes(code) ? 'warn' : 'bad',
+        text: `Node ${name} ${cause}. ${remedy}. Since ${timeOfDay(since)}.`,
+      }));
   });
 }

@@ -9,7 +9,8 @@ const KEYS = ['id', 'data-key', 'data-id', 'data-action', 'data-order', 'data-st
 const LONGEST_PRESS = 3000;
 
 /** @type {(node: Node) => string} */
-const keyOf = (node) => (node instanceof Element ? JSON.stringify([node.tagName, ...KEYS.map((name) => node.getAttribute(name))]) : '');
+const keyOf = (node) =>
+  node instanceof Element ? JSON.stringify([node.tagName, ...KEYS.map((name) => node.getAttribute(name))]) : '';
 
 /**
  * Makes the children of `parent` equal to `wanted`, and reuses those that have the same key.
@@ -41,7 +42,8 @@ export function patch(parent, ...wanted) {
  */
 function updateElement(existing, wanted) {
   for (const name of existing.getAttributeNames()) if (!wanted.hasAttribute(name)) existing.removeAttribute(name);
-  for (const { name, value } of wanted.attributes) if (existing.getAttribute(name) !== value) existing.setAttribute(name, value);
+  for (const { name, value } of wanted.attributes)
+    if (existing.getAttribute(name) !== value) existing.setAttribute(name, value);
   if (existing instanceof HTMLElement && wanted instanceof HTMLElement) existing.onclick = wanted.onclick;
   patch(existing, ...wanted.childNodes);
 }
@@ -72,7 +74,10 @@ function arrange(parent, children) {
   /** @type {Node | null} */
   let next = parent.firstChild;
   for (const child of children) {
-    const isAhead = next !== null && child.parentNode === parent && next.compareDocumentPosition(child) === Node.DOCUMENT_POSITION_FOLLOWING;
+    const isAhead =
+      next !== null &&
+      child.parentNode === parent &&
+      next.compareDocumentPosition(child) === Node.DOCUMENT_POSITION_FOLLOWING;
     if (child === next || (isAhead && isInUse(child))) next = child.nextSibling;
     else parent.insertBefore(child, next);
   }
@@ -85,8 +90,12 @@ addEventListener('pointerdown', () => {
   press = new Promise((resolve) => {
     const listening = new AbortController();
     // The timer lets the click be dispatched first.
-    const release = () => { listening.abort(); setTimeout(resolve); };
-    for (const type of ['pointerup', 'pointercancel', 'contextmenu']) addEventListener(type, release, { signal: listening.signal });
+    const release = () => {
+      listening.abort();
+      setTimeout(resolve);
+    };
+    for (const type of ['pointerup', 'pointercancel', 'contextmenu'])
+      addEventListener(type, release, { signal: listening.signal });
     setTimeout(release, LONGEST_PRESS);
   });
 });

@@ -22,7 +22,8 @@ export const path = (queue) => `api/policy?name=${queue}`;
  * @param {Name} filter
  * @returns {Element}
  */
-const filterCell = (filter) => (filter === '' ? cell('filter', 'soft', 'all jobs') : cell('filter', 'mono wrap', shown(filter)));
+const filterCell = (filter) =>
+  filter === '' ? cell('filter', 'soft', 'all jobs') : cell('filter', 'mono wrap', shown(filter));
 
 /** @typedef {{ field: string, value: Name, source: Name, help: string, unit: string, default: Name }} PolicyField */
 
@@ -37,14 +38,18 @@ const isEditable = ({ field }) => field !== 'purged-until';
  * @param {PolicyField} row
  * @returns {string}
  */
-const valueText = ({ field, value }) => (field === 'purged-until' && Number(value) > 0 ? clock(Number(value)) : shown(value));
+const valueText = ({ field, value }) =>
+  field === 'purged-until' && Number(value) > 0 ? clock(Number(value)) : shown(value);
 
 /**
  * @param {PolicyField} row
  * @returns {string}
  */
 const sourceText = ({ source }) =>
-  shown(source).replace(/^paused until (\d+): /, (/** @type {string} */ _, /** @type {string} */ end) => `paused until ${clock(Number(end))}, for `);
+  shown(source).replace(
+    /^paused until (\d+): /,
+    (/** @type {string} */ _, /** @type {string} */ end) => `paused until ${clock(Number(end))}, for `,
+  );
 
 /**
  * Edit, and Reset for a value that the queue does not inherit from a prefix.
@@ -54,13 +59,21 @@ const sourceText = ({ source }) =>
  * @returns {Element[]}
  */
 function policyButtons(queue, row, refresh) {
-  const reset = () => question(`Remove the ${row.field} of ${shown(queue)} on all nodes? A prefix's value or the default then applies.`, 'Reset', async () => {
-    await post('api/set-policy', { queue, field: row.field, value: null });
-    refresh();
-    return `${shown(queue)}: ${row.field} is reset.`;
-  });
+  const reset = () =>
+    question(
+      `Remove the ${row.field} of ${shown(queue)} on all nodes? A prefix's value or the default then applies.`,
+      'Reset',
+      async () => {
+        await post('api/set-policy', { queue, field: row.field, value: null });
+        refresh();
+        return `${shown(queue)}: ${row.field} is reset.`;
+      },
+    );
   const isOwn = shown(row.source) === `set for ${shown(queue)}`;
-  return [button('Edit', `edit-${row.field}`, () => editPolicy(queue, row, refresh)), ...(isOwn ? [button('Reset', `reset-${row.field}`, reset)] : [])];
+  return [
+    button('Edit', `edit-${row.field}`, () => editPolicy(queue, row, refresh)),
+    ...(isOwn ? [button('Reset', `reset-${row.field}`, reset)] : []),
+  ];
 }
 
 /**
@@ -71,34 +84,76 @@ function policyButtons(queue, row, refresh) {
 export function draw({ fields, bindings }, queue, refresh) {
   const name = decoded(queue);
   setText('policy-title', `Policy of ${shown(name)}`);
-  fill('policy', fields.filter(({ source }) => source !== 'default').map((row) =>
-    make('tr', { 'data-key': row.field, title: withoutMarkdown(row.help) }, cell('', 'name', row.field), cell('', 'mono', valueText(row)), cell('', 'soft', sourceText(row)),
-      cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])))),
-  `All fields have their defaults.${refresh ? ' Click a value below to change it.' : ''}`);
-  patch(document.getElementById('defaults'), ...fields.filter(({ source }) => source === 'default').map((row) => {
-    const value = refresh && isEditable(row) ? button(shown(row.value), `edit-${row.field}`, () => editPolicy(name, row, refresh)) : shown(row.value);
-    return make('div', { 'data-key': row.field, title: withoutMarkdown(row.help) }, make('dt', {}, row.field), make('dd', { class: 'mono' }, value));
-  }));
-  fill('bindings', bindings.map((binding) =>
-    make('tr', { 'data-key': JSON.stringify([binding.topic, binding.queue]) }, cell('topic', '', queueLink(binding.topic)), cell('queue', '', queueLink(binding.queue)), filterCell(binding.filter))),
-  'This queue is neither a topic nor bound to one.');
+  fill(
+    'policy',
+    fields
+      .filter(({ source }) => source !== 'default')
+      .map((row) =>
+        make(
+          'tr',
+          { 'data-key': row.field, title: withoutMarkdown(row.help) },
+          cell('', 'name', row.field),
+          cell('', 'mono', valueText(row)),
+          cell('', 'soft', sourceText(row)),
+          cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])),
+        ),
+      ),
+    `All fields have their defaults.${refresh ? ' Click a value below to change it.' : ''}`,
+  );
+  patch(
+    document.getElementById('defaults'),
+    ...fields
+      .filter(({ source }) => source === 'default')
+      .map((row) => {
+        const value =
+          refresh && isEditable(row)
+            ? button(shown(row.value), `edit-${row.field}`, () => editPolicy(name, row, refresh))
+            : shown(row.value);
+        return make(
+          'div',
+          { 'data-key': row.field, title: withoutMarkdown(row.help) },
+          make('dt', {}, row.field),
+          make('dd', { class: 'mono' }, value),
+        );
+      }),
+  );
+  fill(
+    'bindings',
+    bindings.map((binding) =>
+      make(
+        'tr',
+        { 'data-key': JSON.stringify([binding.topic, binding.queue]) },
+        cell('topic', '', queueLink(binding.topic)),
+        cell('queue', '', queueLink(binding.queue)),
+        filterCell(binding.filter),
+      ),
+    ),
+    'This queue is neither a topic nor bound to one.',
+  );
 }
 
 /** @param {{ total: number, topics: Topic[] }} list */
 export function drawTopics({ total, topics }) {
-  const rows = topics.flatMap((topic) => topic.bindings.map((binding, index) => {
-    const rowspan = topic.bindings.length;
-    const head = index > 0 ? [] : [
-      cell('', 'name', queueLink(topic.name)),
-      cell('published / s', 'number', rate(topic.rate)),
-    ];
-    head.forEach((element) => element.setAttribute('rowspan', String(rowspan)));
-    return make('tr', { 'data-key': JSON.stringify([topic.name, binding.queue]) }, ...head,
-      cell('queue', '', queueLink(binding.queue)),
-      filterCell(binding.filter),
-      cell('in / s', 'number', rate(binding.rate)),
-      cell('waiting', 'number', binding.waiting === null ? '–' : count(binding.waiting)));
-  }));
+  const rows = topics.flatMap((topic) =>
+    topic.bindings.map((binding, index) => {
+      const rowspan = topic.bindings.length;
+      const head =
+        index > 0 ? [] : [cell('', 'name', queueLink(topic.name)), cell('published / s', 'number', rate(topic.rate))];
+      head.forEach((element) => element.setAttribute('rowspan', String(rowspan)));
+      return make(
+        'tr',
+        { 'data-key': JSON.stringify([topic.name, binding.queue]) },
+        ...head,
+        cell('queue', '', queueLink(binding.queue)),
+        filterCell(binding.filter),
+        cell('in / s', 'number', rate(binding.rate)),
+        cell('waiting', 'number', binding.waiting === null ? '–' : count(binding.waiting)),
+      );
+    }),
+  );
   fill('topics', rows, 'There are no topics. This creates one: ', make('code', {}, 'disque QBIND orders invoices'));
-  setText('topics-shown', topics.length < total ? `${count(topics.length)} of ${counted(total, 'topic')}` : counted(total, 'topic'));
+  setText(
+    'topics-shown',
+    topics.length < total ? `${count(topics.length)} of ${counted(total, 'topic')}` : counted(total, 'topic'),
+  );
 }

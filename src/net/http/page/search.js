@@ -9,7 +9,12 @@ export const PAGE_SIZE = 50;
 export const MAX_PAGE_SIZE = 500;
 
 /** The conditions, and the words that introduce each in a sentence. */
-const CONDITIONS = /** @type {const} */ ([['find', 'matching'], ['where', 'where'], ['error', 'failing with'], ['group', 'in group']]);
+const CONDITIONS = /** @type {const} */ ([
+  ['find', 'matching'],
+  ['where', 'where'],
+  ['error', 'failing with'],
+  ['group', 'in group'],
+]);
 
 export const view = {
   /** Percent-encoded, or null for all queues. @type {string | null} */
@@ -34,7 +39,8 @@ export function jobIdIn(text) {
 }
 
 /** @type {(conditions: Conditions) => string[]} */
-const parameters = (conditions) => CONDITIONS.flatMap(([name]) => (conditions[name] ? [`${name}=${coded(conditions[name])}`] : []));
+const parameters = (conditions) =>
+  CONDITIONS.flatMap(([name]) => (conditions[name] ? [`${name}=${coded(conditions[name])}`] : []));
 
 /**
  * Returns the address of a list.
@@ -56,14 +62,17 @@ export const currentAddress = () => addressOfList(view.queue, view.state, view.c
  * @param {Record<string, string | undefined>} address Its parts, percent-encoded.
  * @returns {Conditions}
  */
-export const conditionsOf = (address) => Object.fromEntries(CONDITIONS.flatMap(([name]) => (address[name] ? [[name, decoded(address[name])]] : [])));
+export const conditionsOf = (address) =>
+  Object.fromEntries(CONDITIONS.flatMap(([name]) => (address[name] ? [[name, decoded(address[name])]] : [])));
 
 /** @returns {string | undefined} The ID that the search text contains. */
 export const searchedId = () => (view.conditions.find ? jobIdIn(shown(view.conditions.find)) : undefined);
 
 /** @returns {string} The conditions as the end of a sentence. */
 export const described = () =>
-  CONDITIONS.map(([name, words]) => (view.conditions[name] ? ` ${words} “${shown(view.conditions[name])}”` : '')).join('');
+  CONDITIONS.map(([name, words]) => (view.conditions[name] ? ` ${words} “${shown(view.conditions[name])}”` : '')).join(
+    '',
+  );
 
 /** @returns {string} The parameters that select the jobs of the list. */
 export function query() {

@@ -60,7 +60,9 @@ function set(jobs, isSelected) {
  * @returns {Element}
  */
 export function checkbox(id) {
-  const box = /** @type {HTMLInputElement} */ (make('input', { type: 'checkbox', 'data-job': id, 'aria-label': `Select job ${id}` }));
+  const box = /** @type {HTMLInputElement} */ (
+    make('input', { type: 'checkbox', 'data-job': id, 'aria-label': `Select job ${id}` })
+  );
   box.onclick = (event) => {
     const [here, start] = [listed.indexOf(id), event.shiftKey ? listed.indexOf(anchor) : -1];
     anchor = id;

@@ -22,7 +22,9 @@ export function cell(label, kind, ...content) {
  * @returns {Element}
  */
 export function queueLink(name) {
-  return shown(name).endsWith('*') ? make('span', {}, shown(name)) : make('a', { href: `#queue=${coded(name)}` }, shown(name));
+  return shown(name).endsWith('*')
+    ? make('span', {}, shown(name))
+    : make('a', { href: `#queue=${coded(name)}` }, shown(name));
 }
 
 /**

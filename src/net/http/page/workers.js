@@ -29,7 +29,8 @@ export const path = (queue) => (queue === null ? 'api/workers' : `api/workers?qu
 const hostOf = ({ address }) => address.replace(/:\d+$/, '');
 
 /** @type {(connection: Connection) => string} */
-const workerKey = (connection) => JSON.stringify([connection.user, connection.name || [hostOf(connection), connection.queues]]);
+const workerKey = (connection) =>
+  JSON.stringify([connection.user, connection.name || [hostOf(connection), connection.queues]]);
 
 /**
  * @param {Connection[]} connections
@@ -38,7 +39,9 @@ const workerKey = (connection) => JSON.stringify([connection.user, connection.na
 function byName(connections) {
   /** @type {Map<string, Connection[]>} */
   const workers = new Map();
-  connections.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }) || a.address.localeCompare(b.address));
+  connections.sort(
+    (a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }) || a.address.localeCompare(b.address),
+  );
   for (const connection of connections) {
     const key = workerKey(connection);
     workers.set(key, [...(workers.get(key) ?? []), connection]);
@@ -54,21 +57,41 @@ function row(connections) {
   const [{ name, address, user }] = connections;
   const [job] = connections.flatMap((connection) => connection.job ?? []).sort((a, b) => b.for - a.for);
   const jobs = connections.reduce((sum, connection) => sum + (connection.jobs ?? Number(connection.job !== null)), 0);
-  const state = jobs > 1 ? `busy, ${count(jobs)} jobs` : job ? 'busy' : connections.some(({ waiting }) => waiting) ? 'waiting' : 'idle';
+  const state =
+    jobs > 1
+      ? `busy, ${count(jobs)} jobs`
+      : job
+        ? 'busy'
+        : connections.some(({ waiting }) => waiting)
+          ? 'waiting'
+          : 'idle';
   const names = new Map(connections.flatMap(({ queues }) => queues.map((queue) => [coded(queue), queue])));
-  const queues = Array.from(names.values()).flatMap((queue) => [', ', queueLink(queue)]).slice(1);
+  const queues = Array.from(names.values())
+    .flatMap((queue) => [', ', queueLink(queue)])
+    .slice(1);
   const deliveries = connections.flatMap((connection) => connection.last_delivery ?? []);
-  const addresses = make('span', { title: connections.map((connection) => connection.address).join('\n') }, count(connections.length));
-  return make('tr', { 'data-key': workerKey(connections[0]) },
+  const addresses = make(
+    'span',
+    { title: connections.map((connection) => connection.address).join('\n') },
+    count(connections.length),
+  );
+  return make(
+    'tr',
+    { 'data-key': workerKey(connections[0]) },
     cell('', 'name', make('span', { title: name }, name || `unnamed, on ${hostOf(connections[0])}`)),
     cell('', job ? 'good' : 'soft', state),
     cell('queues', 'wrap', ...(queues.length > 0 ? queues : ['–'])),
-    cell('job', '', job ? make('a', { href: `#job=${coded(job.id)}` }, `${shown(job.queue)}, for ${span(job.for)}`) : '–'),
+    cell(
+      'job',
+      '',
+      job ? make('a', { href: `#job=${coded(job.id)}` }, `${shown(job.queue)}, for ${span(job.for)}`) : '–',
+    ),
     cell('last delivery', 'number', deliveries.length === 0 ? '–' : `${span(Math.min(...deliveries))} ago`),
     cell('connections', 'mono', connections.length === 1 ? address : addresses),
     cell('user', '', shown(user ?? 'default')),
     cell('node', 'mono wrap', Array.from(new Set(connections.map(({ node }) => node.slice(0, 8)))).join(', ')),
-    cell('connected', 'number', span(Math.max(...connections.map(({ connected }) => connected)))));
+    cell('connected', 'number', span(Math.max(...connections.map(({ connected }) => connected)))),
+  );
 }
 
 /**

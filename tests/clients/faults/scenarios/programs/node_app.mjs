@@ -31,7 +31,9 @@ function convert(options) {
 
 const order = (name, steps) => ({ name, steps, ...(app.has_new_field && { added: 'new' }) });
 // Like an object schema of Zod or Valibot, this one drops the fields that it does not know.
-const validate = (data) => ({ value: { name: data.name, steps: data.steps, ...(app.has_new_field && { added: data.added }) } });
+const validate = (data) => ({
+  value: { name: data.name, steps: data.steps, ...(app.has_new_field && { added: data.added }) },
+});
 const schema = { '~standard': { version: 1, vendor: 'scenarios', validate } };
 
 async function run({ name, steps, added }, job) {
@@ -40,7 +42,10 @@ async function run({ name, steps, added }, job) {
   report('done', name, added);
 }
 
-export const worker = new Worker(app.url, convert({ slots: app.slots, grace: app.grace, queue_prefix: app.queue_prefix }));
+export const worker = new Worker(
+  app.url,
+  convert({ slots: app.slots, grace: app.grace, queue_prefix: app.queue_prefix }),
+);
 const tasks = {};
 for (const [name, options] of Object.entries(app.tasks)) {
   tasks[name] = worker.task(name, run, { ...convert({ ...options, enqueue_timeout: app.enqueue_timeout }), schema });
