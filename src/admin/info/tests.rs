@@ -295,6 +295,7 @@ fn the_table_of_the_manual_explains_exactly_what_is_printed_in_its_order() {
             source.jobs = Some(JobCounts::default());
             source.aof.state = AofState::On;
             source.reserve = Some(ReserveStats::default());
+            source.health = Some(HealthFacts { zone: "a", ..HealthFacts::default() });
         },
         None,
     ));
