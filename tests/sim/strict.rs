@@ -68,7 +68,7 @@ fn guarantees_hold_under_bounded_faults_and_the_model_catches_planted_defects() 
     }
     for defect in Defect::ALL {
         // The manual allows many second deliveries and missing replicas during a fault. The samples are small, so these shares
-        // are well below the measured ones in docs/internals/testing.md.
+        // are well below those that `disque-sim --strict --planted` measures.
         let percent = match defect {
             Defect::IdleWorker => 90,
             Defect::DeliveryAfterAck => 75,
