@@ -26,8 +26,14 @@ use crate::engine::api::Effects;
 use crate::types::{ExpBackoff, Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
 /// A member lags if it leaves a ping unanswered for this long.
+///
+/// It must be shorter than `cluster-takeover-timeout`, so that requests stop waiting for a slow node before it
+/// loses its jobs.
 const PING_TIMEOUT: Millis = Millis(1000);
 /// An unanswered request counts against its receiver only after this time.
+///
+/// It must be at most `BID_TIMEOUT`, `QUORUM_TIMEOUT`, `ANSWER_TIMEOUT` and `REPLICA_TIMEOUT`. Otherwise their
+/// waits would not count against a silent node, and every later request would wait for it again.
 const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
 /// How long a member is avoided after it has failed to confirm a replica. The time doubles if that happens again soon.
 const AVOIDANCE_TIME: ExpBackoff = ExpBackoff::new(Millis(10_000), Millis(40_000));
@@ -43,6 +49,9 @@ const MIN_PING_INTERVAL: Millis = Millis(1000);
 /// How often a node repeats its [`SilenceReport`].
 const REPORT_INTERVAL: Millis = Millis(1000);
 /// How long a received [`SilenceReport`] is valid.
+///
+/// It must be longer than `REPORT_INTERVAL`, because a report of a silent node must last until it is repeated, or
+/// the majority would lapse.
 const REPORT_LIFETIME: Millis = Millis(3000);
 /// How long a node in a crash loop must stay up before it coordinates queues again.
 const PROBATION_TIME: Millis = Millis(10_000);

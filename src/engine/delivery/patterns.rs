@@ -30,6 +30,9 @@ use names::NAMES_INTERVAL;
 use prefixes::Indexing;
 
 /// How long `NOHANG` waits in a cluster. This is enough to learn the queues of other nodes, and to fetch a job from one.
+///
+/// It must be longer than `POLL_TIMEOUT`, because `NOHANG` with a pattern must learn the queues' names before it
+/// can poll them.
 const NOHANG_TIMEOUT: Millis = Millis(500);
 /// How soon a worker fetches again if it cannot join the lines of all queues that may get a job for it.
 pub(super) const RESCAN_DELAY: Millis = Millis(250);

@@ -32,6 +32,9 @@ use std::borrow::Cow;
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
 /// The timeout if a holder has to acquire the job first.
+///
+/// It must be longer than `COMMAND_TIMEOUT` plus `BID_TIMEOUT`, because a node that forwards a command must wait
+/// until the holder's last bid has ended.
 const ACQUIRING_TIMEOUT: Millis = Millis(3000);
 
 // The fields of a forwarded command and its result, beside TOKEN, RESULT, LAST_ERROR and PROGRESS.

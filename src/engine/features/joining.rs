@@ -31,6 +31,9 @@ use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 const PEER_TIMEOUT: Millis = Millis(1000);
 /// After a stall of this length, peers may have closed their links or taken jobs over.
+///
+/// `cluster-takeover-timeout` caps it, because a node that may have lost its jobs must pass the start barrier
+/// before it delivers any.
 const LONG_STALL: Millis = Millis(2000);
 /// A node that restarts with this many jobs may take seconds to catch up, so others coordinate its queues meanwhile.
 const MANY_JOBS: usize = 10_000;

@@ -14,6 +14,8 @@ use crate::engine::store::JobFlags;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A node that leaves a ping unanswered for this long is sent no jobs for its workers.
+///
+/// It must be shorter than `RECALL_AFTER`. Otherwise a recalled job could be sent to the same silent node again.
 const PING_TIMEOUT: Millis = Millis(1500);
 
 /// A side that this node was on until recently.

@@ -53,6 +53,9 @@ const START_DELAY: Millis = Millis(500);
 const SILENCE_TIMEOUT: Millis = Millis(500);
 /// How long the replica of an at-most-once job may wait for the term that makes this node its owner. The sender issues
 /// the term soon after the replica is confirmed, or never.
+///
+/// It must be longer than `RESERVATION_TIMEOUT`, because a leaving node must keep the replica of an at-most-once
+/// job while its sender may still issue the term.
 const TERM_TIMEOUT: Millis = Millis(10_000);
 
 /// A job whose new replicas are not confirmed yet.

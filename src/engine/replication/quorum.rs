@@ -13,6 +13,8 @@ use crate::engine::local::Local;
 use crate::types::{Millis, NodeSet, UnixMillis};
 
 /// How long a request waits for a silent node before the answers of the others suffice.
+///
+/// It must be longer than a round trip.
 pub(crate) const QUORUM_TIMEOUT: Millis = Millis(500);
 
 /// Returns the other nodes to which requests are sent. Every version that supports keys also supports groups.

@@ -34,6 +34,9 @@ const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
 
 /// How long a job waits for a silent node before its minimum of replicas suffices. The minimum is below the requested
 /// number only if ADDJOB has no REPLICATE.
+///
+/// It must be long enough for four attempts, which start `ATTEMPT_INTERVAL` apart, so that a silent holder is
+/// avoided for later jobs only after four attempts.
 const REPLICA_TIMEOUT: Millis = Millis(1000);
 
 impl Replicator {

@@ -19,6 +19,9 @@ const BATCH_INTERVAL: Millis = Millis(5);
 const SCAN_DELAY: Millis = Millis(300);
 
 /// For this long after a job's creation, a replica counts even if its holder has not confirmed it yet.
+///
+/// It must be at least `VERIFY_AFTER`, so that an unconfirmed replica of a new job is not reported as missing
+/// before repair checks it.
 const TIME_TO_CONFIRM: Millis = Millis(3000);
 
 /// The result of the last scan.

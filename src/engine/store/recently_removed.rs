@@ -14,6 +14,8 @@ use crate::engine::api::{Refusal, Reply};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
 /// How long a generation takes new IDs. It is longer than any message is in transit.
+///
+/// Without the tombstone, a late REPLJOB would restore an ended job.
 const LIFETIME: Millis = Millis(60_000);
 /// The lifetime for cancelled jobs, whose workers ask only occasionally whether they may continue.
 const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);

@@ -21,6 +21,8 @@ use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
 
 /// How long to wait for a node's answer, or for a link to it. After that, the node is assumed not to know the
 /// key, and is marked as lagging so that later searches do not wait for it.
+///
+/// It must be longer than a round trip.
 pub(super) const ANSWER_TIMEOUT: Millis = Millis(500);
 /// How often to check whether a missing link has come up.
 const LINK_CHECK_INTERVAL: Millis = Millis(20);

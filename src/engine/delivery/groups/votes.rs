@@ -35,6 +35,9 @@ use crate::types::extras::{BARRIER, GROUP, TOKEN};
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long after a motion its ballots are valid. In a strict queue, a worker must also get the job within this time.
+///
+/// It must be longer than `QUORUM_TIMEOUT`, and shorter than `VOTE_RETENTION`, because a vote that has waited for a
+/// silent node must still be usable, and voters must remember it for as long as it is.
 const VOTE_LIFETIME: Millis = Millis(2000);
 
 /// How long voters remember a strict vote in which all members take part.

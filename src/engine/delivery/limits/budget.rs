@@ -29,6 +29,9 @@ use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a coordinator keeps its smaller share after its side has grown. Within this time, all nodes that can reach
 /// each other know that they can.
+///
+/// It must be longer than both ends of a link take to notice its return, because when a partition heals, the other
+/// side's coordinator must notice before this one uses a larger share.
 pub(super) const SHARE_GROWTH_DELAY: Millis = Millis(2000);
 
 /// What the coordinator of a queue may grant.

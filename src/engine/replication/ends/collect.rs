@@ -23,6 +23,9 @@ use crate::engine::store::{Due, JobFlags, Phase};
 use crate::types::{EndReason, ExpBackoff, JobId, Millis, NodeIndex, NodeSet};
 
 /// The delay before an unconfirmed END is repeated.
+///
+/// The first delay must be longer than `STORED_TIMEOUT` plus `RANGE_INTERVAL`, so that SETTLED arrives before the
+/// holders start to repeat the END.
 const END_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(180_000));
 
 /// The most that is added to that delay at random, so that the ENDs of many jobs are spread out.

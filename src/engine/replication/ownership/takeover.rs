@@ -33,14 +33,21 @@ const CHECK_INTERVAL: Millis = Millis(100);
 /// How soon the stub of a transferred at-most-once job repeats its term, once it is watched (`transfer.rs`).
 const STUB_DELAY: Millis = Millis(100);
 /// The longest time between two pings to an owner.
+///
+/// The interval is 60% of the shortest RETRY of the owner's jobs if that is less, because a holder must notice the
+/// owner's silence before a job is due again.
 const PING_INTERVAL: Millis = Millis(1000);
 /// The shortest time for which a ping must be unanswered before its node counts as silent.
 const MIN_SILENCE_TIMEOUT: Millis = Millis(250);
 /// How long a ping must be unanswered before its node loses the jobs that were transferred to it after its last answer.
+///
+/// It must be longer than a round trip, because the sender assumes that those transfers were never read.
 const RECALL_AFTER: Millis = Millis(2000);
 /// The most that is added to a replica's timer, so that the holders of a job do not bid at the same instant.
 const MAX_JITTER_MS: u64 = 500;
 /// How long a holder leaves a job to one of higher rank.
+///
+/// It must be longer than `BID_TIMEOUT`, so that the highest-ranking holder can win before the others bid.
 const LOWER_RANK_DELAY: Millis = Millis(1000);
 /// How long after a start this node waits for holders that are not members to rejoin it.
 const NON_MEMBER_TIMEOUT: Millis = Millis(3000);

@@ -4,6 +4,9 @@ use super::super::pending::{ReplicaWait, Requester};
 use crate::types::{ExpBackoff, KeyMark, Millis, NodeSet, UnixMillis};
 
 /// The time between two attempts, each of which asks one more node and repeats the unconfirmed requests.
+///
+/// It must be shorter than `MIN_PRODUCER_TIMEOUT`, so that every producer's timeout leaves time to ask another
+/// node.
 const ATTEMPT_INTERVAL: Millis = Millis(50);
 /// The longest time between two attempts when no node is left to add. A running node that has not confirmed by then
 /// has refused the replica, for a reason that takes time to pass.

@@ -12,6 +12,9 @@ use std::collections::VecDeque;
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long an entry is valid. Nodes repeat their messages after half a minute at the latest.
+///
+/// It must be longer than twice `MAX_REPEAT_DELAY`, so that the coordinator keeps a request even if one repetition
+/// is lost.
 const ENTRY_TTL: Millis = Millis(65_000);
 
 /// How long a node whose offer is used up is still polled, before it has made a new offer.

@@ -244,6 +244,9 @@ impl Limiter {
 }
 
 /// Within this time, every node reports the leases that it owns to the coordinator.
+///
+/// It must be longer than `REPORT_INTERVAL` plus a round trip, because a new coordinator must know of all leases
+/// before it grants `in-flight` permits, even if it ignored the first report.
 pub(crate) const REPORT_TIME: Millis = Millis(500);
 /// A new coordinator ignores reports until it knows the limit, so they are repeated this many times, at this interval.
 const REPORTS: u8 = 3;
