@@ -7,8 +7,8 @@
 use super::command_set::Form;
 use crate::command::internal::{ShellCommand, lookup};
 use crate::engine::internal::{PolicyField, QConf, Query, QueueRequest, Request, WorkerRequest};
-use crate::engine::{CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, ReplayJobs, TopicRequest};
-use crate::types::{Args, JobId};
+use crate::engine::{AddJob, CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, ReplayJobs, TopicRequest};
+use crate::types::{Args, JobId, after};
 
 /// A permission on a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,10 +42,10 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
     };
     match request {
-        Request::AddJob(add) => see(Need::Queue(add.queue, Right::Write)),
-        Request::AddJobs(add) => see(Need::Queue(add.model.queue, Right::Write)),
+        Request::AddJob(add) => needs_of_job(add, see),
+        Request::AddJobs(add) => needs_of_job(&add.model, see),
         Request::AddUnique(add) => {
-            see(Need::Queue(add.job.queue, Right::Write));
+            needs_of_job(&add.job, see);
             if let Some(OnceAdded::EndJob { id, .. }) = &add.unique.once_added {
                 see(Need::Job(*id, Right::Read));
             }
@@ -79,6 +79,12 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Queue(request) => needs_of_queue_request(request, see),
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
     }
+}
+
+/// Calls `see` with each permission that adding a job needs. Waiting for another job needs what WAITJOB needs.
+fn needs_of_job<'a>(job: &AddJob<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    see(Need::Queue(job.queue, Right::Write));
+    after::members(&job.extras, 0).for_each(|id| see(Need::Job(id, Right::Read)));
 }
 
 fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {

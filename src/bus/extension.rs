@@ -29,6 +29,7 @@ const NODE: Tag = Tag(1100);
 const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
 const ZONE: Tag = Tag(1103);
+const ENDED_JOBS: Tag = Tag(1104);
 
 /// The limit on a decoded duration, about 35,000 years, so that adding it to a time cannot overflow.
 const MAX_SPAN_MS: u64 = 1 << 50;
@@ -46,6 +47,7 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
     };
     let plain = |number: u64| row(number, &Extras::NONE);
     let with = |number: u64, tag: Tag, value: &[u8]| row(number, &Extras::NONE.with(tag, value));
+    let ids = |jobs: &[JobId]| jobs.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>();
     Some(match *message {
         Message::Failures { job, ref extras } => (job, row(0, extras)),
         Message::Lease { job, left } => (job, plain(left.0)),
@@ -63,9 +65,7 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         }
         Message::Release { job, delay } => (job, plain(delay.0)),
         Message::Released { job } => (job, plain(0)),
-        Message::Withdrawn { job, ref others } => {
-            (job, with(0, BATCH_PART, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
-        }
+        Message::Withdrawn { job, ref others } => (job, with(0, BATCH_PART, &ids(others))),
         Message::Shipped { ref queue, is_partial } => (NO_JOB, with(is_partial.into(), ENDED_IN, queue)),
         Message::OrderIncomplete { request, cause } => (NO_JOB, with(request, CAUSE, &cause.to_le_bytes())),
         Message::Progress { job, earlier_attempts, ref text } => {
@@ -89,6 +89,12 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         ),
         Message::About { ref zone, wall_time } => (NO_JOB, with(wall_time.0, ZONE, zone)),
         Message::AskHeard { node } | Message::Heard { node } => (NO_JOB, with(0, NODE, node.bytes())),
+        Message::AskJobs { round, ref jobs } => (NO_JOB, with(round, BATCH_PART, &ids(jobs))),
+        Message::JobStates { round, ref unfinished, ref ended } => (
+            NO_JOB,
+            row(round, &Extras::NONE.with(BATCH_PART, &ids(unfinished)).with(ENDED_JOBS, &ids(ended))),
+        ),
+        Message::JobLeft { job } => (job, plain(0)),
         frames::any!() | short_entries::any!() | long_entries::any!() => return None,
     })
 }
@@ -112,6 +118,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let node = || Some(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?));
     let digests =
         || Some(extras.get(DIGEST)?.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect());
+    let ids = |tag| Some(extras.get(tag)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect());
     Some(match u16::from(kind) {
         extensions::FAILURES => Message::Failures { job, extras },
         extensions::LEASE => Message::Lease { job, left: span },
@@ -134,10 +141,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         }
         extensions::RELEASE => Message::Release { job, delay: span },
         extensions::RELEASED => Message::Released { job },
-        extensions::WITHDRAWN => {
-            let others = extras.get(BATCH_PART)?.as_chunks().0.iter().copied().map(JobId::from_bytes);
-            Message::Withdrawn { job, others: others.collect() }
-        }
+        extensions::WITHDRAWN => Message::Withdrawn { job, others: ids(BATCH_PART)? },
         extensions::SHIPPED => {
             Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 }
         }
@@ -173,6 +177,11 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         }
         extensions::ASKHEARD => Message::AskHeard { node: node()? },
         extensions::HEARD => Message::Heard { node: node()? },
+        extensions::ASKJOBS => Message::AskJobs { round: number, jobs: ids(BATCH_PART)? },
+        extensions::JOBSTATES => {
+            Message::JobStates { round: number, unfinished: ids(BATCH_PART)?, ended: ids(ENDED_JOBS)? }
+        }
+        extensions::JOBLEFT => Message::JobLeft { job },
         _ => return None,
     })
 }
@@ -196,6 +205,9 @@ mod tests {
             Message::Release { job, delay: Millis(7) },
             Message::Released { job },
             Message::AskRepaired,
+            Message::AskJobs { round: 1 << 52, jobs: vec![job, other] },
+            Message::JobStates { round: 0, unfinished: Vec::new(), ended: vec![other] },
+            Message::JobLeft { job },
             Message::About { zone: b"eu-1a".to_vec(), wall_time: UnixMillis(1 << 41) },
             Message::AskHeard { node: NodeId::from_bytes([7; 20]) },
             Message::Heard { node: NodeId::from_bytes([7; 20]) },

@@ -120,11 +120,14 @@ impl Features {
     pub(crate) const CRITERIA: Features = Features(1 << 28);
     /// Sends several jobs for one `GETJOB NOHANG COUNT`.
     pub(crate) const BATCH_POLLS: Features = Features(1 << 29);
+    /// Holds jobs that wait for other jobs, and answers ASKJOBS.
+    pub(crate) const DEPENDENCIES: Features = Features(1 << 30);
     /// The features that this version always announces.
     pub const OURS: Features =
         Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24)
             .and(Features::CRITERIA)
-            .and(Features::BATCH_POLLS);
+            .and(Features::BATCH_POLLS)
+            .and(Features::DEPENDENCIES);
     /// The features of a node that has an append-only file: [`Features::OURS`] and [`Features::DISK`].
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

@@ -1,5 +1,6 @@
 //! The specification and parser of CRON, which manages schedules that add recurring jobs.
 
+use super::after::begins_members;
 use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options};
 use super::options::Follows;
@@ -22,6 +23,8 @@ const FORM: CommandError = CommandError::Cron(
 const NAME: CommandError = CommandError::Cron("ERR the name of a schedule has 1 to 255 bytes");
 const WITH_DATE: CommandError =
     CommandError::Cron("ERR CRON SET takes no AT: the schedule says when its jobs are added");
+const WITH_AFTER: CommandError =
+    CommandError::Cron("ERR CRON SET takes no AFTER: the schedule says when its jobs are added");
 const TOO_LONG: CommandError = CommandError::Cron(
     "ERR a schedule with its job has at most 16384 bytes; store a longer body elsewhere and give its place",
 );
@@ -121,6 +124,9 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
     if args.len() > MAX_WORDS || args.iter().map(<[u8]>::len).sum::<usize>() > MAX_REQUEST_BYTES {
         return Err(TOO_LONG);
+    }
+    if (4..args.len()).any(|at| args.at(at).eq_ignore_ascii_case(b"AFTER") && begins_members(&args, at + 1)) {
+        return Err(WITH_AFTER);
     }
     let text = |at: usize| String::from_utf8_lossy(args.get(at).unwrap_or_default()).into_owned();
     let is_every = args.at(3).eq_ignore_ascii_case(b"EVERY");

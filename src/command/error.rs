@@ -46,6 +46,8 @@ pub enum CommandError {
     TooManyAttributes,
     /// BARRIER was parsed as the name of an attribute, but is followed by an option.
     BarrierAmongAttributes,
+    /// AFTER is wrong, as the text says.
+    After(&'static str),
     /// PRIORITY is out of its range.
     PriorityRange,
     /// GROUP with no name, or with one that is too long.
@@ -296,6 +298,7 @@ impl CommandError {
             CommandError::ResultTooLong => RESULT_LENGTH,
             CommandError::ReplayNameTooLong => "ERR the NAME of a REPLAY has at most 1024 bytes",
             CommandError::TooManyAttributes => TOO_MANY_ATTRIBUTES,
+            CommandError::After(text) => text,
             CommandError::BarrierAmongAttributes => {
                 "ERR BARRIER after ATTR would be an attribute; put it before ATTR, or write ATTR BARRIER value"
             }

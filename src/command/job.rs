@@ -6,6 +6,7 @@
 
 use std::num::{NonZeroU16, NonZeroU64};
 
+use super::after::{add_members, check_after};
 use super::arguments;
 use super::barrier::check_barrier;
 use super::error::CommandError;
@@ -378,6 +379,9 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
             if check_after > Millis(0) { Ok(()) } else { Err(CommandError::PreparedNotPositive) }
         },
     ),
+    OptionRow::job_ids("AFTER", "wait until these jobs have ended; up to 10000", |options, args, at| {
+        add_members(&mut options.extras, args, at)
+    }),
     OptionRow::pairs(
         "ATTR",
         "up to 16 attributes; the next option name ends the list",
@@ -392,7 +396,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const ADDJOB_OPTION_COUNT: usize = 20;
+const ADDJOB_OPTION_COUNT: usize = 21;
 
 /// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
 fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {
@@ -416,6 +420,7 @@ pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> 
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], &args, 4, &mut options, options::refuse)?;
     check_barrier(&args, 4, &options.extras)?;
+    check_after(&options.extras, 1)?;
     addjob_request(args, options)
 }
 
@@ -452,6 +457,7 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.len() - first > MAX_BATCH_JOBS {
         return Err(CommandError::TooManyBodies);
     }
+    check_after(&options.extras, args.len() - first)?;
     if options.unique.is_some() {
         return Err(CommandError::KeyForSeveral);
     }

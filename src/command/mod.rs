@@ -15,6 +15,7 @@
 //! * no arguments make a parser panic, once [`resolve`] has checked their number.
 
 mod ack;
+mod after;
 mod arguments;
 mod barrier;
 mod bulk;

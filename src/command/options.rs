@@ -1,6 +1,7 @@
 //! A table-driven parser for command options. Each option is an [`OptionRow`], which also provides its
 //! documentation.
 
+use super::after::begins_members;
 use super::error::CommandError;
 use super::spec::{ArgDoc, ArgType, Repeats};
 use crate::types::Args;
@@ -17,6 +18,8 @@ pub(super) struct OptionRow<T> {
 /// Stores one name-value pair.
 type SetPair<T> = fn(&mut T, &[u8], &[u8]) -> Result<(), CommandError>;
 
+type SetJobIds<T> = fn(&mut T, &Args<'_>, usize) -> Result<usize, CommandError>;
+
 /// The arguments that follow an option's token, with the function that stores them.
 enum Takes<T> {
     Nothing(fn(&mut T)),
@@ -25,6 +28,8 @@ enum Takes<T> {
     Index(fn(&mut T, usize)),
     /// Name-value pairs, up to the next option token.
     Pairs(SetPair<T>),
+    /// A count and that many job IDs. The function gets the index of the count, and returns that of the next option.
+    JobIds(SetJobIds<T>),
     /// All remaining arguments, of which there must be at least one. The function gets the index of the
     /// first.
     Rest(fn(&mut T, usize)),
@@ -79,6 +84,16 @@ impl<T> OptionRow<T> {
     pub(super) const fn pairs(token: &'static str, summary: &'static str, set: SetPair<T>) -> OptionRow<T> {
         let row = OptionRow::row(token, "name value", ArgType::Text, summary, Takes::Pairs(set));
         OptionRow { doc: ArgDoc { repeats: Repeats::Value, ..row.doc }, ..row }
+    }
+
+    /// Declares an option that takes a count and that many job IDs. Inside a list of pairs its token is a name, unless
+    /// a count and an ID follow.
+    pub(super) const fn job_ids(
+        token: &'static str,
+        summary: &'static str,
+        set: SetJobIds<T>,
+    ) -> OptionRow<T> {
+        OptionRow::row(token, "count id...", ArgType::Text, summary, Takes::JobIds(set))
     }
 
     /// Documents that the option may be repeated, and that its values accumulate.
@@ -174,11 +189,15 @@ pub(super) fn parse<T>(
                 set(into, name, value)?;
                 at += 2;
                 // The last argument cannot be a name, because no value follows it.
-                let ends_list = |row: &OptionRow<T>| row.ends_pairs || at + 1 == args.len();
+                let ends_list = |row: &OptionRow<T>| match row.takes {
+                    Takes::JobIds(_) => begins_members(args, at + 1),
+                    _ => row.ends_pairs || at + 1 == args.len(),
+                };
                 if args.get(at).is_none_or(|word| find(word).is_some_and(ends_list)) {
                     break;
                 }
             },
+            (Some(Takes::JobIds(set)), _) => at = set(into, args, at)?,
             (Some(Takes::Rest(set)), Some(_)) => {
                 set(into, at);
                 return Ok(());
@@ -219,13 +238,14 @@ pub(super) enum Follows {
     Pairs,
 }
 
-/// Returns which arguments follow `word`, or `None` if it is not an option.
+/// Returns which arguments follow `word`, or `None` if it is not an option or if that depends on what follows.
 pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> {
     let row = rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word))?;
     Some(match row.takes {
         Takes::Nothing(_) if row.ends_pairs => Follows::Nothing,
         Takes::Nothing(_) => Follows::NothingOutsidePairs,
         Takes::Pairs(_) => Follows::Pairs,
+        Takes::JobIds(_) => return None,
         _ => Follows::Value,
     })
 }

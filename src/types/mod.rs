@@ -1,6 +1,8 @@
 //! The basic types that all other modules share: IDs, times, bodies, extras and filters, with their parsing,
 //! formatting and comparison. This module depends on no other module of the crate.
 
+#[cfg(feature = "server")]
+pub(crate) mod after;
 mod args;
 #[cfg(feature = "server")]
 pub(crate) mod attempts;

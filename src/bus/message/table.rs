@@ -35,6 +35,7 @@ const OWNERSHIP: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).an
 
 const SILENCE: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::SILENCE));
 const BATCH_POLLS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::BATCH_POLLS));
+const DEPENDENCIES: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::DEPENDENCIES));
 
 messages! {
     // The messages of Disque 1.0-rc1. Each can be a frame of its own (`encode.rs`), and all but the heartbeats can also be
@@ -553,6 +554,27 @@ messages! {
         /// The member, which has just answered the sender.
         node: NodeId,
     } = HEARD(57), EXTENSIONS, Immediate;
+    /// Asks for JOBSTATES, and subscribes to the jobs that are unfinished at the receiver.
+    AskJobs {
+        /// The request ID.
+        round: u64,
+        /// Jobs that other jobs wait for.
+        jobs: Vec<JobId>,
+    } = ASKJOBS(58), DEPENDENCIES, Immediate;
+    /// Answers ASKJOBS, or reports the end of a subscribed job.
+    JobStates {
+        /// The request ID, or 0.
+        round: u64,
+        /// The jobs that the sender holds, and that have not ended.
+        unfinished: Vec<JobId>,
+        /// The jobs that the sender knows to have ended.
+        ended: Vec<JobId>,
+    } = JOBSTATES(59), DEPENDENCIES, Immediate;
+    /// The sender no longer holds a subscribed job, which may not have ended.
+    JobLeft {
+        /// The job.
+        job: JobId,
+    } = JOBLEFT(60), DEPENDENCIES, Immediate;
 }
 
 impl Notice {

@@ -9,6 +9,7 @@
 use crate::engine::internal::Effects;
 use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
 use crate::resp::{Output, Protocol, Value, write};
+use crate::types::after;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, HISTORY, Pairs};
 use crate::types::{Body, Millis, NodeId, QueueFigures, UnixMillis};
@@ -66,7 +67,10 @@ fn job_with(
         .extras
         .get(HISTORY)
         .map(|history| ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect())));
-    let more = more.iter().chain(&history);
+    let members = after::has_members(&job.extras).then(|| {
+        ("after", Value::Array(after::members(&job.extras, 0).map(|id| bulk(&id.text())).collect()))
+    });
+    let more = more.iter().chain(&members).chain(&history);
     let bytes = out.bytes_mut();
     // The 1 is the body.
     let pairs = fields.len() + 1 + job.extras.known().count() + more.clone().count();

@@ -19,6 +19,7 @@ const GROUP_UNCONFIRMED: &str =
 const BARRIER_WITHOUT_GROUP: &str =
     "ERR BARRIER waits for the earlier jobs of its group; name the group with GROUP";
 const BARRIER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for BARRIER; upgrade all nodes first";
+const AFTER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for AFTER; upgrade all nodes first";
 const TOO_MANY_BINDINGS: &str = "ERR The limit for bindings is reached: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
@@ -68,6 +69,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::GroupUnconfirmed => GROUP_UNCONFIRMED,
         Refusal::BarrierWithoutGroup => BARRIER_WITHOUT_GROUP,
         Refusal::BarrierUnsupported => BARRIER_UNSUPPORTED,
+        Refusal::AfterUnsupported => AFTER_UNSUPPORTED,
         Refusal::Stale => STALE,
         Refusal::NotEnoughDisks => NOT_ENOUGH_DISKS,
         Refusal::NoFile => NO_FILE,

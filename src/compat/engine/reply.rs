@@ -165,7 +165,7 @@ released_enum! {
         CoreRefusal::TenantOverheadFull => Refusal::TenantFull,
         CoreRefusal::BarrierWithoutGroup | CoreRefusal::BarrierUnsupported => Refusal::GroupUnconfirmed,
         CoreRefusal::IsReplaying => Refusal::TooManyReplays,
-        CoreRefusal::MemberTooOld => Refusal::NotEnoughNodes,
+        CoreRefusal::MemberTooOld | CoreRefusal::AfterUnsupported => Refusal::NotEnoughNodes,
         CoreRefusal::BodyBeingRead => Refusal::QueueFull,
         CoreRefusal::OwnerUnanswered => Refusal::Stale,
         CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } | CoreRefusal::PermitInTransaction => Refusal::NotEnoughNodes,

@@ -25,8 +25,10 @@ use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::queue::capacity::Capacity;
+use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
-use crate::types::extras::{BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
+use crate::types::after::has_members;
+use crate::types::extras::{AFTER, BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
 /// A request for a job, as admission takes it.
@@ -132,7 +134,7 @@ pub(crate) fn admit(
         holders: parent.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
         queue,
         ctime: ctime.max(later),
-        reserves_capacity: (has_limit || needs_room) && job.delay.is_zero(),
+        reserves_capacity: (has_limit || needs_room) && job.delay.is_zero() && !has_members(&job.extras),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
         ttl: terms.ttl,
@@ -174,16 +176,16 @@ fn charge(
     Ok(())
 }
 
-/// Converts the time of AT into a delay, and saves the delay of a prepared job in its extras.
+/// Converts the time of AT into a delay, and saves the delay of a prepared or waiting job in its extras.
 #[inline(always)]
 fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
     if let Some(at) = job.at {
         // A time in the past means no delay.
         job.delay = Span32::new(at.since(store.wall_now()));
     }
-    if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
-        // The commit needs the original delay, and a later replica gets the time to the next status check in
-        // the delay field.
+    if !job.extras.is_empty() && TagSet::of(&job.extras).has_any(&[PREPARED, AFTER]) {
+        // The commit or release needs the original delay, and a later replica gets only the time until it is next due
+        // in the delay field.
         job.extras.set(ORIGINAL_DELAY, &job.delay.millis().0.to_le_bytes());
     }
 }
@@ -273,12 +275,13 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
     terms
 }
 
-/// Returns the TTL of a job without a TTL option. A barrier gets twice the queue's TTL, because it must
-/// outlive the jobs that it waits for.
+/// Returns the TTL of a job without a TTL option. A barrier or a job with AFTER gets twice the queue's TTL,
+/// because it must outlive the jobs that it waits for.
 #[inline(always)]
 pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
     let ttl = policy.ttl.millis();
-    if is_barrier(job) { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
+    let waits = !job.extras.is_empty() && TagSet::of(&job.extras).has_any(&[BARRIER, AFTER]);
+    if waits { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
 }
 
 /// Adjusts the terms of a derived job to the delivery guarantee and the replicas of its source.
@@ -408,6 +411,9 @@ fn check_queue(
 fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
     if is_barrier(job) {
         check_barrier(local, job)?;
+    }
+    if has_members(&job.extras) && local.nodes.has_member_without(Features::DEPENDENCIES) {
+        return Err(Refusal::AfterUnsupported);
     }
     if !job.extras.is_empty()
         && (terms.retry.is_zero() || job.replication == Replication::Async)

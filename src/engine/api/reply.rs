@@ -442,6 +442,8 @@ pub enum Refusal {
     BarrierWithoutGroup,
     /// BARRIER while a member is too old for it, and would deliver the job at once.
     BarrierUnsupported,
+    /// AFTER while a node is too old for it, and would deliver the job at once.
+    AfterUnsupported,
     /// A command may have left jobs out.
     Partial {
         /// How many jobs the command has handled.
@@ -487,6 +489,7 @@ impl Refusal {
             Refusal::GroupUnconfirmed => "GROUP excludes RETRY 0 and ASYNC",
             Refusal::BarrierWithoutGroup => "BARRIER needs GROUP",
             Refusal::BarrierUnsupported => "a node is too old for BARRIER",
+            Refusal::AfterUnsupported => "a node is too old for AFTER",
             Refusal::DelayNotBelowTtl => "DELAY is not below TTL",
             Refusal::NoFile | Refusal::NotEnoughDisks => "too few nodes have an append-only file",
             _ => "too few nodes accept a replica",

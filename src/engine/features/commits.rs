@@ -6,7 +6,7 @@
 //! whether to commit.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
-use super::prepared;
+use super::{after, prepared};
 use crate::bus::internal::Message;
 use crate::engine::admission::unique::resolve::is_prepared;
 use crate::engine::api::{ClientId, Effects, Hold, Reply};
@@ -39,6 +39,9 @@ pub(super) fn enqueue(
     if is_prepared(&cx.local.store, id) {
         let is_claiming_key = phase != Phase::Replicating && cx.searches.claim_key(cx.local, index, client);
         return (!is_claiming_key).then(|| commit(cx, id));
+    }
+    if phase == Phase::AwaitingMembers {
+        return Some(after::enqueue(&mut cx.local.store, index));
     }
     // A job that is being replaced by its dead letter, or by a job in another queue, must not be queued.
     let is_replaced = phase.is_held() && handoff::is_replaced(&cx.local.store, id);

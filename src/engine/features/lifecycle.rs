@@ -12,6 +12,9 @@ use crate::types::UnixMillis;
 
 impl FeatureSet {
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
+        if event.may_follow_lost_messages() {
+            self.waiting_jobs.messages_may_be_lost(&mut local.store);
+        }
         match *event {
             Lifecycle::NodeForgotten(node) => {
                 self.questions.forget_node(node, local.store.now);
@@ -41,6 +44,7 @@ impl FeatureSet {
                 self.moves = Moves::default();
                 self.commands.flush(local, out);
                 self.replays.clear();
+                self.waiting_jobs = Default::default();
                 self.end_waits.forget_subscriptions(&mut local.store);
                 self.joining.jobs_were_flushed();
                 self.bulk.jobs_were_flushed();
@@ -89,6 +93,7 @@ impl FeatureSet {
             adding.into_iter().flatten().min().filter(|_| !local.rt.is_joining),
             self.missed_bindings.next_deadline(),
             self.end_waits.next_deadline(),
+            self.waiting_jobs.next_deadline(),
             self.schedules.next_deadline(),
             self.shipments.next_deadline(),
             self.readings.next_deadline(),
@@ -117,6 +122,7 @@ impl FeatureSet {
         self.resumption.resume_suspended_jobs(&mut local.store);
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
         self.end_waits.poll_for_due_ends(local, out);
+        self.waiting_jobs.continue_waits(local, replicator, out);
         self.schedules.run_schedules(local, replicator, searches, out);
         self.moves.continue_moves(local, replicator, out);
         self.shipments.continue_shipping(local, out);

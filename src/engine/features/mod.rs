@@ -2,6 +2,7 @@
 //! feature keeps its state, if it has any, in a private struct in [`FeatureSet`].
 
 pub(crate) mod adding;
+mod after;
 pub(crate) mod bulk;
 mod catch_up;
 pub(crate) mod commits;
@@ -25,6 +26,7 @@ pub(crate) mod versions;
 pub(crate) mod waitjob;
 pub(crate) mod worker;
 
+use after::WaitingJobs;
 use bulk::by_state::BulkOperations;
 use bulk::matches::Shipments;
 use bulk::moving::Moves;
@@ -49,6 +51,8 @@ use waitjob::EndWaits;
 pub(crate) struct FeatureSet {
     /// WAITJOB.
     pub(crate) end_waits: EndWaits,
+    /// ADDJOB … AFTER.
+    pub(crate) waiting_jobs: WaitingJobs,
     pub(crate) schedules: Schedules,
     /// Bound queues with `idle-delete`.
     pub(crate) subscriptions: Subscriptions,

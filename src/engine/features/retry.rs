@@ -43,7 +43,11 @@ pub(crate) fn nack_job(
         Phase::Leased | Phase::Standby | Phase::Delayed | Phase::Suspended => true,
         // A permanent rejection is accepted even if it comes late.
         Phase::Queued | Phase::BackingOff | Phase::HandingOff => failure.dead,
-        Phase::Replicating | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => false,
+        Phase::Replicating
+        | Phase::Ended
+        | Phase::Prepared
+        | Phase::AwaitingMembers
+        | Phase::AwaitingFanOut => false,
     };
     if !is_possible || !local.store.jobs[index].is_owned() {
         return false;

@@ -12,6 +12,7 @@ use crate::engine::api::PauseState;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Store};
+use crate::types::after::has_members;
 use crate::types::{NodeIndex, NodeSet};
 
 impl Replicator {
@@ -21,6 +22,7 @@ impl Replicator {
         if !local.coordinators.can_poll(&local.nodes)
             || job.is_at_most_once()
             || !job.delay().is_zero()
+            || has_members(local.store.jobs.extras(job))
             || !job.holders().contains(NodeIndex::MYSELF)
         {
             return;

@@ -34,7 +34,7 @@ pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
     job.has_extras()
         && (store.jobs.extras(job).get(KEY).is_some()
             || store.jobs.member(index).is_some()
-            || store.jobs.is_prepared_or_topic_job(index))
+            || store.jobs.is_parked_job(index))
 }
 
 /// Returns the other nodes that can be asked for a replica now.

@@ -264,6 +264,9 @@ impl Engine {
             Message::AskPurged { digests } => {
                 features.retirement.ask_purged_message(local, &features.purges, (sender, digests), out)
             }
+            Message::AskJobs { .. } | Message::JobStates { .. } | Message::JobLeft { .. } => {
+                features.waiting_jobs.on_message(local, sender, message, out)
+            }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
             Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, &queue, out),
             Message::PermitUnused { queue } => {

@@ -68,6 +68,8 @@ pub(crate) enum Event {
     JobEnded(JobId),
     /// Another node holds a job that a client waits for, and the job has not ended.
     JobIsOpen(JobId),
+    /// Something has happened to a job that waits for other jobs, or to one of those.
+    Dependency(Dependency),
     /// The queues with this name or pattern were purged.
     Purged(Box<[u8]>),
     /// A purge has reached this queue after it was deferred to the background pass over changed policies.
@@ -80,6 +82,17 @@ pub(crate) enum Event {
     KeyedJobTakenOver(JobId),
     /// Another node has changed this schedule.
     ScheduleChanged(Box<[u8]>),
+}
+
+/// An event about a job with AFTER, or about a *member*: a job that it waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Dependency {
+    /// This node has become the owner of a waiting job.
+    Waits(JobId),
+    /// That job was released, has ended, or has another owner.
+    NoLongerWaits(JobId),
+    /// A watched member has ended, or else is no longer held here. `subscribers` are the nodes that have asked for it.
+    MemberGone { id: JobId, has_ended: bool, subscribers: NodeSet },
 }
 
 /// The result of suspending a job that is about to be replaced.

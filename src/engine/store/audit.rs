@@ -16,6 +16,7 @@ impl Store {
         self.jobs.audit()?;
         self.outcomes.audit()?;
         self.audit_leftovers()?;
+        self.audit_dependencies()?;
         self.statistics.delayed.audit(&self.jobs)?;
         self.wheel.audit(&self.jobs)?;
         self.memory.segments.audit(self.spilled_bodies())?;

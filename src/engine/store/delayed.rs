@@ -1,10 +1,11 @@
 //! Counts the delayed jobs of each queue, for `QSTAT … GLOBAL`.
 //!
-//! Only a job's owner has it in [`Phase::Delayed`], so the counts of all nodes add up. They are kept outside the queue
-//! table, whose entries have no byte to spare.
+//! A job that waits for other jobs counts as delayed too. Only a job's owner counts it, so the counts of all nodes add
+//! up. They are kept outside the queue table, whose entries have no byte to spare.
 
 use std::collections::BTreeMap;
 
+use super::dependencies::is_awaited_here;
 use super::job_table::JobTable;
 use super::phase::Phase;
 use crate::engine::runtime::QueueId;
@@ -36,7 +37,8 @@ impl DelayedCounts {
     /// Compares the counts with the jobs.
     pub(super) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
         let mut exist = DelayedCounts::default();
-        jobs.iter().filter(|(_, job)| job.phase == Phase::Delayed).for_each(|(_, job)| exist.add(job.queue));
+        let delayed = jobs.iter().filter(|(_, job)| job.phase == Phase::Delayed || is_awaited_here(job));
+        delayed.for_each(|(_, job)| exist.add(job.queue));
         if *self == exist { Ok(()) } else { Err(format!("delayed jobs: {self:?} counted, {exist:?} exist")) }
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod audit;
 mod calendar;
 mod creation_clock;
 mod delayed;
+pub(crate) mod dependencies;
 pub(crate) mod derived;
 pub(crate) mod details;
 pub(crate) mod disk;
@@ -54,6 +55,7 @@ use crate::engine::api::EngineSettings;
 use crate::types::{Ended, UnixMillis};
 use agenda::Agenda;
 use creation_clock::CreationClock;
+use dependencies::Dependencies;
 use disk::{Disk, DiskBudget};
 use journal::Journal;
 use lifecycle::losses::Losses;
@@ -98,6 +100,8 @@ pub(crate) struct Store {
     pub(crate) wheel: TimerWheel,
     /// How jobs ended, and their results.
     pub(crate) outcomes: Outcomes,
+    /// The jobs that wait for other jobs, and those that they watch.
+    pub(crate) dependencies: Dependencies,
     /// The IDs of recently removed jobs.
     pub(crate) tombstones: Tombstones,
     pub(crate) memory: Memory,
@@ -143,6 +147,7 @@ impl Store {
             queues: QueueTable::new(seed),
             wheel: TimerWheel::new(now),
             outcomes: Outcomes::default(),
+            dependencies: Dependencies::default(),
             tombstones: Tombstones::new(seed),
             memory: Memory::new(seed, settings),
             tenants: Tenants::default(),

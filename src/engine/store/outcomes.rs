@@ -334,12 +334,16 @@ impl Store {
     /// A fast check that is false for most jobs, which need no outcome.
     #[inline]
     pub(super) fn may_record_outcome(&self, index: JobIndex) -> bool {
-        self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty()
+        self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty() || self.dependencies.watches_any()
     }
 
-    /// Records the outcome if the job's options, its result or a waiting client call for one.
+    /// Records the outcome if the job's options, its result or a waiting client call for one. Reports the end to the
+    /// jobs that wait for this one.
     #[inline(never)]
     fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
+        if self.dependencies.watches_any() {
+            self.report_to_watchers(self.jobs[index].id, Some(why));
+        }
         let job = &self.jobs[index];
         let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);

@@ -5,7 +5,7 @@
 
 use crate::engine::api::JobState;
 use crate::types::Extras;
-use crate::types::extras::{PREPARED, TARGETS};
+use crate::types::extras::{AFTER, PREPARED, TARGETS};
 
 /// The phase of one replica of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,10 +35,12 @@ pub(crate) enum Phase {
     Prepared,
     /// The job was added to a topic, and is replaced by one job for each bound queue when it falls due.
     AwaitingFanOut,
+    /// The job waits for the jobs of its AFTER to end.
+    AwaitingMembers,
 }
 
 impl Phase {
-    pub(crate) const ALL: [Phase; 11] = [
+    pub(crate) const ALL: [Phase; 12] = [
         Phase::Replicating,
         Phase::Queued,
         Phase::Ended,
@@ -50,12 +52,15 @@ impl Phase {
         Phase::HandingOff,
         Phase::Prepared,
         Phase::AwaitingFanOut,
+        Phase::AwaitingMembers,
     ];
 
     /// Returns the default phase of a job with these extras, when nothing else is known about it.
     pub(super) fn at_rest(extras: &Extras<'_>) -> Phase {
         if extras.get(PREPARED).is_some() {
             Phase::Prepared
+        } else if extras.get(AFTER).is_some() {
+            Phase::AwaitingMembers
         } else if extras.get(TARGETS).is_some() {
             Phase::AwaitingFanOut
         } else {
@@ -77,7 +82,8 @@ impl Phase {
             | Phase::Suspended
             | Phase::HandingOff
             | Phase::Prepared
-            | Phase::AwaitingFanOut => JobState::Active,
+            | Phase::AwaitingFanOut
+            | Phase::AwaitingMembers => JobState::Active,
         }
     }
 
@@ -91,9 +97,12 @@ impl Phase {
             | Phase::BackingOff
             | Phase::Suspended
             | Phase::HandingOff => true,
-            Phase::Replicating | Phase::Queued | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => {
-                false
-            }
+            Phase::Replicating
+            | Phase::Queued
+            | Phase::Ended
+            | Phase::Prepared
+            | Phase::AwaitingFanOut
+            | Phase::AwaitingMembers => false,
         }
     }
 
@@ -102,8 +111,14 @@ impl Phase {
         matches!(self, Phase::BackingOff | Phase::Suspended | Phase::HandingOff)
     }
 
-    /// Whether the job waits for a decision instead of a time: its commit or its fan-out.
+    /// Whether the job waits for a decision instead of a time: its commit, its release or its fan-out.
     pub(crate) const fn is_parked(self) -> bool {
-        matches!(self, Phase::Prepared | Phase::AwaitingFanOut)
+        matches!(self, Phase::Prepared | Phase::AwaitingMembers | Phase::AwaitingFanOut)
+    }
+
+    /// Whether the job waits for its commit, or for its release from the jobs of its AFTER. Between nodes both waits
+    /// are `Stage::Prepared`, and any other stage proves that the wait is over.
+    pub(crate) const fn is_uncommitted(self) -> bool {
+        matches!(self, Phase::Prepared | Phase::AwaitingMembers)
     }
 }

@@ -16,8 +16,8 @@ use crate::engine::internal::{Engine, FoundQueues, Input, QueueRequest, Request}
 use crate::net::connections::{Client, Connections};
 use crate::types::{Args, JobId, UnixMillis};
 
-/// The commands that can change or reveal a job on another node.
-const COMMANDS: [&str; 7] = ["ackjob", "fastack", "nack", "working", "enqueue", "cancel", "waitjob"];
+/// The commands that can change a job on another node. WAITJOB and the option AFTER can reveal one.
+const COMMANDS: [&str; 6] = ["ackjob", "fastack", "nack", "working", "enqueue", "cancel"];
 
 /// A command that waits for the queues of its jobs.
 #[derive(Debug)]
@@ -77,9 +77,10 @@ impl Security {
         engine: &Engine,
     ) -> Option<Input<'static>> {
         // No lookup is needed for a user who has the command's permission on every queue.
-        let may_use_any =
-            |user: &User| user.has_all_queues() || (spec.name == "waitjob" && user.may_read(b"*"));
-        if !COMMANDS.contains(&spec.name)
+        let only_waits = spec.name == "waitjob"
+            || spec.name.starts_with("addjob") && args.iter().any(|word| word.eq_ignore_ascii_case(b"AFTER"));
+        let may_use_any = |user: &User| user.has_all_queues() || (only_waits && user.may_read(b"*"));
+        if !(only_waits || COMMANDS.contains(&spec.name))
             || engine.is_alone()
             || self.user_of(client).is_none_or(|user| may_use_any(user))
         {

@@ -17,11 +17,11 @@ use crate::config::Configuration;
 use crate::engine::internal::{
     Binder, Engine, PolicyField, Query, QueueRequest, Reply, Request, WorkerRequest,
 };
-use crate::engine::{ClientId, TopicRequest};
+use crate::engine::{AddJob, ClientId, TopicRequest};
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
-use crate::types::{Args, JobId, Span, UnixMillis};
+use crate::types::{Args, JobId, Span, UnixMillis, after};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
 
@@ -152,7 +152,19 @@ impl Security {
 
     /// Limits a permitted request where it can reach jobs or queues that it does not name.
     fn restrict(&self, request: &mut Request<'_>, user: &User, engine: &Engine) {
+        // A job whose holder is out of reach may be the user's own, and must not be treated as unknown.
+        let is_hidden =
+            |id: &JobId| self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id);
+        // A job does not wait for other users' jobs, just as it does not wait for unknown ones.
+        let hide_members = |job: &mut AddJob<'_>| {
+            if after::has_members(&job.extras) && !user.may_read(b"*") {
+                after::retain_members(&mut job.extras, |id| !is_hidden(id));
+            }
+        };
         match request {
+            Request::AddJob(job) => hide_members(job),
+            Request::AddJobs(jobs) => hide_members(&mut jobs.model),
+            Request::AddUnique(unique) => hide_members(&mut unique.job),
             // A completion record without a queue name may belong to any user, so it needs read access to all
             // queues.
             Request::Query(Query::Show { id, .. }) => {
@@ -160,10 +172,7 @@ impl Security {
             }
             Request::WaitJob(wait, restriction) if !user.may_read(b"*") => {
                 let ids = wait.ids.iter().filter_map(|id| JobId::parse(id).ok());
-                // A job whose holder is out of reach may be the user's own, and must not be reported as unknown.
-                restriction.hidden.extend(ids.filter(|id| {
-                    self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id)
-                }));
+                restriction.hidden.extend(ids.filter(is_hidden));
                 // The memory for waiting on jobs of unknown queues is charged to the user's tenant.
                 restriction.payer =
                     user.patterns().find(|name| engine.policies().has_tenant(name)).map(Into::into);

@@ -80,8 +80,8 @@ extras! {
     26: pub TOKEN, Dropped;
     /// How many leases of the job have expired, in eight bytes.
     30: pub(crate) TIMEOUTS, Dropped;
-    /// The producer's original DELAY, in a prepared job and in a replica that was sent with a shorter remaining
-    /// delay.
+    /// The producer's original DELAY, in a prepared or waiting job and in a replica that was sent with a shorter
+    /// remaining delay. A job's wait for other jobs counts as part of it.
     31: pub(crate) ORIGINAL_DELAY, Dropped;
     /// In a dead letter: the original job's own RETRY, which a redrive restores.
     32: pub(crate) ORIGINAL_RETRY, Inherited;
@@ -124,6 +124,8 @@ extras! {
     50: pub(crate) BATCH_PART, Dropped;
     /// The progress that the worker last reported for the current attempt.
     55: pub(crate) PROGRESS, Dropped, shown(16, "progress", Text, MAX_PROGRESS, Observers);
+    /// The IDs of the jobs that the job waits for, as `after.rs` encodes them. Removed when they have all ended.
+    56: pub(crate) AFTER, Dropped;
     /// The job waits until all earlier jobs of its group have ended. The value is 1, in eight bytes.
     57: pub(crate) BARRIER, Inherited, shown(18, "barrier", Integer, 8, Observers);
     /// The job's first and latest failures, as `attempts.rs` encodes them. SHOW has them only on request.

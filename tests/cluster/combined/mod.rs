@@ -1,6 +1,7 @@
 //! Features in combination with each other, and with restarts, drains and node failures.
 
 mod admission;
+mod after;
 mod at_most_once;
 mod attempts;
 mod barriers;

@@ -68,6 +68,7 @@ const OPTIONS: &[&str] = &[
     "GROUP g{1|2}{|| BARRIER}",
     "DEDUP k{1|2}{| WINDOW 5s| REPLACE}",
     "PREPARED {50ms|2s}",
+    "AFTER {1 $any%i|2 $any%i $taken%i}",
     "ATTR n 1",
 ];
 

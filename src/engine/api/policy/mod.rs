@@ -291,9 +291,9 @@ impl Policy {
     }
 
     /// Whether a job with these extras is dead-lettered when it expires, even if it has never failed. A
-    /// barrier, which waits for the earlier jobs of its group, always is.
+    /// barrier always is, and so is a job that still waits for the jobs of its AFTER.
     pub(crate) fn dead_letters_expired(&self, extras: &Extras<'_>) -> bool {
-        self.dead_expired || extras.get(BARRIER).is_some()
+        self.dead_expired || extras.get(BARRIER).is_some() || crate::types::after::has_members(extras)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::engine::api::reply::PartialCause;
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
+use crate::engine::features::after;
 use crate::engine::features::query::matcher::JobMatcher;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff};
@@ -423,10 +424,10 @@ fn queue_now(
     out: &mut Effects,
 ) -> Result<bool, Refusal> {
     let Some(index) = local.store.jobs.find(id) else { return Ok(false) };
-    // Only the owner may queue a job, so take it over first. A parked job is not taken: it awaits its commit or
-    // fan-out.
+    // Only the owner may queue a job, so take it over first. A job that awaits its commit or its fan-out is not
+    // taken.
     if !local.store.jobs[index].is_owned()
-        && !local.store.jobs[index].phase.is_parked()
+        && !matches!(local.store.jobs[index].phase, Phase::Prepared | Phase::AwaitingFanOut)
         && !replicator.seize(local, index)
     {
         return Ok(false);
@@ -445,6 +446,7 @@ fn queue_now(
         | Phase::Leased
         | Phase::Standby
         | Phase::AwaitingFanOut => !is_letter && local.store.queue(index, Cause::Command),
+        Phase::AwaitingMembers => after::enqueue(&mut local.store, index),
         // A prepared job is committed only by an ENQUEUE that names its ID.
         Phase::Prepared => false,
         Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,

@@ -27,6 +27,7 @@ use crate::engine::replication::responsibility::acts_for_holders;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
+use crate::types::after;
 use crate::types::extras::{DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, RESULT};
 use crate::types::ownership::Stage;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
@@ -345,6 +346,7 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     match job.stage() {
         _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
         Stage::Leased => Some(ActiveJob::Working),
+        _ if job.phase == Phase::AwaitingMembers => Some(ActiveJob::Delayed),
         Stage::Delayed | Stage::Prepared if !job.delay().is_zero() && job.requeue_at() > store.now => {
             Some(ActiveJob::Delayed)
         }
@@ -357,6 +359,8 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
     let part = part_of(store, job);
     let mut extras = store.jobs.extras(job).to_static();
     extras.remove(RESULT);
+    let first_members: Vec<JobId> = after::members(&extras, 0).take(after::MAX_SHOWN_MEMBERS).collect();
+    after::set_members(&mut extras, &first_members);
     let image = JobImage {
         state: part.map_or(job.state() as u8, |part| part as u8),
         replicate: u16::from(job.replicate()),

@@ -92,9 +92,12 @@ impl MissedBindings {
             let is_settled = match local.store.jobs[index].phase {
                 Phase::Queued => enter_topic_again(local, replicator, index, out),
                 // The job's timer or its commit will hand it off.
-                Phase::Delayed | Phase::Standby | Phase::Prepared | Phase::BackingOff | Phase::Suspended => {
-                    true
-                }
+                Phase::Delayed
+                | Phase::Standby
+                | Phase::Prepared
+                | Phase::AwaitingMembers
+                | Phase::BackingOff
+                | Phase::Suspended => true,
                 Phase::Leased | Phase::HandingOff | Phase::AwaitingFanOut | Phase::Ended => true,
                 Phase::Replicating => false,
             };

@@ -77,6 +77,7 @@ pub(super) fn drain_step(job: HeldJob) -> DrainStep {
         | Phase::BackingOff
         | Phase::Suspended
         | Phase::Prepared
+        | Phase::AwaitingMembers
         | Phase::AwaitingFanOut => DrainStep::Replicate,
     }
 }

@@ -261,7 +261,7 @@ impl Replicator {
             !job.is_owned() && !job.is_stub() && job.phase != Phase::Ended && job.holders().contains(sender)
         };
         match local.store.jobs.find(&id).filter(is_reserved) {
-            Some(index) if delay == Millis(0) && !local.store.jobs.is_prepared_or_topic_job(index) => {
+            Some(index) if delay == Millis(0) && !local.store.jobs.is_parked_job(index) => {
                 _ = self.import_from_legacy(local, sender, index, out)
             }
             Some(index) => self.take_from_legacy(local, index, delay),
@@ -291,7 +291,7 @@ impl Replicator {
             return false;
         }
         // The job was queued at the sender, so its producer has committed it.
-        if local.store.jobs[index].phase == Phase::Prepared {
+        if local.store.jobs[index].phase.is_uncommitted() {
             local.store.commit(index);
         }
         self.take_from_legacy(local, index, Millis(0));
@@ -308,7 +308,7 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let (id, term) = (job.id, rules::term_after_bid(job.term()));
         let stage = match job.phase {
-            Phase::Prepared => Stage::Prepared,
+            Phase::Prepared | Phase::AwaitingMembers => Stage::Prepared,
             _ if delay == Millis(0) => Stage::Waiting,
             _ => Stage::Delayed,
         };

@@ -96,7 +96,7 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
     Some(match done {
         // For a topic job, `done` means that it has fanned out. But a node that does not hold a job passes on any
         // ACKJOB as done, which must not commit a prepared job.
-        true if is_for_topic && (is_holder || job.is_some_and(|job| job.phase != Phase::Prepared)) => {
+        true if is_for_topic && (is_holder || job.is_some_and(|job| !job.phase.is_uncommitted())) => {
             EndReason::Distributed
         }
         true => EndReason::Acknowledged,

@@ -120,8 +120,7 @@ impl Replicator {
         );
         let confirmed = merge_holders(local, sender, index, received);
         let job = &local.store.jobs[index];
-        // committed.
-        let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
+        let missed_commit = job.is_owned() && job.phase.is_uncommitted() && record.stage != Stage::Prepared;
         match merged {
             Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
                 adopt_commit(local, index, received)
@@ -219,7 +218,7 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
         let lease_prevails = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
             && received.nacks <= job.nacks()
             && received.additional_deliveries <= job.additional_deliveries().saturating_add(1);
-        let undoes_commit = received.stage == Stage::Prepared && job.phase != Phase::Prepared;
+        let undoes_commit = received.stage == Stage::Prepared && !job.phase.is_uncommitted();
         Role::Owner { defends: (job.is_leased(now) && lease_prevails) || undoes_commit }
     } else if job.has_announcing_owner() || job.is_at_most_once() {
         Role::Replica { contested: job.is_contested() && !job.is_at_most_once() }

@@ -208,7 +208,7 @@ impl Replicator {
         // The new owner counts the job as imported, so this node counts it as added. A legacy owner counts it as added
         // itself.
         let is_counted_here = job.delay().is_zero()
-            && !local.store.jobs.is_prepared_or_topic_job(index)
+            && !local.store.jobs.is_parked_job(index)
             && local.nodes.current().contains_all(job.holders());
         // `open` creates the queue if it does not exist.
         local.store.queues.open(queue, local.store.now);

@@ -18,7 +18,7 @@ use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
 use crate::engine::store::tag_set::TagSet;
 use crate::types::extras::{
-    BODY_OF, GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW,
+    AFTER, BODY_OF, GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW,
 };
 use crate::types::{Ctime, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 use rand::rngs::StdRng;
@@ -114,7 +114,7 @@ impl Store {
     #[inline(never)]
     fn init_extras(&mut self, index: JobIndex, mut extras: Extras<'static>) {
         let tags = TagSet::of(&extras);
-        if tags.has_any(&[PREPARED, TARGETS]) {
+        if tags.has_any(&[PREPARED, AFTER, TARGETS]) {
             self.jobs.job_mut(index).phase = Phase::at_rest(&extras);
         }
         // A lone node assigns the sequence number at once. In a cluster it first asks the others
@@ -140,12 +140,14 @@ impl Store {
         self.set_state(index, Phase::Replicating);
     }
 
-    /// Queues a newly created job, at once or when its delay ends.
+    /// Queues a newly created job, at once or when its delay and the jobs that it waits for have ended.
     pub(crate) fn start(&mut self, index: JobIndex) {
-        if self.jobs[index].delay().is_zero() {
+        let job = &self.jobs[index];
+        if job.delay().is_zero() && job.phase != Phase::AwaitingMembers {
             self.queue(index, Cause::First);
         } else {
             self.set_due(index, Due::Delayed);
+            self.begin_awaiting(index);
         }
     }
 

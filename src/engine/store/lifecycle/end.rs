@@ -152,6 +152,9 @@ impl Store {
         let job = self.jobs.remove(index);
         self.jobs.in_phase[job.phase as usize] -= 1;
         self.memory.sub_job(&job);
+        if self.dependencies.watches_any() && job.phase != Phase::Ended {
+            self.report_to_watchers(job.id, None);
+        }
         self.outcomes.topic_successors.remove(&job.id);
         if job.is_in_flight() {
             self.end_flight(index, job.queue);
@@ -178,6 +181,7 @@ impl Store {
         self.agenda.events.clear();
         self.tombstones.each(RecentlyRemoved::clear);
         self.outcomes.clear();
+        self.dependencies = Default::default();
         self.wheel.clear();
         self.jobs.clear();
         self.queues.clear();
@@ -188,11 +192,14 @@ impl Store {
         self.statistics.delayed = Default::default();
     }
 
-    /// Unblocks the group members behind a prepared job or topic job that is ending or leaving this node.
+    /// Ends the wait of a parked job that is ending or leaving this node, and unblocks the group members behind it.
     #[inline]
     pub(super) fn release_parked(&mut self, index: JobIndex) {
-        if self.jobs[index].has_extras() && !self.jobs.groups().is_empty() {
-            self.remove_group_placeholders(index);
+        if self.jobs[index].has_extras() {
+            self.stop_awaiting(index);
+            if !self.jobs.groups().is_empty() {
+                self.remove_group_placeholders(index);
+            }
         }
     }
 

@@ -44,8 +44,8 @@ impl JobTable {
         self.in_phase[phase as usize]
     }
 
-    /// Whether the job is a prepared job or a topic job. Neither goes to its queue when it is due.
-    pub(crate) fn is_prepared_or_topic_job(&self, index: JobIndex) -> bool {
+    /// Whether the job is a prepared job, a topic job, or waits for other jobs. None goes to its queue when it is due.
+    pub(crate) fn is_parked_job(&self, index: JobIndex) -> bool {
         Phase::at_rest(self.extras(&self[index])).is_parked()
     }
 }
@@ -257,8 +257,11 @@ impl Store {
         }
     }
 
-    /// Commits a prepared job. The caller sets its due time.
+    /// Commits a prepared job, or releases one that waits for other jobs. The caller sets its due time.
     pub(crate) fn commit(&mut self, index: JobIndex) {
+        if self.jobs[index].phase == Phase::AwaitingMembers {
+            return self.release_from_members(index);
+        }
         self.report_resolved(index);
         let mut extras = self.jobs.extras_at(index).clone();
         extras.remove(PREPARED);

@@ -23,7 +23,6 @@ use crate::engine::store::journal::Change;
 use crate::engine::store::membership::NodeRows;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
-use crate::types::extras::PREPARED;
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -139,7 +138,7 @@ impl Job {
     pub(crate) fn stage(&self) -> Stage {
         match self.phase {
             // This overrides the record, because other nodes treat any other stage as proof of a commit.
-            Phase::Prepared => Stage::Prepared,
+            Phase::Prepared | Phase::AwaitingMembers => Stage::Prepared,
             _ if !self.is_owned() => Stage::from_number(self.ownership.0 & STAGE),
             Phase::Queued | Phase::Replicating | Phase::Ended => Stage::Waiting,
             // The job has left its queue for that of another node.
@@ -192,7 +191,7 @@ impl JobTable {
     #[inline]
     pub(crate) fn first_stage(&self, index: JobIndex) -> Stage {
         let job = &self[index];
-        if job.has_extras() && self.extras(job).get(PREPARED).is_some() {
+        if job.has_extras() && Phase::at_rest(self.extras(job)).is_uncommitted() {
             Stage::Prepared
         } else if job.delay().is_zero() {
             Stage::Waiting
@@ -347,6 +346,7 @@ impl Store {
     /// `Prepared` proves that a prepared job was committed.
     fn step_down(&mut self, index: JobIndex, stage: Stage) -> Stage {
         self.take_out_of_queue(index);
+        self.stop_awaiting(index);
         let (job, now) = (&self.jobs[index], self.now);
         // The lease continues under the new owner, which the queue's in-flight limit must know.
         if job.phase == Phase::Leased
@@ -355,7 +355,7 @@ impl Store {
         {
             limiter.note_transferred_lease(job.id, now);
         }
-        if stage != Stage::Prepared && self.jobs[index].phase == Phase::Prepared {
+        if stage != Stage::Prepared && self.jobs[index].phase.is_uncommitted() {
             self.commit(index);
         }
         let phase = Phase::at_rest(self.jobs.extras_at(index));
@@ -369,7 +369,7 @@ impl Store {
         }
         job.set_todo(Todo::Announce, false);
         job.set_todo(Todo::Bid, false);
-        if stage == Stage::Prepared && phase != Phase::Prepared { Stage::Waiting } else { stage }
+        if stage == Stage::Prepared && !phase.is_uncommitted() { Stage::Waiting } else { stage }
     }
 
     /// Issues the next term to node `to`, which receives the job in `stage`.
@@ -420,6 +420,7 @@ impl Store {
                 self.report_lease(index);
             }
         }
+        self.begin_awaiting(index);
     }
 
     /// Reports a lease that this node has acquired without a permit, so that the coordinator counts it if the queue has

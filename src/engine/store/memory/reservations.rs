@@ -14,7 +14,6 @@ use crate::engine::store::heap::block_bytes;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
 use crate::engine::store::outcomes::OUTCOME_BYTES;
-use crate::engine::store::phase::Phase;
 use crate::engine::store::retained::RETAINED_BYTES;
 use crate::types::Extras;
 use crate::types::extras::{
@@ -47,7 +46,7 @@ impl Store {
             let unfreed = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(unfreed));
         }
-        if has_targets && (!job.delay().is_zero() || job.phase == Phase::Prepared) {
+        if has_targets && (!job.delay().is_zero() || job.phase.is_uncommitted()) {
             bytes += self.fan_out_bytes(extras, body);
         } else if has_targets {
             // The job waits only for its replicas, which is too brief to justify looking up the policies of the bound

@@ -1,0 +1,202 @@
+//! Asks the other nodes about the members that this node does not hold.
+//!
+//! A *round* is one ASKJOBS to all nodes. It is complete when every node that has not failed has answered, so a silent
+//! node makes jobs wait. A member that nobody has in two complete rounds in a row has ended. One round would not do,
+//! because the job can move from a node that answers late to one that has answered early.
+//!
+//! A node that has an unfinished member reports its end. In case that report is lost, a slow *poll* asks about all such
+//! members again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+
+use crate::bus::Features;
+use crate::bus::internal::Message;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::store::dependencies::MemberState;
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How many members one round asks about.
+const JOBS_PER_ROUND: usize = 1024;
+/// After this time an incomplete round is repeated.
+const ROUND_TIMEOUT: Millis = Millis(5000);
+/// The time between two polls is this much per member, within the bounds below. That limits the traffic of long waits.
+const POLL_PERIOD_PER_MEMBER: Millis = Millis(5);
+const MIN_POLL_PERIOD: Millis = Millis(5000);
+const MAX_POLL_PERIOD: Millis = Millis(600_000);
+/// The pause between two rounds of a poll, which leaves the links free for other messages.
+const POLL_PAUSE: Millis = Millis(10);
+
+/// How far the search for one member has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Inquiry {
+    /// The member waits for a round. `was_missing` says that nobody had it in the last one.
+    Unasked {
+        was_missing: bool,
+    },
+    Asked {
+        round: u64,
+        was_missing: bool,
+    },
+    /// Another node has the member, and will report its end.
+    Unfinished,
+}
+
+#[derive(Debug)]
+struct Round {
+    jobs: Vec<JobId>,
+    answered: NodeSet,
+    until: UnixMillis,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inquiries {
+    by_member: BTreeMap<JobId, Inquiry>,
+    /// The members that wait for a round. Some may no longer do so.
+    unasked: VecDeque<JobId>,
+    /// The incomplete rounds by their numbers, which grow with time.
+    rounds: BTreeMap<u64, Round>,
+    last_round: u64,
+    /// When the poll starts or continues, and the last member that it has reached.
+    poll_at: Option<UnixMillis>,
+    polled_to: Option<JobId>,
+}
+
+impl Inquiries {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        let timeout = self.rounds.first_key_value().map(|(_, round)| round.until);
+        [(!self.unasked.is_empty()).then_some(UnixMillis(0)), timeout, self.poll_at]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// The bytes that count against the memory limit. A tree is about half full.
+    pub(super) fn bytes(&self) -> usize {
+        2 * self.by_member.len() * size_of::<(JobId, Inquiry)>()
+    }
+
+    /// Starts to search for a member, unless that is under way. Returns whether it is known to be unfinished.
+    pub(super) fn ask(&mut self, member: JobId) -> bool {
+        if !self.by_member.contains_key(&member) {
+            self.ask_again(member);
+        }
+        self.by_member[&member] == Inquiry::Unfinished
+    }
+
+    /// Starts to search for a member, and discards what was found so far.
+    pub(super) fn ask_again(&mut self, member: JobId) {
+        self.by_member.insert(member, Inquiry::Unasked { was_missing: false });
+        self.unasked.push_back(member);
+    }
+
+    pub(super) fn forget(&mut self, member: &JobId) {
+        self.by_member.remove(member);
+    }
+
+    /// Makes all incomplete rounds and a poll due.
+    pub(super) fn restart(&mut self, now: UnixMillis) {
+        self.rounds.values_mut().for_each(|round| round.until = now);
+        (self.poll_at, self.polled_to) = (self.poll_at.map(|_| now), None);
+    }
+
+    /// Starts a round if any member is due for one. Returns the members that turn out to have ended.
+    pub(super) fn send_requests(&mut self, local: &mut Local, out: &mut Effects) -> Vec<JobId> {
+        let now = local.store.now;
+        if let Some(entry) = self.rounds.first_entry().filter(|entry| entry.get().until <= now) {
+            let (number, round) = entry.remove_entry();
+            self.still_asked(number, round.jobs).into_iter().for_each(|(member, _)| self.ask_again(member));
+        }
+        // New members come first, so that a poll of many others does not delay them.
+        if self.unasked.is_empty() && self.poll_at.is_some_and(|at| at <= now) {
+            self.continue_poll(now);
+        }
+        // Numbers start from the time, so that a late answer from before a restart matches no round.
+        let number = (self.last_round + 1).max(now.0 << 10);
+        let mut jobs = Vec::new();
+        for member in self.unasked.drain(..self.unasked.len().min(JOBS_PER_ROUND)) {
+            if let Some(inquiry) = self.by_member.get_mut(&member)
+                && let Inquiry::Unasked { was_missing } = *inquiry
+            {
+                *inquiry = Inquiry::Asked { round: number, was_missing };
+                jobs.push(member);
+            }
+        }
+        if jobs.is_empty() {
+            return Vec::new();
+        }
+        let message = Message::AskJobs { round: number, jobs: jobs.clone() };
+        local.nodes.send_if_supported(local.nodes.responsive(), &message, out);
+        self.rounds.insert(number, Round { jobs, answered: NodeSet::EMPTY, until: now + ROUND_TIMEOUT });
+        self.last_round = number;
+        self.finish_if_complete(local, number)
+    }
+
+    /// Has the next part of the unfinished members asked about again.
+    fn continue_poll(&mut self, now: UnixMillis) {
+        let rest = (self.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let part: Vec<(JobId, Inquiry)> =
+            self.by_member.range(rest).take(JOBS_PER_ROUND).map(|(id, inquiry)| (*id, *inquiry)).collect();
+        self.polled_to = part.get(JOBS_PER_ROUND - 1).map(|(member, _)| *member);
+        let period = Millis(POLL_PERIOD_PER_MEMBER.0 * self.by_member.len() as u64);
+        self.poll_at = match self.polled_to {
+            Some(_) => Some(now + POLL_PAUSE),
+            None if self.by_member.is_empty() => None,
+            None => Some(now + period.clamp(MIN_POLL_PERIOD, MAX_POLL_PERIOD)),
+        };
+        let unfinished = part.into_iter().filter(|(_, inquiry)| *inquiry == Inquiry::Unfinished);
+        unfinished.for_each(|(member, _)| self.ask_again(member));
+    }
+
+    /// Handles one node's answer. Returns the members that turn out to have ended.
+    pub(super) fn on_answer(
+        &mut self,
+        local: &Local,
+        sender: NodeIndex,
+        number: u64,
+        unfinished: &[JobId],
+    ) -> Vec<JobId> {
+        let Some(round) = self.rounds.get_mut(&number) else { return Vec::new() };
+        round.answered = round.answered.union(NodeSet::only(sender));
+        for (member, _) in self.still_asked(number, unfinished.to_vec()) {
+            self.by_member.insert(member, Inquiry::Unfinished);
+            self.poll_at.get_or_insert(local.store.now + MIN_POLL_PERIOD);
+        }
+        self.finish_if_complete(local, number)
+    }
+
+    /// Ends a round if it has all answers. Returns the members that turn out to have ended.
+    fn finish_if_complete(&mut self, local: &Local, number: u64) -> Vec<JobId> {
+        // A node that has come back may still be marked as failed.
+        let present = local.nodes.alive().union(local.nodes.reachable());
+        let expected = local.nodes.members_maybe_with(Features::DEPENDENCIES).intersection(present);
+        if !self.rounds[&number].answered.contains_all(expected) {
+            return Vec::new();
+        }
+        let jobs = self.rounds.remove(&number).map_or(Vec::new(), |round| round.jobs);
+        let mut ended = Vec::new();
+        for (member, was_missing) in self.still_asked(number, jobs) {
+            match local.store.member_state(&member) {
+                // The member has moved to this node, whose store now reports its end.
+                MemberState::Unfinished => self.forget(&member),
+                MemberState::Unknown if !was_missing => {
+                    self.by_member.insert(member, Inquiry::Unasked { was_missing: true });
+                    self.unasked.push_back(member);
+                }
+                MemberState::Unknown | MemberState::Ended => ended.push(member),
+            }
+        }
+        ended
+    }
+
+    /// Returns those of `members` whose latest round is `number` and that it has not found, each with whether the round
+    /// before did not find it either.
+    fn still_asked(&self, number: u64, members: Vec<JobId>) -> Vec<(JobId, bool)> {
+        let asked = |member| match self.by_member.get(&member) {
+            Some(&Inquiry::Asked { round, was_missing }) if round == number => Some((member, was_missing)),
+            _ => None,
+        };
+        members.into_iter().filter_map(asked).collect()
+    }
+}

@@ -1,0 +1,195 @@
+//! ADDJOB … AFTER: jobs that wait until other jobs, their *members*, have ended.
+//!
+//! The waiting job asks, and no member knows about it. Only the list of members is stored and replicated, so a new
+//! owner simply starts from the beginning of the list.
+//!
+//! 1. The owner walks the list up to the first member that it holds unfinished, and watches that one (`waiters.rs`).
+//! 2. It asks the other nodes about the members that it does not know (`inquiries.rs`). A node that holds one of them
+//!    reports when that job ends or leaves it.
+//! 3. When the watched members have ended, the walk goes on. At the end of the list the job is released.
+//!
+//! | Message | Meaning |
+//! | --- | --- |
+//! | ASKJOBS | asks which of these jobs are unfinished, and subscribes to those |
+//! | JOBSTATES | answers ASKJOBS; with round 0, reports the end of a subscribed job |
+//! | JOBLEFT | reports that the sender no longer holds a subscribed job, which may live elsewhere |
+
+mod inquiries;
+mod waiters;
+
+use inquiries::Inquiries;
+use waiters::Waiters;
+
+use super::timers;
+use crate::bus::Counts;
+use crate::bus::internal::Message;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::JobIndex;
+use crate::engine::runtime::event::Dependency;
+use crate::engine::store::dependencies::MemberState;
+use crate::engine::store::{Cause, Due, Reservation, Store};
+use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
+
+/// The round of a JOBSTATES message that answers no request.
+const UNASKED: u64 = 0;
+
+/// The waiting jobs that this node owns, and what it knows about their members.
+#[derive(Debug, Default)]
+pub(crate) struct WaitingJobs {
+    waiters: Waiters,
+    inquiries: Inquiries,
+    reservation: Reservation,
+    reserved_bytes: usize,
+}
+
+impl WaitingJobs {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        if self.waiters.has_work() { Some(UnixMillis(0)) } else { self.inquiries.next_deadline() }
+    }
+
+    /// Handles an event of the store about a waiting job or a member.
+    pub(crate) fn on_event(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        event: Dependency,
+        out: &mut Effects,
+    ) {
+        let has_backlog = self.waiters.has_work();
+        match event {
+            Dependency::Waits(job) => self.waiters.add(job),
+            Dependency::NoLongerWaits(job) => {
+                self.waiters.remove(&mut local.store, &mut self.inquiries, &job)
+            }
+            Dependency::MemberGone { id, has_ended, subscribers } => {
+                if !subscribers.is_empty() {
+                    let message = match has_ended {
+                        true => {
+                            Message::JobStates { round: UNASKED, unfinished: Vec::new(), ended: vec![id] }
+                        }
+                        false => Message::JobLeft { job: id },
+                    };
+                    local.nodes.send_if_supported(subscribers, &message, out);
+                }
+                if has_ended { self.member_has_ended(id) } else { self.member_has_left(id) }
+            }
+        }
+        // Usually a job is thus queued in the step that ends its last member. A backlog is left to the background work.
+        if !has_backlog {
+            self.release_complete_jobs(local, replicator, out);
+        }
+        self.settle(&mut local.store);
+    }
+
+    /// Handles ASKJOBS, JOBSTATES and JOBLEFT.
+    pub(crate) fn on_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        message: Message<'_>,
+        out: &mut Effects,
+    ) {
+        match message {
+            Message::AskJobs { round, jobs } => answer(local, sender, round, jobs, out),
+            Message::JobStates { round, unfinished, ended } => {
+                ended.into_iter().for_each(|id| self.member_has_ended(id));
+                let missing = self.inquiries.on_answer(local, sender, round, &unfinished);
+                missing.into_iter().for_each(|id| self.member_has_ended(id));
+            }
+            Message::JobLeft { job } => self.member_has_left(job),
+            _ => unreachable!("the router passes only these messages"),
+        }
+        self.settle(&mut local.store);
+    }
+
+    fn member_has_ended(&mut self, id: JobId) {
+        self.inquiries.forget(&id);
+        self.waiters.member_has_ended(id);
+    }
+
+    fn member_has_left(&mut self, id: JobId) {
+        if self.waiters.is_awaited(&id) {
+            self.inquiries.ask_again(id);
+        }
+    }
+
+    /// Asks about all members on other nodes again, because an answer or a subscription may have been lost.
+    pub(super) fn messages_may_be_lost(&mut self, store: &mut Store) {
+        self.inquiries.restart(store.now);
+        self.settle(store);
+    }
+
+    /// Runs one bounded batch of the due work.
+    pub(super) fn continue_waits(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
+        if self.next_deadline().is_none_or(|at| at > local.store.now) {
+            return;
+        }
+        self.release_complete_jobs(local, replicator, out);
+        for id in self.inquiries.send_requests(local, out) {
+            self.member_has_ended(id);
+        }
+        self.settle(&mut local.store);
+    }
+
+    /// Checks one batch of members, and releases the jobs whose members have all ended.
+    fn release_complete_jobs(&mut self, local: &mut Local, replicator: &mut Replicator, out: &mut Effects) {
+        for job in self.waiters.advance(&mut local.store, &mut self.inquiries) {
+            let Some(index) = local.store.jobs.find_waiting(&job) else { continue };
+            release(&mut local.store, index);
+            // This queues the job like any delayed job, unless its own delay has yet to end.
+            timers::on_timer(local, replicator, index, out);
+        }
+    }
+
+    /// Announces the next deadline, and updates what the tables count against the memory limit.
+    fn settle(&mut self, store: &mut Store) {
+        self.next_deadline().into_iter().for_each(|at| store.agenda.work_by(at.max(store.now)));
+        store.memory.shrink(&mut self.reservation, self.reserved_bytes);
+        self.reserved_bytes = self.waiters.bytes() + self.inquiries.bytes() + store.dependencies.bytes();
+        store.memory.extend(&mut self.reservation, self.reserved_bytes);
+    }
+}
+
+/// Makes a waiting job that this node owns an ordinary delayed job, and tells the other holders.
+fn release(store: &mut Store, index: JobIndex) {
+    let left = store.jobs[index].requeue_at().since(store.now);
+    store.release_from_members(index);
+    store.set_due(index, Due::In(left));
+    store.announce(index, Counts::NONE);
+}
+
+/// Queues a waiting job at once, for ENQUEUE. Returns false if this node does not own it.
+pub(super) fn enqueue(store: &mut Store, index: JobIndex) -> bool {
+    if !store.jobs[index].is_owned() {
+        return false;
+    }
+    release(store, index);
+    store.queue(index, Cause::Command)
+}
+
+/// Answers ASKJOBS, and subscribes the sender to the jobs that are unfinished here.
+fn answer(local: &mut Local, sender: NodeIndex, round: u64, jobs: Vec<JobId>, out: &mut Effects) {
+    let (mut unfinished, mut ended) = (Vec::new(), Vec::new());
+    for id in jobs {
+        match local.store.member_state(&id) {
+            MemberState::Ended => ended.push(id),
+            MemberState::Unfinished => {
+                local.store.dependencies.subscribe(id, sender);
+                unfinished.push(id);
+            }
+            MemberState::Unknown => {}
+        }
+    }
+    local.nodes.send_if_supported(
+        NodeSet::only(sender),
+        &Message::JobStates { round, unfinished, ended },
+        out,
+    );
+}

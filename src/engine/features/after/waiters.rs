@@ -1,0 +1,161 @@
+//! Walks the member lists of the waiting jobs that this node owns.
+//!
+//! A job watches one *window* of its list at a time: the members that this node does not know, up to the first member
+//! that it knows to be unfinished. Where every node holds every job, that is a single member.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::inquiries::Inquiries;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::dependencies::MemberState;
+use crate::types::{JobId, after};
+
+/// How many members one step checks, and how many waiting jobs it wakes. Also the largest window.
+const BATCH: usize = 1024;
+/// How many jobs one step releases.
+const RELEASES_PER_STEP: usize = 256;
+/// Beyond this many watches, windows are small. That bounds the memory of many jobs with long lists.
+const MANY_WATCHES: usize = 200_000;
+const SMALL_WINDOW: usize = 16;
+
+const FIRST_ID: JobId = JobId::from_bytes([0; 24]);
+const LAST_ID: JobId = JobId::from_bytes([u8::MAX; 24]);
+
+/// How far one waiting job has come.
+#[derive(Debug, Default)]
+struct Waiter {
+    /// The position in its list of the first member after the window.
+    next: usize,
+    window: Vec<JobId>,
+    /// How many members of the window have not ended.
+    unfinished: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    by_job: BTreeMap<JobId, Waiter>,
+    /// Pairs of a member and a job that waits for it.
+    watches: BTreeSet<(JobId, JobId)>,
+    /// The members that have ended, and whose waiting jobs are yet to be woken.
+    ended: VecDeque<JobId>,
+    /// The jobs that are ready for their next window. Some may no longer wait.
+    ready: VecDeque<JobId>,
+}
+
+impl Waiters {
+    pub(super) fn has_work(&self) -> bool {
+        !self.ready.is_empty() || !self.ended.is_empty()
+    }
+
+    /// The bytes that count against the memory limit. A tree is about half full.
+    pub(super) fn bytes(&self) -> usize {
+        let watch = 2 * size_of::<(JobId, JobId)>() + size_of::<JobId>();
+        2 * self.by_job.len() * size_of::<(JobId, Waiter)>() + self.watches.len() * watch
+    }
+
+    pub(super) fn add(&mut self, job: JobId) {
+        self.by_job.entry(job).or_default();
+        self.ready.push_back(job);
+    }
+
+    pub(super) fn remove(&mut self, store: &mut Store, inquiries: &mut Inquiries, job: &JobId) {
+        for member in self.by_job.remove(job).map_or(Vec::new(), |waiter| waiter.window) {
+            if self.watches.remove(&(member, *job)) && !self.is_awaited(&member) {
+                store.dependencies.unwatch(&member);
+                inquiries.forget(&member);
+            }
+        }
+    }
+
+    /// Whether any job waits for this member.
+    pub(super) fn is_awaited(&self, member: &JobId) -> bool {
+        self.first_waiter_of(*member).is_some()
+    }
+
+    fn first_waiter_of(&self, member: JobId) -> Option<JobId> {
+        self.watches.range((member, FIRST_ID)..=(member, LAST_ID)).next().map(|(_, job)| *job)
+    }
+
+    pub(super) fn member_has_ended(&mut self, member: JobId) {
+        if self.is_awaited(&member) {
+            self.ended.push_back(member);
+        }
+    }
+
+    /// Runs one bounded batch of the work. Returns the jobs whose members have all ended.
+    pub(super) fn advance(&mut self, store: &mut Store, inquiries: &mut Inquiries) -> Vec<JobId> {
+        self.wake(store, inquiries);
+        let (mut checked, mut complete) = (0, Vec::new());
+        while checked < BATCH
+            && complete.len() < RELEASES_PER_STEP
+            && let Some(job) = self.ready.pop_front()
+        {
+            checked += 1;
+            // The event that says that a job no longer waits may still be on its way.
+            let Some(index) = store.jobs.find_waiting(&job) else { continue };
+            let Some(waiter) = self.by_job.get(&job).filter(|waiter| waiter.unfinished == 0) else {
+                continue;
+            };
+            if after::members(store.jobs.extras_at(index), waiter.next).len() == 0 {
+                self.by_job.remove(&job);
+                complete.push(job);
+            } else {
+                checked += self.open_window(store, inquiries, index);
+            }
+        }
+        complete
+    }
+
+    /// Removes the watches of members that have ended.
+    fn wake(&mut self, store: &mut Store, inquiries: &mut Inquiries) {
+        for _ in 0..BATCH {
+            let Some(member) = self.ended.pop_front() else { return };
+            let Some(job) = self.first_waiter_of(member) else { continue };
+            self.watches.remove(&(member, job));
+            if self.is_awaited(&member) {
+                // Members take turns, so that one with thousands of waiting jobs delays no other.
+                self.ended.push_back(member);
+            } else {
+                store.dependencies.unwatch(&member);
+                inquiries.forget(&member);
+            }
+            let waiter = self.by_job.get_mut(&job).expect("a job's watches are removed with it");
+            waiter.unfinished -= 1;
+            if waiter.unfinished == 0 {
+                self.ready.push_back(job);
+            }
+        }
+    }
+
+    /// Starts to watch a job's next window. Returns how many members it has checked.
+    fn open_window(&mut self, store: &mut Store, inquiries: &mut Inquiries, index: JobIndex) -> usize {
+        let job = store.jobs[index].id;
+        let waiter = self.by_job.get_mut(&job).expect("the caller has found it");
+        let size = if self.watches.len() < MANY_WATCHES { BATCH } else { SMALL_WINDOW };
+        let (mut checked, mut window) = (0, Vec::new());
+        for member in after::members(store.jobs.extras_at(index), waiter.next).take(size) {
+            checked += 1;
+            let is_unfinished = match store.member_state(&member) {
+                MemberState::Ended => continue,
+                MemberState::Unknown if store.membership.is_alone => continue,
+                MemberState::Unknown => inquiries.ask(member),
+                MemberState::Unfinished => true,
+            };
+            // A list may name a member twice.
+            if self.watches.insert((member, job)) {
+                window.push(member);
+            }
+            if is_unfinished {
+                break;
+            }
+        }
+        window.shrink_to_fit();
+        window.iter().for_each(|member| store.dependencies.watch(*member));
+        if window.is_empty() {
+            self.ready.push_back(job);
+        }
+        *waiter = Waiter { next: waiter.next + checked, unfinished: window.len(), window };
+        checked
+    }
+}

@@ -1,0 +1,166 @@
+//! The store's part of ADDJOB … AFTER: which waiting jobs this node owns, and which jobs are watched for their end.
+//!
+//! A waiting job has the extra `AFTER`, and is in [`Phase::AwaitingMembers`] on all of its holders. To *release* it is
+//! to remove that extra, which makes it an ordinary delayed job. `features/after` decides when.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::job::Job;
+use super::{Change, JobTable, Phase, Store};
+use crate::engine::runtime::event::Dependency;
+use crate::engine::runtime::{Event, JobIndex};
+use crate::types::extras::{AFTER, ENDED, ORIGINAL_DELAY};
+use crate::types::{EndReason, JobId, NodeIndex, NodeSet};
+
+/// What this node knows about a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemberState {
+    Ended,
+    /// This node holds the job, which has not ended.
+    Unfinished,
+    Unknown,
+}
+
+/// Who watches a job.
+#[derive(Clone, Copy, Debug)]
+struct Watchers {
+    /// Whether a waiting job of this node does.
+    is_watched_here: bool,
+    /// The other nodes that have asked about the job.
+    subscribers: NodeSet,
+}
+
+impl Watchers {
+    const NONE: Watchers = Watchers { is_watched_here: false, subscribers: NodeSet::EMPTY };
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Dependencies {
+    /// The waiting jobs that this node owns.
+    owned: BTreeSet<JobIndex>,
+    watched: BTreeMap<JobId, Watchers>,
+}
+
+impl Dependencies {
+    #[inline(always)]
+    pub(super) fn watches_any(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    /// The bytes that count against the memory limit. A tree is about half full.
+    pub(crate) fn bytes(&self) -> usize {
+        2 * (self.owned.len() * size_of::<JobIndex>() + self.watched.len() * size_of::<(JobId, Watchers)>())
+    }
+
+    /// Asks for an event when a job ends or leaves this node.
+    pub(crate) fn watch(&mut self, id: JobId) {
+        self.watched.entry(id).or_insert(Watchers::NONE).is_watched_here = true;
+    }
+
+    pub(crate) fn unwatch(&mut self, id: &JobId) {
+        match self.watched.get_mut(id) {
+            Some(watchers) if !watchers.subscribers.is_empty() => watchers.is_watched_here = false,
+            _ => _ = self.watched.remove(id),
+        }
+    }
+
+    /// Like [`Dependencies::watch`], on behalf of another node. The job must be unfinished here. The subscription ends
+    /// with that event, so it needs no expiry.
+    pub(crate) fn subscribe(&mut self, id: JobId, node: NodeIndex) {
+        let watchers = self.watched.entry(id).or_insert(Watchers::NONE);
+        watchers.subscribers = watchers.subscribers.union(NodeSet::only(node));
+    }
+}
+
+impl JobTable {
+    /// Finds a job that waits for its members, if this node owns it.
+    pub(crate) fn find_waiting(&self, id: &JobId) -> Option<JobIndex> {
+        self.find(id).filter(|index| is_awaited_here(&self[*index]))
+    }
+}
+
+impl Store {
+    /// Returns what the job's record, its outcome or its tombstone says about its end.
+    pub(crate) fn member_state(&self, id: &JobId) -> MemberState {
+        let why = match self.jobs.by_id(id) {
+            Some(job) if job.phase != Phase::Ended => return MemberState::Unfinished,
+            Some(job) => job.end_reason().or(Some(EndReason::Acknowledged)),
+            None => {
+                let recorded = self.outcomes.get(id).and_then(|outcome| outcome.extras.get(ENDED));
+                recorded
+                    .and_then(EndReason::from_name)
+                    .or_else(|| self.tombstones.removed.reason(id, self.now))
+            }
+        };
+        if why.is_some_and(is_end_everywhere) { MemberState::Ended } else { MemberState::Unknown }
+    }
+
+    /// Reports a waiting job that this node has come to own. Does nothing for any other job.
+    pub(super) fn begin_awaiting(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        if is_awaited_here(job) && self.dependencies.owned.insert(index) {
+            self.statistics.delayed.add(job.queue);
+            self.emit(Event::Dependency(Dependency::Waits(job.id)));
+        }
+    }
+
+    /// Reports a waiting job that is released, ends, or gets another owner. Does nothing for any other job.
+    #[inline]
+    pub(super) fn stop_awaiting(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        if job.phase == Phase::AwaitingMembers && self.dependencies.owned.remove(&index) {
+            self.statistics.delayed.remove(job.queue);
+            self.emit(Event::Dependency(Dependency::NoLongerWaits(job.id)));
+        }
+    }
+
+    /// Ends a job's wait for its members. The caller sets its due time.
+    pub(crate) fn release_from_members(&mut self, index: JobIndex) {
+        self.stop_awaiting(index);
+        let mut extras = self.jobs.extras_at(index).clone();
+        extras.remove(AFTER);
+        // The wait counts as a delay, and so neither as time in the queue nor towards `working-limit`.
+        let waited = self.now.since(self.jobs[index].ctime.millis());
+        extras.set(ORIGINAL_DELAY, &waited.max(self.jobs.first_delay(index)).0.to_le_bytes());
+        self.set_phase(index, Phase::at_rest(&extras));
+        self.change_extras(index, |jobs| jobs.set_extras(index, extras));
+        self.journal.mark_changed(index, Change::New);
+    }
+
+    /// Reports a watched job that ends for the reason `why`, or whose record is removed if there is none.
+    #[inline(never)]
+    pub(super) fn report_to_watchers(&mut self, id: JobId, why: Option<EndReason>) {
+        let Some(Watchers { is_watched_here, subscribers }) = self.dependencies.watched.remove(&id) else {
+            return;
+        };
+        if is_watched_here {
+            self.dependencies.watch(id);
+        }
+        let has_ended = why.is_some_and(is_end_everywhere);
+        self.emit(Event::Dependency(Dependency::MemberGone { id, has_ended, subscribers }));
+    }
+
+    /// Checks the set of owned waiting jobs, and that only unfinished jobs have subscribers.
+    pub(super) fn audit_dependencies(&self) -> Result<(), String> {
+        let exist: BTreeSet<JobIndex> =
+            self.jobs.iter().filter(|(_, job)| is_awaited_here(job)).map(|(index, _)| index).collect();
+        if exist != self.dependencies.owned {
+            return Err(format!("waiting jobs: {:?} listed, {exist:?} exist", self.dependencies.owned));
+        }
+        let mut subscribed = self.dependencies.watched.iter().filter(|(_, by)| !by.subscribers.is_empty());
+        match subscribed.find(|(id, _)| self.member_state(id) != MemberState::Unfinished) {
+            Some((id, _)) => Err(format!("job {id} has subscribers, but is not unfinished")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether a job waits for its members, and this node is the one that checks them.
+pub(super) fn is_awaited_here(job: &Job) -> bool {
+    job.phase == Phase::AwaitingMembers && job.is_owned()
+}
+
+/// Whether an end concerns all replicas of a job. DELJOB leaves those of other nodes.
+fn is_end_everywhere(why: EndReason) -> bool {
+    why != EndReason::Deleted
+}
