@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::types::JobId;
+
 /// Options of ADDJOB. What is not set is left to the server.
 #[derive(Clone, Debug, Default)]
 pub struct AddOptions {
@@ -112,6 +114,15 @@ impl AddOptions {
     pub fn barrier(mut self) -> AddOptions {
         // Insert at the front: after an attribute, BARRIER would be parsed as another attribute's name.
         self.words.insert(0, b"BARRIER".to_vec());
+        self
+    }
+
+    /// The job is queued once these jobs have ended, however they end. Servers before 0.7.0 refuse it.
+    #[must_use]
+    pub fn after(mut self, jobs: &[JobId]) -> AddOptions {
+        // Insert at the front: after an attribute, an empty list would be parsed as another attribute.
+        let head = [b"AFTER".to_vec(), jobs.len().to_string().into_bytes()];
+        self.words.splice(0..0, head.into_iter().chain(jobs.iter().map(|id| id.text().to_vec())));
         self
     }
 
