@@ -115,6 +115,7 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("WINDOW", "add", "DEDUP {k1|k1|k2} WINDOW {3s|10m}"),
     ("REPLACE", "add", "DEDUP {k1|k1|k2} REPLACE"),
     ("PREPARED", "add", "PREPARED {1s|3s|30s}"),
+    ("AFTER", "add", "AFTER {1 $added|1 $added|2 $added $added|3 $added $added $added}"),
     ("WHERE", "add", "ATTR r {eu|us}"),
     ("MAXDELIVERIES", "add", "MAXDELIVERIES {1|2|3}"),
     ("BACKOFF", "add", "BACKOFF {200ms..1s|1s..4s|3s..20s}"),
@@ -149,8 +150,15 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
 pub const PLANNED: &[&str] = &["MAXDELIVERIES", "BACKOFF", "PROGRESS"];
 
 /// Keywords that exclude each other.
-pub const CONFLICTS: &[(&str, &str)] =
-    &[("DELAY", "AT"), ("ASYNC", "SYNC"), ("CRON", "AT"), ("DEAD", "NOCOUNT")];
+pub const CONFLICTS: &[(&str, &str)] = &[
+    ("DELAY", "AT"),
+    ("ASYNC", "SYNC"),
+    ("CRON", "AT"),
+    ("DEAD", "NOCOUNT"),
+    ("AFTER", "GROUP"),
+    ("AFTER", "PREPARED"),
+    ("AFTER", "CRON"),
+];
 
 /// Arguments of `QCONF SET <name>`. The first word is the feature.
 pub const POLICIES: &[&str] = &[

@@ -18,6 +18,8 @@ use super::{MS, SECOND, Violation};
 
 /// How often the operator checks the running operations.
 const TICK: u64 = 20 * MS;
+/// The ID of a job that no node has ever had.
+const FOREIGN_ID: &str = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-05a1";
 /// The time limit for finishing all jobs: two default leases and a hand-off. A job that remains after that is stuck.
 const FINISH_WITHIN: u64 = 700 * SECOND;
 /// Longer than any request's timeout.
@@ -253,6 +255,12 @@ impl Driver {
                 self.bodies += 1;
                 format!("j{:03}", self.bodies)
             }
+            ("$added", _) => {
+                let adds = self.cluster.calls.iter().rev().filter(|call| call.name().starts_with("ADDJOB"));
+                let recent: Vec<&str> = adds.filter_map(Call::reply).flat_map(Reply::ids).take(5).collect();
+                self.sequence += 1;
+                recent.get(self.sequence as usize % 5).copied().unwrap_or(FOREIGN_ID).to_owned()
+            }
             ("$json", _) => format!("[\"{}\"]", self.substitute("$body", task)),
             _ => match word.strip_prefix("$now").and_then(|offset| offset.parse().ok()) {
                 Some(offset) => {
@@ -395,6 +403,12 @@ impl Driver {
         };
         if calls.iter().any(|call| call.words.contains(&job.body) && is_far(call)) {
             return Some(format!("CANCEL {}", job.id));
+        }
+        // No worker gets a delivered at-most-once job again, so the jobs that wait for it would do so until its expiry.
+        let names_member =
+            |call: &Call| call.words.iter().skip_while(|word| *word != "AFTER").any(|word| *word == job.id);
+        if job.retry == 0 && calls.iter().any(names_member) {
+            return Some(format!("ACKJOB {}", job.id));
         }
         let is_open = self.cluster.census.prepared.contains(&index) && !calls.iter().any(is_committed);
         is_open.then(|| format!("ENQUEUE {}", job.id))

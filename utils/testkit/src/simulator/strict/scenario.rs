@@ -10,7 +10,8 @@
 //!
 //! Times are milliseconds; latency and skew are microseconds. `&4` sends a command on four connections at once, and `x3`
 //! three times in a row. The commands after `;` follow for each job in the reply, at the same node unless they name one.
-//! `_` is a blank within an argument. `$body` is a new body, `$job` and `$token` come from the reply, and `$now+500` is a
+//! `_` is a blank within an argument. `$body` is a new body, `$added` the ID of a recently added job,
+//! `$job` and `$token` come from the reply, and `$now+500` is a
 //! time in milliseconds since 1970. `!` starts an operation or a fault, with its duration and further nodes.
 
 use std::fmt;

@@ -66,7 +66,7 @@ impl<'a> Model<'a> {
     }
 
     /// Whether ENQUEUE may have cut a delay, lease or backoff short. For a prepared job, ENQUEUE with its ID only commits.
-    fn is_enqueued(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
+    pub(super) fn is_enqueued(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
         let is_prepared = self.family(job).has("PREPARED") && job.queue == self.family(job).queue;
         let is_in_time = |call: &Call| call.sent <= to && self.settled(call) >= from;
         (!is_prepared && job.effective(&["ENQUEUE"]).any(is_in_time))

@@ -249,7 +249,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Checks that a producer's job is queued once it is due and, if it was prepared, committed.
+    /// Checks that a producer's job is queued once it is due, committed if it was prepared, and its members have ended.
     fn check_falls_due(&self, job: &Tracked<'a>) {
         let family = self.family(job);
         if !job.is_root()
@@ -262,7 +262,7 @@ impl<'a> Model<'a> {
         let is_kept =
             |call: &&Call| call.succeeded() && self.timeline.is_quiet(job.admitted(), self.settled(call));
         let commit = job.effective(&["ENQUEUE"]).find(is_kept).map(|call| call.finished);
-        let ready = if family.has("PREPARED") { commit } else { Some(0) };
+        let ready = if family.has("PREPARED") { commit } else { self.members_gone(job) };
         if let Some(ready) = ready {
             self.expect_queued(
                 "due-job-not-queued",

@@ -16,6 +16,7 @@ mod attempts;
 mod barriers;
 mod dead_letters;
 mod deliveries;
+mod dependencies;
 mod ends;
 mod families;
 pub(super) mod filters;
@@ -123,6 +124,7 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
     model.check_flow();
     model.check_returns();
     model.check_barriers();
+    model.check_dependencies();
     model.check_failure_lists();
     model.check_progress();
     model.check_tasks();
@@ -145,8 +147,10 @@ impl<'a> Model<'a> {
         }
         by_id.values().filter(|jobs| jobs.len() > 1).for_each(|jobs| self.check_shared_id(jobs));
         for (number, call) in self.history.calls.iter().enumerate() {
+            // A command does not act on the jobs of its AFTER.
+            let own_words = call.words.iter().take_while(|word| *word != "AFTER");
             for index in
-                call.words.iter().filter(|word| is_id(word)).filter_map(|id| by_id.get(id.as_str())).flatten()
+                own_words.filter(|word| is_id(word)).filter_map(|id| by_id.get(id.as_str())).flatten()
             {
                 // A call that finished before this job was requested referred to another job with the same ID.
                 if self.jobs[*index].has_twin || call.finished >= self.family(&self.jobs[*index]).sent {

@@ -1,0 +1,58 @@
+//! Checks that a job with AFTER is not queued while one of its *members*, the jobs that it names, is unfinished.
+//! `flow.rs` checks that it is queued once they have ended.
+//!
+//! Quotations are from the manual in `docs/`.
+
+use super::super::disruption::Disruption;
+use super::super::history::is_id;
+use super::{Model, Tracked};
+
+impl<'a> Model<'a> {
+    pub(super) fn check_dependencies(&self) {
+        for job in self.jobs.iter().filter(|job| job.is_first_hand() && self.family(job).has("AFTER")) {
+            let queued = job.samples.iter().filter(|sample| sample.queued != 0).map(|sample| sample.at);
+            let Some(at) = queued.chain(job.deliveries.iter().map(|delivery| delivery.at)).min() else {
+                continue;
+            };
+            if let Some(member) = self.member_that_holds_back(job, at) {
+                let text = format!("{} was queued before {} ({}) had ended", job.id, member.id, member.body);
+                self.report("after-early", at, &job.body, text);
+            }
+        }
+    }
+
+    /// Returns a member because of which the job must still wait at time `at`.
+    pub(super) fn member_that_holds_back(&self, job: &Tracked<'a>, at: u64) -> Option<&Tracked<'a>> {
+        if self.members(job.family).any(|relative| self.is_enqueued(relative, 0, at)) {
+            return None;
+        }
+        self.awaited_by(job).find(|member| {
+            member.at(at).held != 0
+                && !member.has_twin
+                && self.end_of(member, at).is_none()
+                && !self.may_be_overlooked(member, at)
+        })
+    }
+
+    /// Returns when the last replica of the job's members was removed: 0 without members, and `None` if one remains.
+    pub(super) fn members_gone(&self, job: &Tracked<'a>) -> Option<u64> {
+        Some(self.awaited_by(job).map(|member| member.gone()).max().unwrap_or(0)).filter(|at| *at != u64::MAX)
+    }
+
+    fn awaited_by(&self, job: &Tracked<'a>) -> impl Iterator<Item = &Tracked<'a>> {
+        let ids = self.family(job).options.iter().filter(|word| is_id(word));
+        ids.flat_map(|id| self.jobs.iter().filter(move |member| member.id == *id))
+    }
+
+    /// Whether all holders of a member may have been marked as failed by `at`. "A job runs early if every node that
+    /// holds an unfinished member has been declared failed."
+    fn may_be_overlooked(&self, member: &Tracked<'a>, at: u64) -> bool {
+        let entries: Vec<&Disruption> = self.timeline.during(member.born(), at).collect();
+        let silence: u64 = entries.iter().map(|entry| entry.recovered().min(at) - entry.from.min(at)).sum();
+        let is_untouched =
+            |node: &usize| entries.iter().all(|entry| entry.kind.is_crash() && entry.node != *node);
+        let has_untouched_holder =
+            (0..32).filter(|node| member.at(at).held & 1 << node != 0).any(|node| is_untouched(&node));
+        silence >= self.timeline.node_timeout && !has_untouched_holder
+    }
+}
