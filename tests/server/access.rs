@@ -305,3 +305,24 @@ fn no_log_shows_the_secret_in_a_mistyped_command() {
         assert!(log.contains("masterauth") && !log.contains("hunter2"), "{log}");
     }
 }
+
+#[test]
+fn other_clients_are_served_while_acl_load_waits_for_its_file() {
+    let dir = Scratch::new();
+    let file = dir.path().join("users.acl");
+    std::fs::write(&file, "user first on\n").expect("it can be written");
+    let server =
+        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl")));
+    // Reading a FIFO blocks until its writer closes it, as reading from a hung disk does.
+    std::fs::remove_file(&file).expect("it is there");
+    assert!(std::process::Command::new("mkfifo").arg(&file).status().expect("mkfifo runs").success());
+    let (mut loader, mut other) = (server.connect(), server.connect());
+    loader.send(&["ACL", "LOAD"]);
+    // Opening returns once the server has opened the other end.
+    let mut writer = std::fs::File::create(&file).expect("it can be opened");
+    assert_eq!(other.run("QLEN q"), Value::Int(0));
+    std::io::Write::write_all(&mut writer, b"user second on\n").expect("it can be written");
+    drop(writer);
+    assert_eq!(loader.reply(), Value::ok());
+    assert!(all_text(&other.run("ACL USERS")).contains("second"));
+}

@@ -11,7 +11,6 @@ use rand::rngs::SysRng;
 use super::Security;
 use crate::acl::{CATEGORIES, User, names_in};
 use crate::command::internal::{Runs, integer, resolve};
-use crate::config::Configuration;
 use crate::engine::UsersChange;
 use crate::engine::internal::Engine;
 use crate::net::connections::Connections;
@@ -41,7 +40,6 @@ impl Security {
         args: &Args<'_>,
         connections: &mut Connections,
         engine: &Engine,
-        config: &Configuration,
     ) -> Option<AclChange> {
         let word = args.at(1).to_ascii_lowercase();
         let ok = |change, user| AclChange { change, reply: Value::ok(), user };
@@ -58,7 +56,10 @@ impl Security {
                 self.saving.request(connections.client_mut(slot).block());
                 return None;
             }
-            (b"load", 2) => self.load_users(config).map(|change| ok(change, None)),
+            (b"load", 2) => {
+                self.saving.request_load(connections.client_mut(slot).block());
+                return None;
+            }
             _ => {
                 self.acl_query(slot, &word, args, connections, engine);
                 return None;

@@ -2,7 +2,7 @@
 //!
 //! * `login.rs`: AUTH and HELLO;
 //! * `permissions.rs`, `filter.rs` and `lookups.rs`: the requests and replies of restricted users;
-//! * `users.rs` and `acl.rs`: where users come from, and the ACL command, with ACL SAVE in `saving.rs`;
+//! * `users.rs` and `acl.rs`: where users come from, and the ACL command, with SAVE and LOAD in `saving.rs`;
 //! * `redaction.rs`: the secrets in a CONFIG SET that is refused;
 //! * `secrets.rs`, `certificates/` and `audit.rs`: the files of the operator.
 
@@ -40,7 +40,7 @@ pub(super) use certificates::HttpTls;
 pub(super) use lookups::HeldCommand;
 pub(super) use permissions::{Access, Authorized, Denial, HttpDenial};
 pub(super) use redaction::with_shown_args;
-pub(super) use saving::SaveStep;
+pub(super) use saving::{SaveStep, TABLE_NOT_SAVED, remove_interrupted_save};
 
 /// Owns the users, the permission checks, the audit log and the certificates.
 pub(in crate::net) struct Security {
@@ -113,7 +113,7 @@ impl Security {
     /// Returns when the event loop must next call this module. Time 0 means at once.
     pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
         let refusal = self.refusals.front().map(|(at, ..)| *at);
-        let saving = self.saving.is_due().then_some(UnixMillis(0));
+        let saving = self.saving.next_deadline();
         [refusal, saving, self.lookups.next_deadline(), self.next_certificate_check(config)]
             .into_iter()
             .flatten()

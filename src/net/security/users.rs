@@ -4,7 +4,7 @@
 //! to the engine first, and [`Security`] then adopts the engine's users, just as it does after a change on another
 //! node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Security;
@@ -26,7 +26,7 @@ impl Security {
         engine: &Engine,
         config: &Configuration,
     ) -> Result<UsersChange, String> {
-        let (text, file) = read_users(config)?;
+        let UsersFile { text, users: file } = read_users(&aclfile(config)?)?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
         // Differences that an unfinished ACL SAVE has made are not edits. `saved` is what it was writing. A changed
         // line is an edit only if the save had other rules, and a missing line only if the save had that user.
@@ -68,9 +68,12 @@ impl Security {
     }
 
     /// Computes the change for ACL LOAD, which replaces all users with those of the file.
-    pub(super) fn load_users(&mut self, config: &Configuration) -> Result<UsersChange, String> {
-        self.saving.wait_for_file();
-        let (text, file) = read_users(config)?;
+    pub(super) fn change_for_load(
+        &mut self,
+        file: UsersFile,
+        config: &Configuration,
+    ) -> Result<UsersChange, String> {
+        let UsersFile { text, users: file } = file;
         let change = difference(&self.users.rules(), &file);
         self.check_empty_file(&text, &change, config)?;
         Ok(UsersChange { file: Some(file), ..change })
@@ -137,10 +140,14 @@ pub(super) fn aclfile(config: &Configuration) -> Result<PathBuf, String> {
     Ok(config.path_of(path))
 }
 
-/// Reads `aclfile`, and returns its text and its users.
-fn read_users(config: &Configuration) -> Result<(Vec<u8>, UserRules), String> {
-    let path = aclfile(config)?;
-    let text = std::fs::read(&path).map_err(|error| {
+/// The contents of `aclfile`.
+pub(super) struct UsersFile {
+    text: Vec<u8>,
+    users: UserRules,
+}
+
+pub(super) fn read_users(path: &Path) -> Result<UsersFile, String> {
+    let text = std::fs::read(path).map_err(|error| {
         format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
     })?;
     let mut users = Users::default();
@@ -149,5 +156,5 @@ fn read_users(config: &Configuration) -> Result<(Vec<u8>, UserRules), String> {
     for warning in warnings {
         tracing::warn!("aclfile {}: {warning}", path.display());
     }
-    Ok((text, users.rules()))
+    Ok(UsersFile { text, users: users.rules() })
 }

@@ -13,11 +13,11 @@ use crate::command::internal::{CommandError, integer};
 use crate::config::Configuration;
 use crate::engine::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
-use crate::engine::{Persistence, UsersChange};
-use crate::net::connections::{Cause, Closing};
+use crate::engine::{ClientId, Persistence, UsersChange};
+use crate::net::connections::{Cause, Closing, slot_of};
 use crate::net::http::{Call, Mailbox, Overview, Readiness, Table};
 use crate::net::reactor::Ending;
-use crate::net::security::{AclChange, SaveStep, secrets};
+use crate::net::security::{AclChange, SaveStep, TABLE_NOT_SAVED, remove_interrupted_save, secrets};
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose, StartMarker};
 use crate::net::telemetry::OwnerStats;
@@ -25,7 +25,6 @@ use crate::resp::Value;
 use crate::types::pages::Report;
 use crate::types::{Args, Millis};
 
-const TABLE_NOT_SAVED: &str = "The change holds, but the node table cannot be saved; the log says why";
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
 
 impl Server {
@@ -134,21 +133,41 @@ impl Server {
     }
 
     pub(super) fn acl_command(&mut self, slot: u32, args: &Args<'_>) {
-        let change = self.security.acl_command(slot, args, &mut self.connections, &self.engine, &self.config);
-        if let Some(AclChange { change, reply, user }) = change {
-            match self.submit_users(change) {
-                Ok(()) => {
-                    // The users are stored in the node table, so the reply waits until that is saved.
-                    self.connections.reply_when_saved(slot, self.storage.nodes_hold(), |connections| {
-                        connections.reply(slot, reply)
-                    });
-                    if let Some(user) = user {
-                        tracing::info!(user = %String::from_utf8_lossy(&user), "a user was changed");
-                    }
-                }
-                Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
-            }
+        if let Some(change) = self.security.acl_command(slot, args, &mut self.connections, &self.engine) {
+            self.change_users(slot, change);
         }
+    }
+
+    /// Makes the change of an ACL command, and answers the client.
+    fn change_users(&mut self, slot: u32, AclChange { change, reply, user }: AclChange) {
+        match self.submit_users(change) {
+            Ok(()) => {
+                // The users are stored in the node table, so the reply waits until that is saved.
+                self.connections.reply_when_saved(slot, self.storage.nodes_hold(), |connections| {
+                    connections.reply(slot, reply)
+                });
+                if let Some(user) = user {
+                    tracing::info!(user = %String::from_utf8_lossy(&user), "a user was changed");
+                }
+            }
+            Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
+        }
+    }
+
+    /// Finishes an ACL LOAD whose file has been read. The change is made even if the client has gone.
+    fn finish_loading_users(&mut self, client: ClientId, change: Result<UsersChange, String>) {
+        let slot = slot_of(client);
+        if !self.connections.still_waits(slot, client) {
+            _ = change.and_then(|change| self.submit_users(change));
+            return;
+        }
+        // Unblock first, because a blocked client that loses a permission is disconnected.
+        self.connections.client_mut(slot).unblock();
+        match change {
+            Ok(change) => self.change_users(slot, AclChange { change, reply: Value::ok(), user: None }),
+            Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
+        }
+        self.connections.resume_if_answered(slot);
     }
 
     /// Applies a change of users to the engine, then reads the users back from it, as for a change made on another
@@ -163,34 +182,26 @@ impl Server {
                 "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
             );
         }
-        let records_file = change.file.is_some();
         self.step(Input::Control(Control::Users(Box::new(change))));
         // Do this even if no user changed, because the ACL file may have become empty or non-empty.
         self.adopt_users();
-        if records_file {
-            // This blocks, but should be short: the same disk has just served the ACL file.
-            if !self.finish_saving_nodes() {
-                return Err(TABLE_NOT_SAVED.to_owned());
-            }
-            self.security.remove_copy_of_saved_users(&self.config);
-        }
         Ok(())
     }
 
-    /// Continues a running ACL SAVE.
+    /// Continues a running ACL SAVE or ACL LOAD.
     pub(super) fn continue_saving_users(&mut self) {
-        match self.security.continue_saving(&self.engine, &self.config, self.reactor.waker()) {
+        if !self.security.uses_aclfile() {
+            return;
+        }
+        let table = (self.reactor.now(), self.storage.has_saved_nodes());
+        match self.security.continue_saving(&self.engine, &self.config, self.reactor.waker(), table) {
             None => {}
+            Some(SaveStep::Load(client, change)) => self.finish_loading_users(client, change),
             Some(SaveStep::Record(users)) => self.step(Input::Control(Control::UsersInFile(users))),
             Some(SaveStep::Answer(clients, result)) => {
                 // Reload the users, because the ACL file is no longer empty.
                 self.adopt_users();
-                let is_stored = self.finish_saving_nodes();
-                if is_stored {
-                    self.security.remove_copy_of_saved_users(&self.config);
-                }
-                let error = result.err().or_else(|| (!is_stored).then(|| TABLE_NOT_SAVED.to_owned()));
-                let (error, cause) = (error.map(|why| format!("ERR {why}")), Cause::default());
+                let (error, cause) = (result.err().map(|why| format!("ERR {why}")), Cause::default());
                 for client in clients {
                     match &error {
                         Some(text) => self.connections.reply_failure(client, text.as_bytes(), cause),
@@ -243,6 +254,10 @@ impl Server {
         if self.config.aclfile.is_some() {
             let edits = self.security.edits_of_aclfile(&self.engine, &self.config)?;
             self.submit_users(edits)?;
+            if !self.finish_saving_nodes() {
+                return Err(TABLE_NOT_SAVED.to_owned());
+            }
+            remove_interrupted_save(&self.config);
         }
         self.security.warn_of_earlier_categories();
         self.configure_failure_handling();

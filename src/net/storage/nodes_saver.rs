@@ -276,6 +276,14 @@ impl Storage {
         self.nodes.finished < self.nodes.changed
     }
 
+    /// Returns whether all changes to the node table are saved, or `None` while that is undecided.
+    pub(in crate::net) fn has_saved_nodes(&self) -> Option<bool> {
+        match self.nodes_file_failure() {
+            Some(_) => self.nodes_hold().is_none().then_some(false),
+            None => (!self.is_saving_nodes()).then_some(true),
+        }
+    }
+
     /// Returns why the node table on disk is out of date, if saving it has failed or stalled.
     pub(in crate::net) fn nodes_file_failure(&self) -> Option<&str> {
         let failure = self.nodes.failure.as_ref().map(|(why, _)| why.as_str());
