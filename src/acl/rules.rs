@@ -78,7 +78,7 @@ impl User {
     }
 
     fn add_queues(&mut self, pattern: &[u8], right: Right) {
-        let rule = QueueRule { pattern: pattern.to_vec(), right };
+        let rule = QueueRule::new(pattern, right);
         if !self.queues.contains(&rule) {
             self.queues.push(rule);
         }

@@ -35,6 +35,8 @@ pub(super) type PasswordHash = [u8; 32];
 pub(super) struct QueueRule {
     pub(super) pattern: Vec<u8>,
     pub(super) right: Right,
+    /// Whether the pattern is a literal prefix followed by a star, as most are.
+    is_prefix: bool,
 }
 
 /// The permission that a user lacks.
@@ -96,7 +98,7 @@ impl User {
     /// Creates the initial `default` user, which needs no password and may do everything. Connections use it
     /// until they authenticate as another user.
     pub(super) fn default_user() -> User {
-        let all = QueueRule { pattern: b"*".to_vec(), right: Right::Both };
+        let all = QueueRule::new(b"*", Right::Both);
         User {
             is_on: true,
             needs_no_password: true,
@@ -156,7 +158,7 @@ impl User {
 
     /// Returns whether the user may fetch and inspect the jobs of a queue, or of all queues for `*`.
     pub fn may_read(&self, queue: &[u8]) -> bool {
-        self.may_use(queue, Right::Read).is_ok()
+        self.has_right(queue, Right::Read)
     }
 
     /// Returns whether the user belongs to a tenant, because one of its patterns lies within the tenant's
@@ -196,14 +198,18 @@ impl User {
         }
     }
 
-    /// Checks a right on a queue. Reading and writing may be granted by different rules.
     fn may_use(&self, queue: &[u8], right: Right) -> Result<(), Denied> {
+        if self.has_right(queue, right) { Ok(()) } else { Err(Denied::Queue(queue.to_vec())) }
+    }
+
+    /// Whether the user has a right on a queue. Reading and writing may be granted by different rules.
+    #[inline]
+    pub(crate) fn has_right(&self, queue: &[u8], right: Right) -> bool {
         let has = |wanted| self.queues.iter().any(|rule| rule.gives(wanted) && rule.covers(queue));
-        let may = match right {
+        match right {
             Right::Both => has(Right::Read) && has(Right::Write),
             one => has(one),
-        };
-        if may { Ok(()) } else { Err(Denied::Queue(queue.to_vec())) }
+        }
     }
 
     /// Returns the user's queue patterns.
@@ -222,21 +228,33 @@ impl User {
 
     /// Returns whether the user has all permissions on all queues.
     pub fn has_all_queues(&self) -> bool {
-        self.may_use(b"*", Right::Both).is_ok()
+        self.has_right(b"*", Right::Both)
     }
 }
 
 impl QueueRule {
+    pub(super) fn new(pattern: &[u8], right: Right) -> QueueRule {
+        let is_literal = |prefix: &[u8]| !prefix.iter().any(|byte| b"*?[\\".contains(byte));
+        QueueRule {
+            pattern: pattern.to_vec(),
+            right,
+            is_prefix: pattern.strip_suffix(b"*").is_some_and(is_literal),
+        }
+    }
+
     fn gives(&self, right: Right) -> bool {
         self.right == Right::Both || self.right == right
     }
 
     /// Returns whether the pattern matches a queue. A name that ends with a star stands for all queues with
     /// that prefix, and is covered only by a pattern that is a literal prefix of it, followed by a star.
+    #[inline]
     fn covers(&self, queue: &[u8]) -> bool {
-        let Some(queue_prefix) = queue.strip_suffix(b"*") else { return glob::matches(&self.pattern, queue) };
-        let Some(rule_prefix) = self.pattern.strip_suffix(b"*") else { return false };
-        let is_plain = !rule_prefix.iter().any(|byte| b"*?[\\".contains(byte));
-        is_plain && queue_prefix.starts_with(rule_prefix)
+        if self.is_prefix {
+            // The prefix has no star, so it cannot reach the one at the end of a name.
+            queue.starts_with(&self.pattern[..self.pattern.len() - 1])
+        } else {
+            !queue.ends_with(b"*") && glob::matches(&self.pattern, queue)
+        }
     }
 }

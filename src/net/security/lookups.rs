@@ -65,7 +65,6 @@ impl Lookups {
 impl Security {
     /// Blocks the client if its command cannot be authorized without asking other nodes, and returns the lookup
     /// request for the engine.
-    #[cold]
     #[inline(never)]
     pub(in crate::net) fn begin_lookup(
         &mut self,
@@ -76,12 +75,14 @@ impl Security {
         may_wait: bool,
         engine: &Engine,
     ) -> Option<Input<'static>> {
+        if engine.is_alone() {
+            return None;
+        }
         // No lookup is needed for a user who has the command's permission on every queue.
         let only_waits = spec.name == "waitjob"
             || spec.name.starts_with("addjob") && args.iter().any(|word| word.eq_ignore_ascii_case(b"AFTER"));
         let may_use_any = |user: &User| user.has_all_queues() || (only_waits && user.may_read(b"*"));
         if !(only_waits || COMMANDS.contains(&spec.name))
-            || engine.is_alone()
             || self.user_of(client).is_none_or(|user| may_use_any(user))
         {
             return None;

@@ -77,7 +77,6 @@ impl Security {
     }
 
     /// Checks a command by its name and arguments, before it is parsed into a request.
-    #[cold]
     #[inline(never)]
     pub(in crate::net) fn check_command(
         &mut self,
@@ -86,21 +85,52 @@ impl Security {
         args: &Args<'_>,
         now: UnixMillis,
     ) -> Result<Access, CommandError> {
-        let Some(user) = self.user_of(client).map(Arc::clone) else { return Err(CommandError::NoAuth) };
+        let Some(user) = self.user_of(client) else { return Err(CommandError::NoAuth) };
         if user.is_unrestricted() {
             // Skip further checks. If the client has not logged in, it is checked again when the default user
             // changes.
             client.set_unrestricted();
             return Ok(Access::Unrestricted);
         }
-        let may = user.may_send(spec, args);
-        may.map(|()| Access::Restricted).map_err(|denied| self.deny_request(client, &user, denied, now))
+        let Err(denied) = user.may_send(spec, args) else { return Ok(Access::Restricted) };
+        let user = Arc::clone(user);
+        Err(self.deny_request(client, &user, denied, now))
     }
 
     /// Whether a client's commands must be checked. This test is the only cost of ACLs for an unrestricted client.
     #[inline]
     pub(in crate::net) fn is_restricted(&self, client: &Client) -> bool {
         self.checks_permissions && !client.is_unrestricted()
+    }
+
+    /// Whether a request is one that producers and workers send for every job, and its user has the permissions for all
+    /// that it names. Such a request needs no [`Security::authorize`]. Decides in one pass and without allocating.
+    #[inline]
+    pub(in crate::net) fn allows_unchanged(
+        &self,
+        client: &Client,
+        request: &Request<'_>,
+        engine: &Engine,
+    ) -> bool {
+        let Some(user) = self.user_of(client) else { return false };
+        let mut is_allowed = match request {
+            Request::AddJob(_) | Request::AddJobs(_) | Request::GetJob(_) => true,
+            Request::AckJob { .. } | Request::FastAck { .. } => true,
+            Request::Worker(_) => true,
+            // ACKJOB … THEN makes this request too, and also needs the permission for ADDJOB.
+            Request::AddUnique(add) => add.unique.once_added.is_none(),
+            _ => return false,
+        };
+        acl::internal::needs(request, &mut |need| {
+            is_allowed &= match need {
+                Need::Queue(name, right) => name.len() <= MAX_QUEUE_NAME && user.has_right(name, right),
+                Need::Job(id, right) => {
+                    engine.queue_of(&id).is_some_and(|queue| user.has_right(queue, right))
+                }
+                Need::AllQueues | Need::Operator => false,
+            };
+        });
+        is_allowed
     }
 
     /// Checks a request against the user's queue permissions, and returns it reduced to what the engine may run.

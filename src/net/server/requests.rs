@@ -141,7 +141,6 @@ impl Server {
     }
 
     /// Runs a command for a user who may use it, but only on some queues.
-    #[cold]
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
         let is_queued = self.connections.client_mut(slot).is_in_transaction();
@@ -235,7 +234,6 @@ impl Server {
     }
 
     /// Runs an engine command after checking it against the user's permissions.
-    #[cold]
     #[inline(never)]
     pub(super) fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
         let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
@@ -244,6 +242,9 @@ impl Server {
             Err(error) => return self.connections.refuse(slot, &error.text()),
         };
         let (client, mut spans) = (self.connections.client_mut(slot), Vec::new());
+        if may_wait && self.security.allows_unchanged(client, &request, &self.engine) {
+            return self.ask_engine(Requester { slot, listing: None }, request);
+        }
         match self.security.authorize(client, request, &mut spans, &self.engine, self.reactor.now()) {
             Ok(Authorized { request, listing }) => {
                 self.ask_engine(
