@@ -6,12 +6,17 @@ use crate::cli::format::quoted;
 use crate::client::connection::Address;
 use crate::types::quoting::{printable, shell_word, shell_words};
 
-/// The shell command that sends these words to the node at this address.
-pub(super) fn for_shell(address: &Address, words: &[&[u8]]) -> String {
-    let client = match address {
+/// The start of a shell command that talks to the node at this address.
+pub(super) fn client_at(address: &Address) -> String {
+    match address {
         Address::Tcp { host, port } => format!("disque -h {} -p {port}", shell_word(host.as_bytes())),
         Address::Unix(path) => format!("disque -s {}", shell_word(path.as_os_str().as_bytes())),
-    };
+    }
+}
+
+/// The shell command that sends these words to the node at this address.
+pub(super) fn for_shell(address: &Address, words: &[&[u8]]) -> String {
+    let client = client_at(address);
     if words.iter().all(|word| printable(word).is_some()) {
         let separator = if has_word_like_option(words) { " --" } else { "" };
         return format!("{client}{separator} {}", shell_words(words));

@@ -8,6 +8,7 @@ use super::{Cluster, Fault, REPLY_TIMEOUT};
 use crate::client::connection::Address;
 use crate::client::session::{ConnectError, Session, Target, Trust};
 use crate::resp::Reply;
+use crate::types::quoting::shell_word;
 
 /// The default offset of the cluster bus port from the client port.
 const BUS_PORT_OFFSET: u64 = 10_000;
@@ -89,7 +90,7 @@ impl Member {
 
 /// Builds the shell command that removes node `id` from the cluster of the node at `address`.
 pub(super) fn removal(address: &Address, id: &str) -> String {
-    super::hint::for_shell(address, &[b"--cluster", b"remove", id.as_bytes()])
+    format!("{} --cluster remove {}", super::hint::client_at(address), shell_word(id.as_bytes()))
 }
 
 impl Node {
