@@ -48,3 +48,18 @@ install_programs() {
     $as_root apt-get update --quiet
     $as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --quiet --no-install-recommends "${missing[@]}"
 }
+
+# Installs programs that Debian lacks, given as PROGRAM:CONDA-FORGE-PACKAGE, unless they are on the PATH. Needs micromamba then.
+install_conda_programs() {
+    local pair program prefix
+    for pair; do
+        program=${pair%%:*}
+        ! command -v "$program" >/dev/null || continue
+        prefix=$CARGO_TARGET_DIR/conda/${pair#*:}
+        if [ ! -x "$prefix/bin/$program" ]; then
+            command -v micromamba >/dev/null || { echo "install $program, or micromamba to fetch it" >&2 && return 1; }
+            micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${pair#*:}"
+        fi
+        PATH=$PATH:$prefix/bin
+    done
+}
