@@ -88,6 +88,8 @@ pub const WAYS: &[&str] = &[
     "QREAD $queue",
     "REPLAY $queue STATE",
     "REPLAY mine.b INTO $queue",
+    "ADDJOB mine.b x 0 AFTER 1 $job",
+    "ADDJOBS mine.b 0 AFTER 1 $job BODIES x",
     "ACKJOB $job THEN ADDJOB mine.b x 0",
     "ACKJOB $job",
     "FASTACK $job",

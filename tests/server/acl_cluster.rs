@@ -212,3 +212,23 @@ fn a_login_during_loading_does_not_outlast_a_password_that_has_changed() {
     assert_eq!(old.rest(), b"");
     assert_eq!(same.run("QLEN q"), Value::Int(50_000));
 }
+
+#[test]
+fn a_job_waits_for_its_users_jobs_on_other_nodes_and_treats_those_of_others_as_unknown() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [holder, other] = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    join(&holder, &other);
+    ok(&holder, "ACL SETUSER tenant on >secret ~mine.* +@all");
+    wait_for_users(&other, "default tenant");
+    let (mut operator, mut tenant) = (holder.connect(), log_in(&other, "tenant"));
+    let [foreign, own] =
+        ["theirs", "mine.a"].map(|queue| text(&operator.run(&format!("ADDJOB {queue} x 0 REPLICATE 1"))));
+    // In a pipeline, the lookup of the members overlaps with the replication of the job before.
+    tenant.send_raw(format!("ADDJOB mine.b first 0\r\nADDJOB mine.c second 0 AFTER 2 {foreign} {own}\r\nADDJOB mine.b third 0\r\n").as_bytes());
+    let shown =
+        [(); 3].map(|()| text(&tenant.reply())).map(|id| all_text(&tenant.run(&format!("SHOW {id}"))));
+    assert!(shown[0].contains("body first") && shown[2].contains("body third"), "{shown:?}");
+    assert!(shown[1].ends_with(&format!("body second after {own}")), "{}", shown[1]);
+    operator.run(&format!("ACKJOB {own}"));
+    assert!(all_text(&tenant.run("GETJOB FROM mine.c")).ends_with("second"));
+}
