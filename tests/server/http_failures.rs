@@ -184,10 +184,14 @@ fn a_batch_counts_its_members_by_outcome() {
         .map(|options| text(&client.run(&format!("ADDJOB q x 0 REPLICATE 1 {options}"))));
     client.run(&format!("ACKJOB {} {}", members[0], members[2]));
     fail(&mut client, "q", &["DEAD"], "no");
-    let body = json!({ "$after": members.map(|id| json!(["q", id])), "$body": {} });
+    let body = json!({ "$after": members.each_ref().map(|id| json!(["q", id])), "$body": {} });
     let callback = query(&text(&client.run(&format!("ADDJOB report {body} 0"))));
     let expected = json!({ "members": 4, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 1, "unknown": 1 });
     wait_for(&node, &format!("/api/batch?id={callback}"), "", expected);
+    let open = text(&client.run("ADDJOB other x 0 REPLICATE 1"));
+    let waiting = query(&text(&client.run(&format!("ADDJOB report x 0 AFTER 2 {} {open}", members[0]))));
+    let expected = json!({ "members": 2, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0, "waits_for": [open] });
+    wait_for(&node, &format!("/api/batch?id={waiting}"), "", expected);
     client.run("ADDJOBS imports 0 GROUP run-7 BODIES a b");
     client.run("ADDJOB imports c 0 GROUP run-8");
     let barrier = query(&text(&client.run("ADDJOB imports finish 0 GROUP run-7 BARRIER")));

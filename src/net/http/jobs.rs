@@ -15,7 +15,7 @@ use crate::engine::JobStates;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
 use crate::types::extras::{BARRIER, ENDED, GROUP};
 use crate::types::search::Search;
-use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, failure};
+use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, after, failure};
 
 /// The default and the largest page size.
 const JOBS_SHOWN: usize = 50;
@@ -173,7 +173,7 @@ async fn successor(
     Ok(latest)
 }
 
-/// Returns the progress of the jobs that a barrier or a task's callback waits for.
+/// Returns the progress of the jobs that a barrier, a job with AFTER or a task's callback waits for.
 pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let id = id_of(request)?;
     if app.has_older_member().await? {
@@ -190,8 +190,8 @@ pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Resu
         // The barrier is one of the matches.
         return Ok(json!({ "group": json::bytes(group), "unfinished": found.matches.saturating_sub(1) }));
     }
-    let members = members_of(job.job.body.bytes())
-        .ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
+    let (members, is_truncated) =
+        members_of(job).ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
     let states = app.states(&members, caller).await?;
     let count = |is_counted: fn(&FoundJob<'_>) -> bool| states.values().filter(|job| is_counted(job)).count();
     let succeeded = count(|job| {
@@ -199,24 +199,38 @@ pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Resu
     });
     let failed = count(|job| job.job.extras.get(ENDED).is_some()) - succeeded;
     let unfinished = count(|job| json::state(job).0 != "done");
-    Ok(json!({
+    let mut progress = json!({
         "members": members.len(),
-        "truncated": (job.job.body.bytes().len() as u64) < job.size && !has_all_members(job.job.body.bytes()),
+        "truncated": is_truncated,
         "unfinished": unfinished,
         "succeeded": succeeded,
         "failed": failed,
         "unknown": members.len() - unfinished - succeeded - failed,
-    }))
+    });
+    if after::has_members(&job.job.extras) {
+        let waits_for = states.values().filter(|job| json::state(job).0 != "done").take(MAX_LISTED_MEMBERS);
+        progress["waits_for"] = waits_for.map(|member| member.job.id.to_string()).collect();
+    }
+    Ok(progress)
 }
 
-/// Returns the members in the body of a callback: `{"$after":[[queue, id], …],"$body":…}`. The body may be cut off.
-fn members_of(body: &[u8]) -> Option<Vec<JobId>> {
-    let strings = body.strip_prefix(br#"{"$after":"#)?.split(|byte| *byte == b'"');
-    let mut members: Vec<JobId> =
-        strings.take_while(|text| *text != b"$body").filter_map(|text| JobId::parse(text).ok()).collect();
+/// How many unfinished members the page of a waiting job links to.
+const MAX_LISTED_MEMBERS: usize = 10;
+
+/// Returns the first members of a job, and whether it may have more. They are those of its AFTER, or else those in the
+/// body of a callback: `{"$after":[[queue, id], …],"$body":…}`.
+fn members_of(found: &FoundJob<'_>) -> Option<(Vec<JobId>, bool)> {
+    let (extras, body) = (&found.job.extras, found.job.body.bytes());
+    let (mut members, is_truncated): (Vec<JobId>, bool) = if after::has_members(extras) {
+        (after::members(extras, 0).collect(), after::members(extras, 0).len() == after::MAX_SHOWN_MEMBERS)
+    } else {
+        let strings = body.strip_prefix(br#"{"$after":"#)?.split(|byte| *byte == b'"');
+        let ids = strings.take_while(|text| *text != b"$body").filter_map(|text| JobId::parse(text).ok());
+        (ids.collect(), (body.len() as u64) < found.size && !has_all_members(body))
+    };
     members.sort_unstable();
     members.dedup();
-    Some(members)
+    Some((members, is_truncated))
 }
 
 /// Whether a callback's body, which may be cut off, reaches beyond its list of members.

@@ -22,7 +22,7 @@ use crate::engine::JobState;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LAST_ERROR, Pairs};
 use crate::types::failure::{self, LastFailure};
-use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, error_text};
+use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, after, error_text};
 
 /// The most bytes of a job's body that a response includes.
 const BODY_SHOWN: usize = 64 * 1024;
@@ -191,6 +191,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         "body": bytes(start_of(job.body.bytes())),
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
         "failure": failure,
+        "is_waiting_for_jobs": after::has_members(&job.extras),
         "extras": extras.collect::<Vec<_>>(),
         "history": history.map(failed_attempt).collect::<Vec<_>>(),
     })

@@ -1,25 +1,27 @@
-// The progress of the batch that a barrier or a task's callback waits for.
+// The progress of the batch that a barrier, a job with AFTER or a task's callback waits for.
 
 import { addressOfList } from './search.js';
 import { ask, coded, count, counted, make, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
-/** @typedef {{ id: string, queue: Name | null, body: Name, extras: [string, unknown][] }} Job */
+/** @typedef {{ id: string, queue: Name | null, body: Name, extras: [string, unknown][], is_waiting_for_jobs?: boolean }} Job */
 
 /**
  * Returns whether a job waits for other jobs.
  * @param {Job} job
  * @returns {boolean}
  */
-export const waitsForBatch = ({ body, extras }) =>
-  extras.some(([name]) => name === 'barrier') || (typeof body === 'string' && body.startsWith('{"$after":[['));
+export const waitsForBatch = ({ body, extras, is_waiting_for_jobs }) =>
+  is_waiting_for_jobs ||
+  extras.some(([name]) => name === 'barrier') ||
+  (typeof body === 'string' && body.startsWith('{"$after":[['));
 
 /**
  * @param {Job} job
  * @returns {Promise<Element[]>}
  */
 export async function batchSection(job) {
-  const { group, members, unfinished, succeeded, failed, unknown, truncated } = await ask(
+  const { group, members, unfinished, succeeded, failed, unknown, truncated, waits_for } = await ask(
     `api/batch?id=${coded(job.id)}`,
   );
   if (group !== undefined) {
@@ -51,6 +53,9 @@ export async function batchSection(job) {
       'p',
       {},
       `Ended: ${count(members - unfinished)} of ${truncated ? 'the first ' : ''}${counted(members, 'member')}; ${parts.join(', ')}.`,
+    ),
+    ...(waits_for ?? []).map((/** @type {string} */ id) =>
+      make('p', {}, 'Waits for ', make('a', { href: `#job=${coded(id)}` }, id)),
     ),
   ];
 }
