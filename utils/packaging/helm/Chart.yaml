@@ -1,0 +1,7 @@
+apiVersion: v2
+name: disque
+description: A distributed job queue server that speaks the Redis protocol
+type: application
+version: 0.7.0
+appVersion: 0.7.0
+keywords: [queue, jobs, redis]

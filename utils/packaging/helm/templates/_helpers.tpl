@@ -1,0 +1,69 @@
+{{/*
+The name of the StatefulSet and of most other objects: the release's name, with "disque" added unless it has that word.
+A Service's name must begin with a letter and have no dots, and a StatefulSet's at most 52 characters. A name that has to be
+changed for that gets a hash, so that two releases never share one.
+*/}}
+{{- define "disque.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-disque" .Release.Name) (contains "disque" .Release.Name) -}}
+{{- if regexMatch "^[a-z][a-z0-9-]{0,51}$" $name -}}
+{{- $name -}}
+{{- else -}}
+{{- printf "disque-%s-%s" (.Release.Name | replace "." "-" | trunc 36) (sha256sum .Release.Name | trunc 8) -}}
+{{- end -}}
+{{- end }}
+
+{{/* Selects the release's pods. Kubernetes refuses to change the selector of an existing StatefulSet. */}}
+{{- define "disque.selector" -}}
+{ app: {{ include "disque.name" . }} }
+{{- end }}
+
+{{- define "disque.labels" -}}
+app: {{ include "disque.name" . }}
+app.kubernetes.io/name: disque
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}
+
+{{/* The metadata that all objects have. It ends within the labels, so that the caller can add some. */}}
+{{- define "disque.metadata" -}}
+namespace: {{ quote .Release.Namespace }}
+labels:
+  {{- include "disque.labels" . | nindent 2 }}
+{{- end }}
+
+{{- define "disque.secret" -}}
+{{ .Values.auth.existingSecret | default (include "disque.name" .) }}
+{{- end }}
+
+{{/* Two thirds of the memory limit, which is a Kubernetes quantity such as 1536Mi, 1.5Gi or 2G. */}}
+{{- define "disque.maxmemory" -}}
+{{- $limit := dig "limits" "memory" "" (.Values.resources | default dict) | toString -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $number := regexFind "^[0-9.]+(e[+]?[0-9]+)?" $limit -}}
+{{- $unit := get $units (trimPrefix $number $limit) | default 0 -}}
+{{- $mebibytes := div (mulf (float64 $number) $unit 2 | int64) (mul 3 1048576) -}}
+{{- if lt $mebibytes 1 -}}
+{{- fail (printf "resources.limits.memory must be a quantity such as 1536Mi, because maxmemory is derived from it; got %q" $limit) -}}
+{{- end -}}
+{{ $mebibytes }}mb
+{{- end }}
+
+{{- define "disque.conf" -}}
+appendonly yes
+appendfsync everysec
+maxmemory {{ include "disque.maxmemory" . }}
+http-page yes
+{{- if .Values.tls.existingSecret }}
+port 0
+tls-port 7711
+tls-http yes
+tls-cert-file /etc/disque-tls/tls.crt
+tls-key-file /etc/disque-tls/tls.key
+tls-ca-cert-file /etc/disque-tls/ca.crt
+tls-auth-clients {{ ternary "yes" "no" .Values.tls.clientCertificates }}
+{{- else if .Values.tls.clientCertificates }}
+{{- fail "tls.clientCertificates needs tls.existingSecret" }}
+{{- end }}
+{{- with .Values.config }}
+{{ trim . }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,16 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "disque.name" . }}
+  {{- include "disque.metadata" . | nindent 2 }}
+data:
+  disque.conf: |
+    {{- include "disque.conf" . | nindent 4 }}
+  {{- if .Values.tls.existingSecret }}
+  # This comes first on the pods' PATH, so that the postStart hook and commands in kubectl exec need no TLS options.
+  disque: |
+    #!/bin/sh
+    case " $* " in *" -h "*) ;; *) set -- -h localhost "$@" ;; esac
+    exec /usr/local/bin/disque --tls --cacert /etc/disque-tls/ca.crt
+    {{- if .Values.tls.clientCertificates }} --cert /etc/disque-tls/tls.crt --key /etc/disque-tls/tls.key{{ end }} "$@"
+  {{- end }}

@@ -1,0 +1,36 @@
+{{- if .Values.serviceMonitor.enabled -}}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "disque.name" . }}
+  {{- include "disque.metadata" . | nindent 2 }}
+    {{- with .Values.serviceMonitor.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  # The headless service also lists the pods that are not ready.
+  selector:
+    matchLabels: { app: {{ include "disque.name" . }}, app.kubernetes.io/component: nodes }
+  # This makes the job "disque" under any release name, which the alerts rely on.
+  jobLabel: app.kubernetes.io/name
+  endpoints:
+    - port: http
+      interval: {{ quote .Values.serviceMonitor.interval }}
+      authorization:
+        credentials: { name: {{ include "disque.secret" . | quote }}, key: {{ quote .Values.auth.passwordKey }} }
+      # A pod's address changes with each restart, which would begin new time series.
+      relabelings:
+        - { sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
+      {{- with .Values.tls.existingSecret }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "disque.name" $ }}-clients
+        ca:
+          secret: { name: {{ quote . }}, key: ca.crt }
+        {{- if $.Values.tls.clientCertificates }}
+        cert:
+          secret: { name: {{ quote . }}, key: tls.crt }
+        keySecret: { name: {{ quote . }}, key: tls.key }
+        {{- end }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,164 @@
+{{- $name := include "disque.name" . -}}
+{{- $secret := include "disque.secret" . | quote -}}
+{{- $scheme := ternary "" ", scheme: HTTPS" (empty .Values.tls.existingSecret) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  {{- include "disque.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .Values.replicas }}
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{ include "disque.selector" . }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "disque.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      annotations:
+        # Restarts the pods when the chart changes their configuration.
+        checksum/config: {{ include "disque.conf" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      terminationGracePeriodSeconds: 120
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{ include "disque.selector" . }}
+      {{- if .Values.zones.enabled }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ .Values.zones.whenUnsatisfiable }}
+          labelSelector:
+            matchLabels: {{ include "disque.selector" . }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: disque
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [disque-server]
+          args:
+            - /etc/disque/disque.conf
+            - --dir
+            - /var/lib/disque
+            - --cluster-announce-ip
+            - $(POD_IP)
+            {{- /* A new node waits for its seeds, so all must exist. With at most three, scaling beyond that restarts no pod. */}}
+            {{- if gt (int .Values.replicas) 1 }}
+            - --cluster-seeds
+            {{- range until (min .Values.replicas 3 | int) }}
+            - {{ $name }}-{{ . }}.{{ $name }}:7711
+            {{- end }}
+            {{- end }}
+            {{- if .Values.zones.enabled }}
+            - --cluster-zone
+            - $(ZONE)
+            {{- end }}
+            # For the probes, Prometheus and the dashboard. All but /health asks for the password.
+            - --http-port
+            - "8711"
+            - --http-bind
+            - $(POD_IP)
+            # kubectl port-forward connects to loopback.
+            - 127.0.0.1
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef: { fieldPath: status.podIP }
+            {{- if .Values.zones.enabled }}
+            - name: ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- end }}
+            - name: DISQUE_REQUIREPASS
+              valueFrom:
+                secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.passwordKey }} }
+            - name: DISQUE_CLUSTER_SECRET
+              valueFrom:
+                secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.clusterSecretKey }} }
+            # For the disque command in kubectl exec.
+            - name: DISQUE_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.passwordKey }} }
+          ports:
+            - { name: clients, containerPort: 7711 }
+            - { name: nodes, containerPort: 17711 }
+            - { name: http, containerPort: 8711 }
+          # Not ready while it loads or waits for its replicas, while its disk cannot be written, and when it leaves the
+          # cluster. A node that is full or cut off stays ready, because workers must reach it.
+          readinessProbe:
+            httpGet: { path: "/health/ready?exclude=memory", port: http{{ $scheme }} }
+            periodSeconds: 5
+            timeoutSeconds: 3
+          # Fails only if the event loop is stalled. A restart does not help a node that is loading or has a full disk.
+          livenessProbe:
+            httpGet: { path: /health/live, port: http{{ $scheme }} }
+            timeoutSeconds: 3
+            periodSeconds: 10
+            failureThreshold: 6
+          # After scaling down and up again, the volume holds a node that has left the cluster.
+          lifecycle:
+            postStart:
+              exec: { command: [sh, /usr/local/bin/disque-rejoin, {{ $name }}-clients] }
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/disque }
+            - { name: configuration, mountPath: /etc/disque, readOnly: true }
+            {{- if .Values.tls.existingSecret }}
+            - { name: tls, mountPath: /etc/disque-tls, readOnly: true }
+            - { name: tls-command, mountPath: /usr/local/sbin, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: configuration
+          configMap: { name: {{ $name }} }
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        - name: tls-command
+          configMap: { name: {{ $name }}, items: [{ key: disque, path: disque, mode: 0555 }] }
+        {{- end }}
+  {{- /* Kubernetes refuses to change this part too, so it has no labels. */}}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }

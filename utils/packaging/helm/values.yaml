@@ -1,0 +1,65 @@
+# Use 1, or at least 3: with 2, producers get NOREPL whenever a pod restarts. Drain a pod before you scale it away.
+replicas: 3
+
+image:
+  repository: disque
+  # Empty means the chart's version.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # The names of Secrets for the registry.
+  pullSecrets: []
+
+# maxmemory is two thirds of the memory limit. The memory request defaults to the limit.
+resources:
+  requests: { cpu: 500m }
+  limits: { memory: 1536Mi }
+
+# Kubernetes does not let an upgrade change these.
+storage:
+  size: 8Gi
+  # Empty means the default class.
+  className: ""
+
+# Further lines of disque.conf, which override the chart's. A change restarts the pods, one at a time.
+config: ""
+
+# The Secret with the clients' password and the cluster secret, which authenticates and encrypts the bus. You create it.
+auth:
+  # Empty means the name of the StatefulSet.
+  existingSecret: ""
+  passwordKey: password
+  clusterSecretKey: cluster-secret
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. With it, the client port and the HTTP port accept only TLS.
+  # The certificate must name localhost, the service NAME-clients, and any other name that clients use.
+  existingSecret: ""
+  # Whether clients need a certificate from ca.crt. The pods' own must then allow clientAuth.
+  clientCertificates: false
+
+zones:
+  # Spreads the pods over topology.kubernetes.io/zone, and passes that label of each pod to cluster-zone.
+  # Kubernetes copies the label to pods since 1.35. Without it, each pod counts as a zone of its own.
+  enabled: true
+  # DoNotSchedule keeps a pod pending rather than put it into a zone that has more than the others.
+  whenUnsatisfiable: ScheduleAnyway
+
+networkPolicy:
+  # Lets only the release's own pods reach the cluster bus.
+  enabled: true
+  # Who may reach the client port and the HTTP port, as the `from` of an ingress rule. Empty means everyone.
+  clientsFrom: []
+
+# These two need the Prometheus Operator, which often selects them by a label.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  interval: 30s
+prometheusRule:
+  enabled: false
+  labels: {}
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
