@@ -1,4 +1,4 @@
-# Three nodes with persistent jobs. The pods start once their secrets exist:
+# Three nodes with persistent jobs, generated from the Helm chart. The pods start once their secrets exist:
 #
 #   kubectl create secret generic disque \
 #     --from-literal=password=$(openssl rand -hex 32) --from-literal=cluster-secret=$(openssl rand -hex 32)
@@ -6,24 +6,46 @@
 #
 # Nodes find each other through the headless service and announce their pod addresses, which change with each restart.
 # A node's identity is on its volume. Push the image to a registry that your cluster can reach.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: disque
+  labels:
+    app: disque
+    app.kubernetes.io/name: disque
+    app.kubernetes.io/instance: "disque"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: disque }
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: disque
+  labels:
+    app: disque
+    app.kubernetes.io/name: disque
+    app.kubernetes.io/instance: "disque"
 data:
   disque.conf: |
     appendonly yes
     appendfsync everysec
-    maxmemory 1gb
+    maxmemory 1024mb
     http-page yes
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: disque
-  labels: { app: disque }
+  labels:
+    app: disque
+    app.kubernetes.io/name: disque
+    app.kubernetes.io/instance: "disque"
+    app.kubernetes.io/component: nodes
 spec:
-  # Headless: each node has a name, disque-0.disque and so on. Also before it is ready, since the nodes need each other.
+  # Headless: each pod has a name of its own. Also before it is ready, since the nodes need each other.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: disque }
@@ -37,7 +59,10 @@ apiVersion: v1
 kind: Service
 metadata:
   name: disque-clients
-  labels: { app: disque }
+  labels:
+    app: disque
+    app.kubernetes.io/name: disque
+    app.kubernetes.io/instance: "disque"
 spec:
   # Any node that is ready, for programs that do not follow HELLO, and for the dashboard.
   selector: { app: disque }
@@ -45,19 +70,14 @@ spec:
     - { name: clients, port: 7711 }
     - { name: http, port: 8711 }
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: disque
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app: disque }
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: disque
+  labels:
+    app: disque
+    app.kubernetes.io/name: disque
+    app.kubernetes.io/instance: "disque"
 spec:
   serviceName: disque
   replicas: 3
@@ -66,9 +86,16 @@ spec:
     matchLabels: { app: disque }
   template:
     metadata:
-      labels: { app: disque }
+      labels:
+        app: disque
+        app.kubernetes.io/instance: disque
+        app.kubernetes.io/name: disque
+      annotations:
+        # Restarts the pods when the chart changes their configuration.
+        checksum/config: "276c268bf6e68aed10bd3e8a16b246b317f55bbc5904f3385ce73041c579050c"
     spec:
       terminationGracePeriodSeconds: 120
+      automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -85,7 +112,7 @@ spec:
                   matchLabels: { app: disque }
       containers:
         - name: disque
-          image: disque
+          image: "disque:latest"
           imagePullPolicy: IfNotPresent
           command: [disque-server]
           args:
@@ -111,20 +138,20 @@ spec:
                 fieldRef: { fieldPath: status.podIP }
             - name: DISQUE_REQUIREPASS
               valueFrom:
-                secretKeyRef: { name: disque, key: password }
+                secretKeyRef: { name: "disque", key: "password" }
             - name: DISQUE_CLUSTER_SECRET
               valueFrom:
-                secretKeyRef: { name: disque, key: cluster-secret }
+                secretKeyRef: { name: "disque", key: "cluster-secret" }
             # For the disque command in kubectl exec.
             - name: DISQUE_PASSWORD
               valueFrom:
-                secretKeyRef: { name: disque, key: password }
+                secretKeyRef: { name: "disque", key: "password" }
           ports:
             - { name: clients, containerPort: 7711 }
             - { name: nodes, containerPort: 17711 }
             - { name: http, containerPort: 8711 }
-          # Not ready while it loads, while its disk cannot be written, and when it leaves the cluster. A node that is full or
-          # cut off stays ready, because workers must reach it. With tls-http, add "scheme: HTTPS" to both probes.
+          # Not ready while it loads or waits for its replicas, while its disk cannot be written, and when it leaves the
+          # cluster. A node that is full or cut off stays ready, because workers must reach it.
           readinessProbe:
             httpGet: { path: "/health/ready?exclude=memory", port: http }
             periodSeconds: 5
@@ -140,8 +167,10 @@ spec:
             postStart:
               exec: { command: [sh, /usr/local/bin/disque-rejoin, disque-clients] }
           resources:
-            requests: { cpu: 500m, memory: 1536Mi }
-            limits: { memory: 1536Mi }
+            limits:
+              memory: 1536Mi
+            requests:
+              cpu: 500m
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
