@@ -8,6 +8,7 @@ mod access;
 mod files;
 mod helper;
 mod lock;
+mod memory_limit;
 mod segments;
 mod threads;
 
@@ -15,5 +16,6 @@ pub(crate) use access::Access;
 pub(crate) use files::Capacity;
 pub use files::OsFiles;
 pub use lock::{Lock, LockError};
+pub(crate) use memory_limit::memory_limit;
 pub(crate) use segments::{NotWritten, SegmentDisk, SegmentResult, SegmentTask};
 pub use threads::{Clock, Disk, DiskStatus, Event, Wake};
