@@ -9,6 +9,9 @@
 //! Segments never change, and a lock keeps the node from deleting any. The segments that the copied
 //! records refer to are copied last.
 //!
+//! A backup often runs in the node's container, where exceeding the memory limit gets the node killed. If its jobs do not
+//! fit into a small part of that limit, it reads the copy several times, for one partition of the jobs each time.
+//!
 //! The AOF consists of a *base* (a snapshot), the *logs* after it, and *segments*, which hold the job bodies
 //! that were moved out of memory. The *node table* is `nodes.conf`.
 
@@ -18,20 +21,24 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use super::files::{self, read, split, truncate};
+use super::files::{self, split, truncate};
+use super::jobs::Jobs;
 use super::manifest::{Entry, MANIFEST, Manifest, Role};
-use super::segments;
+use super::report::Report;
+use super::segments::{self, Segments};
 use super::verify::{read_nodes, summary};
 use super::{INVALID, Terminal, VALID, bytes, path_text, print_line};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::cluster_name_file;
 use crate::config::{self, Invocation};
-use crate::disk::OsFiles;
+use crate::disk::{OsFiles, memory_limit};
 use crate::types::{UnixMillis, counted};
 
 /// How often to try opening the files. A rewrite can remove one between listing and opening, but hardly this
 /// often.
 const ATTEMPTS: usize = 100;
+/// The jobs may take the memory limit divided by this. A full node, with the advised `maxmemory`, takes four fifths of it.
+const MEMORY_DIVISOR: u64 = 12;
 
 /// The paths of a node's files that the command line gives.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -129,8 +136,9 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     }
     let mut copied: Vec<(Role, String)> =
         sources.into_iter().map(|(role, (name, ..))| (role, name)).collect();
-    for segment in segments_of(&to.join(&name), &dir, terminal)? {
-        total += copy(&File::open(dir.join(&segment))?, u64::MAX, &to.join(&segment))?;
+    let (report, segments) = read_and_copy_segments(&to.join(&name), &dir, terminal)?;
+    for segment in segments {
+        total += to.join(&segment).metadata()?.len();
         copied.push((Role::Aof, segment));
     }
     print_line(
@@ -141,22 +149,49 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         Some((_, name)) => print_line(terminal, &summary(&read_nodes(&to.join(name))?))?,
         None => print_line(terminal, NO_NODE_TABLE)?,
     }
-    let outcome = verify(&to.join(&name), to, terminal)?;
+    let outcome = conclude(report, to, terminal)?;
     let files = copied.iter().map(|(role, name)| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
     Manifest { created, aof_name: name, files }.write(to).map(|()| outcome)
 }
 
-/// Returns the names of the segments in `dir` that the copied AOF refers to.
-fn segments_of(copy: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Vec<String>> {
-    let (names, listed) = (Names::new(&split(copy).1), BTreeSet::from_iter(OsFiles::new(dir)?.list()?));
-    if listed.iter().all(|name| names.segment_number(name).is_none()) {
-        return Ok(Vec::new());
+/// Reads the copied AOF at `path`, and copies and verifies the segments in `dir` that it refers to. Returns the report, and
+/// the names of those segments.
+fn read_and_copy_segments(
+    path: &Path,
+    dir: &Path,
+    terminal: &mut Terminal<'_>,
+) -> io::Result<(Report, BTreeSet<String>)> {
+    let (to, name) = split(path);
+    let (names, listed) = (Names::new(&name), BTreeSet::from_iter(OsFiles::new(dir)?.list()?));
+    let mut jobs =
+        Jobs::within(memory_limit(Path::new("/")).map_or(u64::MAX, |limit| limit.bytes / MEMORY_DIVISOR));
+    let (mut copied, mut segments, now) = (BTreeSet::new(), Segments::default(), files::now());
+    loop {
+        let report = files::read_records(path, jobs, terminal)?;
+        let mut report =
+            report.ok_or_else(|| io::Error::other(format!("{} has disappeared", path_text(path))))?;
+        // Includes expired jobs, in case the clock is earlier when the backup is restored.
+        let mut numbers = BTreeSet::new();
+        numbers.extend(report.jobs.references(UnixMillis(0)).map(|reference| reference.at.segment));
+        for segment in numbers.into_iter().map(|number| names.segment(number)) {
+            if listed.contains(&segment) && !copied.contains(&segment) {
+                copy(&File::open(dir.join(&segment))?, u64::MAX, &to.join(&segment))?;
+                copied.insert(segment);
+            }
+        }
+        if report.error.is_none() && !files::is_single(path) {
+            segments.verify(path, &report.jobs, now, terminal)?;
+        }
+        if !report.jobs.next_partition(now) {
+            return Ok((Report { segments, now, ..report }, copied));
+        }
+        // A failure to print the progress must not stop the backup.
+        let _ = writeln!(
+            terminal.progress,
+            "reading the copy again for further jobs, to stay within the memory limit"
+        );
+        jobs = report.jobs;
     }
-    let Some(report) = files::read_records(copy, terminal)? else { return Ok(Vec::new()) };
-    // Includes expired jobs, in case the clock is earlier when the backup is restored.
-    let mut numbers = BTreeSet::new();
-    numbers.extend(report.jobs.references(UnixMillis(0)).map(|reference| reference.at.segment));
-    Ok(numbers.into_iter().map(|number| names.segment(number)).filter(|name| listed.contains(name)).collect())
 }
 
 const RELATIVE_DIR: &str = "\nIf the configuration has a relative dir or none, run this in the server's working directory, or \
@@ -212,10 +247,9 @@ pub(super) fn copy(from: &File, size: u64, to: &Path) -> io::Result<u64> {
     Ok(copied)
 }
 
-/// Verifies the copy and prints its summary. Truncates a record that was being written when its file was
+/// Prints the report on the copy, and returns the exit status. Truncates a record that was being written when its file was
 /// measured, which is safe because that record had not been confirmed.
-fn verify(path: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let Some(mut report) = read(path, terminal)? else { return Ok(INVALID) };
+fn conclude(mut report: Report, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     for tail in std::mem::take(&mut report.found.tails) {
         truncate(&dir.join(&tail.file), tail.at)?;
     }

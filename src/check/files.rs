@@ -70,17 +70,21 @@ pub(super) fn is_single(path: &Path) -> bool {
 /// Reads one file, or all files of an AOF with their segments. Returns `None` if there is neither.
 pub(super) fn read(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
     let _lock = segments::keep_segments(&split(path).0);
-    let Some(mut report) = read_records(path, terminal)? else { return Ok(None) };
+    let Some(mut report) = read_records(path, Jobs::new(), terminal)? else { return Ok(None) };
     if report.error.is_none() && !is_single(path) {
-        report.segments = segments::verify(path, &report.jobs, report.now, terminal)?;
+        report.segments.verify(path, &report.jobs, report.now, terminal)?;
     }
     Ok(Some(report))
 }
 
-/// Like `read`, but does not verify the segments.
-pub(super) fn read_records(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
+/// Like `read`, but applies the records to `jobs`, and does not verify the segments.
+pub(super) fn read_records(
+    path: &Path,
+    jobs: Jobs,
+    terminal: &mut Terminal<'_>,
+) -> io::Result<Option<Report>> {
     if is_single(path) {
-        return read_file(path, terminal).map(Some);
+        return read_file(path, jobs, terminal).map(Some);
     }
     let (dir, name) = split(path);
     let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(None) };
@@ -89,12 +93,12 @@ pub(super) fn read_records(path: &Path, terminal: &mut Terminal<'_>) -> io::Resu
         Ok(loader) => loader,
         Err(error) => return Ok(Some(error_report(error.to_string()))),
     };
-    read_chain(loader, terminal).map(Some)
+    read_chain(loader, jobs, terminal).map(Some)
 }
 
 /// Reads a single file in any format.
 pub(super) fn read_one(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    read_file(path, terminal)
+    read_file(path, Jobs::new(), terminal)
 }
 
 /// Passes all records of one file, or of a whole AOF, to `visit`. Returns the number of damaged ranges, or
@@ -197,8 +201,8 @@ fn empty_report() -> Report {
 }
 
 /// Reads an AOF as the server would load it, without changing anything.
-fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    let mut report = empty_report();
+fn read_chain(mut loader: Loader<OsFiles>, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
+    let mut report = Report { jobs, ..empty_report() };
     let mut layer = loader.layer().clone();
     for file in loader.files() {
         let size = layer.open(file).and_then(|open| layer.size(&open)).unwrap_or(0);
@@ -219,10 +223,10 @@ fn read_chain(mut loader: Loader<OsFiles>, terminal: &mut Terminal<'_>) -> io::R
 }
 
 /// Reads a single file. Records about jobs that are in another file do not count.
-fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
+fn read_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     let name = split(path).1;
     let size = path.metadata()?.len();
-    let mut report = empty_report();
+    let mut report = Report { jobs, ..empty_report() };
     report.files.push((name.clone(), size));
     report.found.bytes = size;
     let (mut is_complete, mut owner_records) = (false, 0);

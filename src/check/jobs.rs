@@ -1,11 +1,15 @@
 //! Replays the records of an append-only file for `disque-check-aof`, to find out which jobs exist, in which
 //! state and in which queue. It keeps no bodies.
 //!
+//! With a limit on its memory, it follows only the jobs whose IDs hash into one range, a *partition*. The caller then replays
+//! the records once for each partition, and the statistics add up.
+//!
 //! A *spilled* body was moved from memory to a segment file, and its record holds only its location. A
 //! *retained outcome* is the record of an ended job whose body is kept for replay.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
+use std::ops::RangeInclusive;
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashTable};
@@ -21,9 +25,23 @@ pub(super) struct Jobs {
     /// The index of each queue in `names`.
     queues: HashMap<Vec<u8>, u32, FixedState>,
     names: Vec<Vec<u8>>,
-    paused: u64,
     /// The retained outcomes whose bodies are spilled, with their expiry times.
     retained: BTreeMap<JobId, (SpilledBody, UnixMillis)>,
+    /// The most jobs and outcomes that are followed at once.
+    capacity: usize,
+    /// The values of `partition_key` whose jobs are followed.
+    partition: RangeInclusive<u64>,
+    /// The statistics of the earlier partitions: in total, and for each queue in `names`.
+    earlier_totals: Counts,
+    earlier_by_queue: Vec<Counts>,
+}
+
+/// The memory that a job or an outcome takes here, with its share of the indexes. About 85 bytes were measured for a job.
+const BYTES_PER_JOB: u64 = 100;
+
+/// Hashes an ID independently of `hash`, so that the IDs of one partition still spread over the whole index.
+fn partition_key(id: &JobId) -> u64 {
+    foldhash::quality::FixedState::with_seed(1).hash_one(id)
 }
 
 /// Jobs by ID, as a dense vector with a hash index. A hash map of whole rows would need up to three times the
@@ -63,6 +81,16 @@ impl Table {
         if let Some((moved, _)) = self.rows.get(row as usize) {
             let last = self.rows.len() as u32;
             *self.index.find_mut(hash(moved), |row| *row == last).expect("every row is in the index") = row;
+        }
+    }
+
+    fn retain(&mut self, keep: impl Fn(&JobId) -> bool) {
+        // Going backwards, the row that moves into a gap has been visited already.
+        for row in (0..self.rows.len()).rev() {
+            let id = self.rows[row].0;
+            if !keep(&id) {
+                self.remove(&id);
+            }
         }
     }
 
@@ -136,18 +164,58 @@ impl Counts {
 const NO_QUEUE: u32 = u32::MAX;
 
 impl Jobs {
+    /// Follows all jobs at once.
     pub(super) fn new() -> Jobs {
+        Jobs::within(u64::MAX)
+    }
+
+    /// Follows as many jobs at once as fit into `bytes` of memory. `next_partition` goes on to the others.
+    pub(super) fn within(bytes: u64) -> Jobs {
         Jobs {
             known: Table::default(),
             queues: HashMap::with_hasher(FixedState::with_seed(0)),
             names: Vec::new(),
-            paused: 0,
             retained: BTreeMap::new(),
+            capacity: usize::try_from(bytes / BYTES_PER_JOB).unwrap_or(usize::MAX).max(1),
+            partition: 0..=u64::MAX,
+            earlier_totals: Counts::default(),
+            earlier_by_queue: Vec::new(),
         }
+    }
+
+    /// Counts the jobs of this partition, forgets them, and prepares for another replay of all records. Returns false, and
+    /// changes nothing, if this partition is the last.
+    pub(super) fn next_partition(&mut self, now: UnixMillis) -> bool {
+        let Some(start) = self.partition.end().checked_add(1) else { return false };
+        self.partition = start..=start.saturating_add(self.partition.end() - self.partition.start());
+        (self.earlier_totals, self.earlier_by_queue) = (self.totals(now), self.counts_by_queue(now));
+        self.clear();
+        true
+    }
+
+    fn follows(&self, id: &JobId) -> bool {
+        self.partition.contains(&partition_key(id))
+    }
+
+    /// Leaves the upper half of the partition to a later replay.
+    fn halve_partition(&mut self) {
+        let start = *self.partition.start();
+        self.partition = start..=start.midpoint(*self.partition.end());
+        let keep = |id: &JobId| self.partition.contains(&partition_key(id));
+        self.known.retain(keep);
+        self.retained.retain(|id, _| keep(id));
+    }
+
+    fn clear(&mut self) {
+        self.known = Table::default();
+        self.retained.clear();
     }
 
     pub(super) fn apply(&mut self, record: &Record<'_>) {
         match record {
+            Record::Job(job) if !self.follows(&job.image.id) => {}
+            Record::Acked(acked) if !self.follows(&acked.id) => {}
+            Record::Trace { id, .. } if !self.follows(id) => {}
             Record::Job(job) => self.put(job),
             // A change of the job's mutable state.
             Record::Standing(Standing { id, queued, flags, .. }) => {
@@ -172,18 +240,16 @@ impl Jobs {
                 }
             }
             Record::Forgotten { id } => self.known.remove(id),
-            Record::Pause { input, output, .. } => self.paused += u64::from(*input || *output),
-            Record::Flushed => {
-                self.known = Table::default();
-                self.retained.clear();
-                self.paused = 0;
-            }
+            Record::Flushed => self.clear(),
             // The outcome of an ended job.
             Record::Trace { id, until, extras } => match SpilledBody::of(extras) {
                 Some(at) => _ = self.retained.insert(*id, (at, *until)),
                 None => _ = self.retained.remove(id),
             },
-            Record::Holders { .. } | Record::End { .. } | Record::Slots { .. } => {}
+            Record::Pause { .. } | Record::Holders { .. } | Record::End { .. } | Record::Slots { .. } => {}
+        }
+        if self.known.rows.len() + self.retained.len() > self.capacity {
+            self.halve_partition();
         }
     }
 
@@ -240,7 +306,7 @@ impl Jobs {
 
     /// Returns the statistics of all jobs.
     pub(super) fn totals(&self, now: UnixMillis) -> Counts {
-        let mut totals = Counts::default();
+        let mut totals = self.earlier_totals.clone();
         self.known.values().for_each(|job| totals.add(job, now));
         totals
     }
@@ -255,11 +321,17 @@ impl Jobs {
 
     /// Returns the statistics of each queue that has jobs, by its name.
     pub(super) fn by_queue(&self, now: UnixMillis) -> BTreeMap<&[u8], Counts> {
-        let mut queues: BTreeMap<&[u8], Counts> = BTreeMap::new();
+        let queues = self.names.iter().map(Vec::as_slice).zip(self.counts_by_queue(now));
+        queues.filter(|(_, counts)| counts.jobs() > 0).collect()
+    }
+
+    /// Returns the statistics of each queue in `names`.
+    fn counts_by_queue(&self, now: UnixMillis) -> Vec<Counts> {
+        let mut queues = self.earlier_by_queue.clone();
+        queues.resize(self.names.len(), Counts::default());
         for job in self.known.values().filter(|job| job.queue != NO_QUEUE) {
-            queues.entry(&self.names[job.queue as usize]).or_default().add(job, now);
+            queues[job.queue as usize].add(job, now);
         }
-        queues.retain(|_, counts| counts.jobs() > 0);
         queues
     }
 }

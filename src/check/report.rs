@@ -83,9 +83,10 @@ impl Report {
             totals.largest_body,
             self.ages(&totals)
         ));
-        if let Segments { count: count @ 1.., bytes: size, bodies, .. } = self.segments {
-            let (bodies, count) = (counted(bodies, "body", "bodies"), counted(count, "segment", "segments"));
-            lines.push(format!("spilled: {bodies} in {count} of {}", bytes(size)));
+        if self.segments.count() > 0 {
+            let bodies = counted(self.segments.bodies, "body", "bodies");
+            let count = counted(self.segments.count(), "segment", "segments");
+            lines.push(format!("spilled: {bodies} in {count} of {}", bytes(self.segments.bytes())));
         }
         let queues = self.jobs.by_queue(self.now);
         for (name, counts) in queues.iter().take(QUEUES_SHOWN) {
@@ -141,8 +142,8 @@ impl Report {
             "queues": queues,
             "spilled": {
                 "bodies": self.segments.bodies,
-                "segments": self.segments.count,
-                "bytes": self.segments.bytes,
+                "segments": self.segments.count(),
+                "bytes": self.segments.bytes(),
                 "damaged": self.segments.damaged.iter()
                     .map(|((file, fault), bodies)| json!({"file": file, "fault": fault, "bodies": bodies}))
                     .collect::<Vec<_>>(),

@@ -37,9 +37,8 @@ pub(super) struct Reference {
 /// The result of verifying the segments.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
-    /// The number of referenced segments. `bytes` is their total size.
-    pub(super) count: u64,
-    pub(super) bytes: u64,
+    /// The size of each referenced segment, by its number.
+    sizes: BTreeMap<u32, u64>,
     pub(super) bodies: u64,
     /// The number of affected bodies for each file and kind of fault.
     pub(super) damaged: BTreeMap<(String, &'static str), u64>,
@@ -47,55 +46,70 @@ pub(super) struct Segments {
     pub(super) lost: Vec<Reference>,
 }
 
-/// Reads every body that is still needed.
-pub(super) fn verify(
-    path: &Path,
-    jobs: &Jobs,
-    now: UnixMillis,
-    terminal: &mut Terminal<'_>,
-) -> io::Result<Segments> {
-    let (mut all, mut found) = (jobs.references(now).peekable(), Segments::default());
-    if all.peek().is_none() {
-        return Ok(found);
+impl Segments {
+    pub(super) fn count(&self) -> usize {
+        self.sizes.len()
     }
-    let (dir, name) = split(path);
-    let (mut layer, names, mut reader) =
-        (OsFiles::new(&dir)?.read_only(), Names::new(&name), SegmentReader::default());
-    let sizes = BTreeMap::from_iter(list_segments(&mut layer, &names)?);
-    let mut progress = Progress::new(terminal.progress, sizes.values().sum());
-    while let Some(number) = all.peek().map(|first| first.at.segment) {
-        let references = Vec::from_iter(std::iter::from_fn(|| all.next_if(|next| next.at.segment == number)));
-        let size = sizes.get(&number).copied();
-        // A segment that was deliberately emptied to free a full disk is not damaged: its jobs count as
-        // ended.
-        if size.is_some()
-            && let Ok(Some(Emptied::Marked(key))) = emptied(&mut layer, &names.segment(number), number)
-            && references.iter().all(|reference| reference.at.key == key)
-        {
-            continue;
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.sizes.values().sum()
+    }
+
+    /// Reads every body that `jobs` still need, and adds the result to this one.
+    pub(super) fn verify(
+        &mut self,
+        path: &Path,
+        jobs: &Jobs,
+        now: UnixMillis,
+        terminal: &mut Terminal<'_>,
+    ) -> io::Result<()> {
+        let mut all = jobs.references(now).peekable();
+        if all.peek().is_none() {
+            return Ok(());
         }
-        found.count += 1;
-        found.bytes += size.unwrap_or(0);
-        found.bodies += references.len() as u64;
-        for reference in &references {
-            let fault = match size
-                .map(|_| reader.read(&mut layer, &names, reference.at, reference.at.len as usize))
+        let (dir, name) = split(path);
+        let (mut layer, names, mut reader) =
+            (OsFiles::new(&dir)?.read_only(), Names::new(&name), SegmentReader::default());
+        let sizes = BTreeMap::from_iter(list_segments(&mut layer, &names)?);
+        let mut progress = Progress::new(terminal.progress, sizes.values().sum());
+        let mut bytes_read = 0;
+        while let Some(number) = all.peek().map(|first| first.at.segment) {
+            let references =
+                Vec::from_iter(std::iter::from_fn(|| all.next_if(|next| next.at.segment == number)));
+            let size = sizes.get(&number).copied();
+            // A segment that was deliberately emptied to free a full disk is not damaged: its jobs count as
+            // ended.
+            if size.is_some()
+                && let Ok(Some(Emptied::Marked(key))) = emptied(&mut layer, &names.segment(number), number)
+                && references.iter().all(|reference| reference.at.key == key)
             {
-                Some(Ok(_)) => continue,
-                Some(Err(ReadFailure::Unreadable)) => match reader.fault(&mut layer, &names, reference.at) {
-                    Some(SegmentFault::CutOff) => "cut off",
-                    Some(SegmentFault::Foreign) => "foreign",
-                    None => "unreadable",
-                },
-                Some(Err(ReadFailure::Corrupt)) => "corrupt",
-                None => "missing",
-            };
-            *found.damaged.entry((names.segment(number), fault)).or_default() += 1;
-            found.lost.push(*reference);
+                continue;
+            }
+            self.sizes.insert(number, size.unwrap_or(0));
+            bytes_read += size.unwrap_or(0);
+            self.bodies += references.len() as u64;
+            for reference in &references {
+                let fault = match size
+                    .map(|_| reader.read(&mut layer, &names, reference.at, reference.at.len as usize))
+                {
+                    Some(Ok(_)) => continue,
+                    Some(Err(ReadFailure::Unreadable)) => {
+                        match reader.fault(&mut layer, &names, reference.at) {
+                            Some(SegmentFault::CutOff) => "cut off",
+                            Some(SegmentFault::Foreign) => "foreign",
+                            None => "unreadable",
+                        }
+                    }
+                    Some(Err(ReadFailure::Corrupt)) => "corrupt",
+                    None => "missing",
+                };
+                *self.damaged.entry((names.segment(number), fault)).or_default() += 1;
+                self.lost.push(*reference);
+            }
+            progress.at(bytes_read);
         }
-        progress.at(found.bytes);
+        Ok(())
     }
-    Ok(found)
 }
 
 /// Appends a log that removes these jobs and outcomes.

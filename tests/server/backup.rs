@@ -12,8 +12,9 @@ use std::thread::{self, JoinHandle};
 use disque::resp::Value;
 
 use crate::hardened::{Hardened, Secure};
-use crate::support::{Scratch, Server, free_port};
-use crate::tools::{Outcome, bodies, finish, freeze, info_number, launch, text, wait_until, words};
+use crate::spill;
+use crate::support::{Scratch, Server, free_port, skip_without};
+use crate::tools::{Outcome, bodies, finish, freeze, info_number, launch, signal, text, wait_until, words};
 
 fn tool(dir: &Path, args: &str) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_disque-check-aof"));
@@ -434,4 +435,39 @@ fn a_restore_says_how_many_jobs_have_expired_and_can_extend_their_ttls() {
     let extended = start(&root.join("extended"), "");
     assert_eq!(bodies(&extended.connect().run("QPEEK q 10")), ["lasting", "short"]);
     assert_fails(root, "--verify backup --extend-ttl", "goes with --restore");
+}
+
+#[test]
+fn a_backup_with_little_memory_has_the_same_files_and_counts() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--mount"]);
+        command
+    };
+    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
+        return skip_without("unshare with user namespaces");
+    }
+    let dir = Scratch::new();
+    let (mut server, mut client) = spill::start(dir.path(), "");
+    spill::add(&mut client, "first", 0..1500, "KEEP 600");
+    spill::add(&mut client, "second", 0..1000, "");
+    spill::take(&mut client, "first", 300);
+    signal(&server, "TERM");
+    assert_eq!(server.wait(), Some(0));
+    let whole = succeed(dir.path(), "--backup whole disque.aof");
+
+    // This is room for about 400 jobs at once.
+    fs::write(dir.path().join("meminfo"), "MemTotal: 500 kB\n").unwrap();
+    let (mut limited, script) =
+        (unshare(), r#"mount --bind meminfo /proc/meminfo && "$0" --backup parts disque.aof"#);
+    limited.args(["sh", "-c", script, env!("CARGO_BIN_EXE_disque-check-aof")]).current_dir(dir.path());
+    let parts = finish(limited, b"");
+    assert_eq!(parts.code, Some(0), "{parts:?}");
+    assert!(parts.stderr.matches("reading the copy again").count() >= 3, "{parts:?}");
+    let without_ages = |report: &str| -> Vec<String> {
+        report.lines().map(|line| line.split("; oldest").next().unwrap().to_owned()).collect()
+    };
+    assert!(whole.contains("\nspilled: "), "{whole}");
+    assert_eq!(without_ages(&parts.stdout), without_ages(&whole));
+    succeed(dir.path(), "--verify parts");
 }
