@@ -9,7 +9,7 @@ use super::local::Local;
 use super::replication::Replicator;
 use super::replication::shortage_scan::ReplicaShortage;
 use crate::bus::Features;
-use crate::types::{JobDurations, MemoryParts, NodeId};
+use crate::types::{JobDurations, MemoryParts, NodeId, UnixMillis};
 
 /// A view of the engine for monitoring.
 #[derive(Clone, Copy)]
@@ -67,6 +67,11 @@ impl Monitoring<'_> {
         self.0.nodes.is_alone()
             && self.0.nodes.unmet_seeds() > 0
             && self.0.rt.settings.default_replicate_min > 1
+    }
+
+    /// Whether no other node of `cluster-seeds` is running, although this one has waited for the node timeout.
+    pub(crate) fn are_seeds_down(self, now: UnixMillis) -> bool {
+        self.0.nodes.are_seeds_down(self.0.rt.settings.node_timeout, now)
     }
 
     /// Returns whether some member is of a release that has only the plain text search, and no failure groups.

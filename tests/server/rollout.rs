@@ -1,10 +1,12 @@
 //! A rollout that waits only for `/health/ready` loses no job, even if it replaces each node by an empty one.
 
 use std::collections::BTreeSet;
+use std::net::TcpListener;
 
 use disque::resp::Value;
 
 use crate::http::Http;
+use crate::support::free_port;
 use crate::tools::{info_number, signal, text, wait_until};
 
 const JOBS: usize = 700;
@@ -47,4 +49,20 @@ fn jobs_of_a_single_node_survive_its_growth_and_the_replacement_of_every_node() 
         done.insert(text(&job[1]));
     }
     assert_eq!(done, added);
+}
+
+#[test]
+fn a_new_node_holds_a_rollout_back_only_while_one_of_its_seeds_may_be_running() {
+    let (down, silent) = (free_port(), free_port());
+    let _bus =
+        TcpListener::bind(("127.0.0.1", silent + 10_000)).expect("the bus port of a free port is free");
+    let start = |seeds: String| Http::start(&["--cluster-node-timeout", "500", "--cluster-seeds", &seeds]);
+    // A label of 64 characters is refused without asking a name server.
+    let waiting =
+        [format!("127.0.0.1:{down},127.0.0.1:{silent}"), format!("{}:7711", "n".repeat(64))].map(start);
+    // This node starts last, so the timeouts of the others are over when its own is.
+    let alone = start(format!("127.0.0.1:{down}"));
+    wait_until("the rollout may go on", || alone.get("/health/ready?exclude=memory").code == 200);
+    assert_eq!(alone.get("/health/ready").code, 503);
+    assert_eq!(waiting.map(|node| node.get("/health/ready?exclude=memory").code), [503; 2]);
 }

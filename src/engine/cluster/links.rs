@@ -80,6 +80,7 @@ impl Cluster {
             Some(Owner::Handshake(at)) => {
                 let handshake = &mut self.handshakes[at];
                 handshake.link = handshake.link.map(|link| Link { up: true, ..link });
+                self.seeds.clear_refusal(handshake.address);
                 self.greet(at, step);
             }
         }
@@ -101,6 +102,7 @@ impl Cluster {
                 let handshake = &mut self.handshakes[at];
                 handshake.link = None;
                 handshake.dial = dial;
+                self.seeds.clear_refusal(handshake.address);
             }
         }
     }

@@ -53,10 +53,15 @@ impl Absence {
 impl Cluster {
     /// Handles a refused connection: nothing listens at the link's address.
     pub(in crate::engine) fn link_refused(&mut self, link: LinkId, step: &mut StepContext<'_>) {
-        if let Some(Owner::Node(node)) = self.owner(link) {
+        let owner = self.owner(link);
+        if let Some(Owner::Node(node)) = owner {
             self.table.update(node, |row| row.absence.note_refusal(step.now));
         }
         self.link_closed(link, step);
+        // This comes last, because `link_closed` clears the refusal.
+        if let Some(Owner::Handshake(at)) = owner {
+            self.seeds.note_refusal(self.handshakes[at].address);
+        }
     }
 
     /// Handles STOPPING, which says that a member has announced all its leases and will deliver no more jobs.

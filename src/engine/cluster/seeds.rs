@@ -28,6 +28,8 @@ struct Seed {
     address: Address,
     /// The node that answered at this address.
     met: Option<NodeId>,
+    /// Whether the latest connection to this address was refused.
+    refuses: bool,
 }
 
 /// The seed addresses and the schedule for trying them.
@@ -45,6 +47,8 @@ pub(super) struct Seeds {
     is_new: bool,
     /// How many seeds a new node has yet to meet.
     unmet: u16,
+    /// When this node started.
+    started: UnixMillis,
 }
 
 impl Seeds {
@@ -57,16 +61,17 @@ impl Seeds {
             unresolved: UnresolvedSeeds::default(),
             is_new: false,
             unmet: 0,
+            started: UnixMillis(0),
         }
     }
 
     /// Starts without seeds, except for this node's previous address from `nodes.conf`.
     pub(super) fn of_last_run(myself: &NodeLine, is_new: bool, now: UnixMillis) -> Seeds {
         let address = myself.ip.and_then(|ip| Address::new(ip, myself.port, myself.bus_port));
-        let former = address.map(|address| Seed { address, met: None });
+        let former = address.map(|address| Seed { address, met: None, refuses: false });
         // Delay the first attempt: usually no address has changed, and all members are found before then.
         let next_try = if former.is_some() { now + RETRY.delay(0_u8) } else { UnixMillis::NEVER };
-        Seeds { former, next_try, is_new, ..Seeds::none() }
+        Seeds { former, next_try, is_new, started: now, ..Seeds::none() }
     }
 
     /// Stops counting unmet seeds as members. Call this when a member is removed, since the seeds then no longer
@@ -116,6 +121,16 @@ impl Seeds {
         }
         self.count_unmet();
     }
+
+    /// Records that a connection to `address` was refused.
+    pub(super) fn note_refusal(&mut self, address: Address) {
+        self.list.iter_mut().filter(|seed| seed.address == address).for_each(|seed| seed.refuses = true);
+    }
+
+    /// Records that a connection to `address` was accepted, or failed in a way that does not show whether a node is there.
+    pub(super) fn clear_refusal(&mut self, address: Address) {
+        self.list.iter_mut().filter(|seed| seed.address == address).for_each(|seed| seed.refuses = false);
+    }
 }
 
 impl Cluster {
@@ -132,7 +147,7 @@ impl Cluster {
             // Keep what is known of the address: the node that answered there earlier, or else the member that has it.
             let met = before.and_then(|old| old.met).or(member.map(|node| self.table.id(node)));
             if list.len() < MAX_SEEDS && !list.iter().any(|other| other.address == address) {
-                list.push(Seed { address, met });
+                list.push(Seed { address, met, refuses: before.is_some_and(|old| old.refuses) });
             }
         }
         (self.seeds.list, self.seeds.next_try, self.seeds.tries) = (list, step.now, 0);
@@ -148,6 +163,16 @@ impl Cluster {
     #[inline]
     pub(in crate::engine) fn unmet_seeds(&self) -> u16 {
         self.seeds.unmet
+    }
+
+    /// Whether no other seed is running, after they have had `timeout` to start: each address is this node's own, or refuses
+    /// connections. A seed that is silent or rejects this node may be running, and so may all seeds if no name resolves.
+    pub(in crate::engine) fn are_seeds_down(&self, timeout: Millis, now: UnixMillis) -> bool {
+        let seeds = &self.seeds;
+        now.since(seeds.started) >= timeout
+            && !seeds.unresolved.is_pending
+            && !seeds.list.is_empty()
+            && seeds.list.iter().all(|seed| seed.refuses || seed.met == Some(self.table.me()))
     }
 
     /// Whether this node is new and has seeds that it has not tried yet, or is still resolving.

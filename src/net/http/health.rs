@@ -24,6 +24,8 @@ pub(in crate::net) struct Readiness {
     bootstrapping: bool,
     /// The node is new, and has not reached any of its seeds.
     lacks_seeds: bool,
+    /// No other seed is running.
+    are_seeds_down: bool,
     /// ADDJOB answers NOREPL, unless it asks for fewer replicas than the default.
     lacks_nodes: bool,
     /// The remaining time of a CLIENT PAUSE.
@@ -56,6 +58,9 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
     let mut readiness = app.event_loop.call(Call::Readiness).await?;
     readiness.out_of_memory &= is_for_producers;
     readiness.lacks_nodes &= is_for_producers;
+    // Waiting for the seeds keeps a rollout from stopping the nodes that hold the jobs. If none runs, as after a first start with
+    // a wrong image, the rollout must go on to replace them.
+    readiness.lacks_seeds &= is_for_producers || !readiness.are_seeds_down;
     if readiness.is_disk_low && !is_for_producers {
         readiness.aof_failure = None;
     }
@@ -77,6 +82,7 @@ impl Readiness {
             starting: is_starting,
             bootstrapping: engine.monitoring().is_bootstrapping(),
             lacks_seeds: engine.monitoring().lacks_seeds(),
+            are_seeds_down: engine.monitoring().are_seeds_down(connections.now()),
             lacks_nodes: engine.monitoring().lacks_nodes(),
             paused: connections.paused_until().map(|until| until.since(connections.now())),
             aof_failure: storage.aof_failure().or(storage.lack_of_space()).map(str::to_owned),
@@ -143,6 +149,7 @@ mod tests {
             starting: true,
             bootstrapping: true,
             lacks_seeds: true,
+            are_seeds_down: true,
             lacks_nodes: true,
             paused: Some(Millis(1500)),
             aof_failure: Some("disk full".to_owned()),
