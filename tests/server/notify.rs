@@ -1,6 +1,8 @@
-//! What a service manager is told over the socket that `NOTIFY_SOCKET` names.
+//! What a service manager is told over the socket that `NOTIFY_SOCKET` names, and in its journal.
 
+use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -14,6 +16,8 @@ use crate::tools::{PROGRAM, answers, launch, signal, text, wait_until, words};
 struct Manager {
     socket: UnixDatagram,
     name: String,
+    /// Further environment variables for the server.
+    variables: Vec<(&'static str, &'static str)>,
 }
 
 impl Manager {
@@ -32,7 +36,7 @@ impl Manager {
 
     fn of(socket: UnixDatagram, name: String) -> Manager {
         socket.set_nonblocking(true).expect("an option can be set");
-        Manager { socket, name }
+        Manager { socket, name, variables: Vec::new() }
     }
 
     fn heard(&self) -> Option<String> {
@@ -62,6 +66,7 @@ impl Manager {
                 .args(words(&format!("--bind 127.0.0.1 --port {port} {options}")))
                 .current_dir(dir)
                 .env("NOTIFY_SOCKET", &self.name)
+                .envs(self.variables.iter().copied())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()
@@ -131,6 +136,23 @@ fn a_server_that_starts_itself_again_does_not_say_that_it_stops() {
 }
 
 #[test]
+fn an_idle_server_keeps_a_watchdog_satisfied_unless_that_watches_another_process() {
+    let dir = Scratch::new();
+    let mut manager = Manager::at_path(dir.path());
+    manager.variables = vec![("WATCHDOG_USEC", "40000"), ("WATCHDOG_PID", "1")];
+    let (mut server, _) = manager.start(dir.path(), "");
+    assert!(answers(server.child.id(), server.port));
+    signal(&server, "TERM");
+    assert_eq!(manager.hear(), "STOPPING=1\nSTATUS=Shutting down");
+    assert_eq!(server.wait(), Some(0));
+
+    manager.variables.pop();
+    let (_server, first) = manager.start(dir.path(), "");
+    assert_eq!(first, READY);
+    (0..20).for_each(|_| assert_eq!(manager.hear(), "WATCHDOG=1"));
+}
+
+#[test]
 fn a_service_manager_that_is_not_there_keeps_nobody_from_starting() {
     let dir = Scratch::new();
     let port = free_port();
@@ -144,4 +166,29 @@ fn a_service_manager_that_is_not_there_keeps_nobody_from_starting() {
         .expect("the server program was built");
     let server = Server { port, child, dir: Scratch::new() };
     wait_until("the server answers", || answers(server.child.id(), port));
+}
+
+#[test]
+fn log_lines_have_their_priority_only_in_the_journal() {
+    for (is_journal, prefixes) in [(true, ["<4>", "<3>"]), (false, [""; 2])] {
+        let dir = Scratch::new();
+        let path = dir.path().join("output");
+        let output = File::create(&path).expect("the directory is ours");
+        let stream = if is_journal { output.metadata() } else { dir.path().metadata() }.expect("it exists");
+        // The server warns of the password on its command line, and ends with an error because it cannot create its node table.
+        let status = Command::new(PROGRAM)
+            .args(["--requirepass", "secret", "--cluster-config-file", "missing/nodes.conf"])
+            .current_dir(dir.path())
+            .env("JOURNAL_STREAM", format!("{}:{}", stream.dev(), stream.ino()))
+            .stdout(output)
+            .stderr(Stdio::null())
+            .status();
+        assert_eq!(status.expect("the server program was built").code(), Some(1));
+        let log = fs::read_to_string(path).expect("the log is text");
+        let found = [" WARN ", " ERROR "].map(|level| {
+            let line = log.lines().find(|line| line.contains(level)).expect(&log);
+            line.find('>').filter(|_| line.starts_with('<')).map_or("", |end| &line[..=end])
+        });
+        assert_eq!(found, prefixes, "{log}");
+    }
 }

@@ -160,6 +160,8 @@ impl Server {
                 }
                 return Ok(ending);
             }
+            // A message in the last iteration would make the watchdog limit the time for shutting down.
+            self.telemetry.send_keep_alive_if_due();
         }
     }
 
@@ -232,7 +234,8 @@ impl Server {
             self.telemetry.conditions().next_deadline(),
         ];
         let until = deadlines.into_iter().flatten().min().map(|next| self.reactor.time_until(next));
-        [until, self.storage.time_to_rewrite(), self.trimmer.pause()].into_iter().flatten().min()
+        let keep_alive = self.telemetry.time_to_keep_alive();
+        [until, self.storage.time_to_rewrite(), self.trimmer.pause(), keep_alive].into_iter().flatten().min()
     }
 
     /// Whether input from clients or peers is still waiting to be processed.

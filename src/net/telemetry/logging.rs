@@ -2,15 +2,19 @@
 //! changed at run time.
 //!
 //! Messages and fields may contain arbitrary user text. This module escapes it, so that an event is always one line.
+//! A line for systemd's journal begins with its syslog priority, which the journal removes and stores.
 
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tracing::field::Field;
+use tracing::{Level, Metadata};
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
@@ -30,12 +34,48 @@ const NAME_FIELDS: [&str; 3] = ["queue", "schedule", "user"];
 pub(crate) struct LogFile {
     target: Arc<Mutex<Target>>,
     level: reload::Handle<LevelFilter, Registry>,
+    /// Whether the target is systemd's journal.
+    is_journal: bool,
+}
+
+/// Writes one event to the log.
+pub(crate) struct EventWriter<'a> {
+    target: &'a Mutex<Target>,
+    prefix: &'static str,
 }
 
 enum Target {
     Stdout,
     Stderr,
     File(PathBuf, File),
+}
+
+impl Target {
+    fn is_journal(&self) -> bool {
+        match self {
+            Target::Stdout => is_journal_stream(io::stdout().as_fd()),
+            Target::Stderr => is_journal_stream(io::stderr().as_fd()),
+            Target::File(..) => false,
+        }
+    }
+}
+
+/// Whether `stream` has the device and inode that systemd gives in `JOURNAL_STREAM`. The variable alone proves nothing,
+/// because a process whose output is redirected inherits it too.
+fn is_journal_stream(stream: BorrowedFd<'_>) -> bool {
+    let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
+    let metadata = stream.try_clone_to_owned().and_then(|stream| File::from(stream).metadata());
+    metadata.is_ok_and(|metadata| journal == format!("{}:{}", metadata.dev(), metadata.ino()))
+}
+
+/// Returns the prefix that gives a line its priority in the journal; see sd-daemon(3).
+fn priority_prefix(level: Level) -> &'static str {
+    match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    }
 }
 
 /// Maps the log levels of Disque 1.0 RC1 to those of `tracing`. RC1's `verbose` (one line per connection) is debug, and
@@ -59,7 +99,8 @@ impl LogFile {
             Some(path) => Target::File(path.to_owned(), open(path)?),
         };
         let (filter, handle) = reload::Layer::new(filter_of(level));
-        let log = LogFile { target: Arc::new(Mutex::new(target)), level: handle };
+        let log =
+            LogFile { is_journal: target.is_journal(), target: Arc::new(Mutex::new(target)), level: handle };
         let lines = fmt::layer().with_target(false).with_ansi(false).with_writer(log.clone());
         let lines = match format {
             LogFormat::Plain => lines.fmt_fields(debug_fn(write_field).delimited(" ")).boxed(),
@@ -116,17 +157,22 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 impl<'a> MakeWriter<'a> for LogFile {
-    type Writer = LogFile;
+    type Writer = EventWriter<'a>;
 
-    fn make_writer(&'a self) -> LogFile {
-        self.clone()
+    fn make_writer(&'a self) -> EventWriter<'a> {
+        EventWriter { target: &self.target, prefix: "" }
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> EventWriter<'a> {
+        let prefix = if self.is_journal { priority_prefix(*event.level()) } else { "" };
+        EventWriter { target: &self.target, prefix }
     }
 }
 
-impl Write for LogFile {
+impl Write for EventWriter<'_> {
     /// Writes one whole event. The formatter calls this exactly once per event.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let line = one_line(event);
+        let line = [self.prefix, &one_line(event)].concat();
         match &mut *self.target.lock() {
             Target::Stdout => io::stdout().write_all(line.as_bytes()),
             Target::Stderr => io::stderr().write_all(line.as_bytes()),

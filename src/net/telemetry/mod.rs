@@ -15,6 +15,7 @@ use crate::config::Configuration;
 use crate::resp::Value;
 use crate::types::{Args, Millis, UnixMillis};
 use loop_cpu::LoopCpu;
+use notify::KeepAlive;
 
 pub(in crate::net) use info::OwnerStats;
 pub(in crate::net) use logging::LogFile;
@@ -29,6 +30,7 @@ pub(crate) struct Telemetry {
     turns: Histogram,
     loop_cpu: LoopCpu,
     log: LogFile,
+    keep_alive: Option<KeepAlive>,
     conditions: Conditions,
     run_id: String,
     started: UnixMillis,
@@ -75,6 +77,7 @@ impl Telemetry {
             turns: Histogram::new(),
             loop_cpu: LoopCpu::default(),
             log,
+            keep_alive: KeepAlive::from_environment(),
             conditions: Conditions::default(),
             run_id,
             started: now,
@@ -149,6 +152,15 @@ impl Telemetry {
     pub(in crate::net) fn record_iteration(&mut self, took: Duration) {
         self.turns.record(took.as_micros() as u64);
         self.loop_cpu.iteration_ended();
+    }
+
+    /// Returns the time until the service manager's watchdog is due a message, or `None` without a watchdog.
+    pub(in crate::net) fn time_to_keep_alive(&self) -> Option<Duration> {
+        self.keep_alive.as_ref().map(KeepAlive::time_left)
+    }
+
+    pub(in crate::net) fn send_keep_alive_if_due(&mut self) {
+        self.keep_alive.iter_mut().for_each(KeepAlive::send_if_due);
     }
 
     /// Updates the peak of memory use with a new sample.

@@ -7,6 +7,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::{Duration, Instant};
 
 use crate::config::Configuration;
 
@@ -17,6 +18,8 @@ pub(in crate::net) enum State {
     Loading,
     /// Requests are served.
     Ready,
+    /// The event loop is running.
+    Alive,
     /// The server is shutting down.
     Stopping,
 }
@@ -26,7 +29,45 @@ impl State {
         match self {
             State::Loading => "STATUS=Loading the append-only file",
             State::Ready => "READY=1\nSTATUS=Accepting connections",
+            State::Alive => "WATCHDOG=1",
             State::Stopping => "STOPPING=1\nSTATUS=Shutting down",
+        }
+    }
+}
+
+/// How many keep-alive messages are sent within the watchdog's timeout. A stall is then survived if it takes less than three
+/// quarters of the timeout.
+const KEEP_ALIVES_PER_TIMEOUT: u32 = 4;
+
+/// Sends the keep-alive messages without which the service manager's watchdog restarts the server.
+pub(super) struct KeepAlive {
+    interval: Duration,
+    due: Instant,
+}
+
+impl KeepAlive {
+    /// Returns `None` unless the service manager watches this process; see sd_watchdog_enabled(3).
+    pub(super) fn from_environment() -> Option<KeepAlive> {
+        let micros = std::env::var("WATCHDOG_USEC").ok()?.parse().ok().filter(|micros| *micros > 0)?;
+        if std::env::var("WATCHDOG_PID").is_ok_and(|pid| pid.parse() != Ok(std::process::id())) {
+            return None;
+        }
+        Some(KeepAlive {
+            interval: Duration::from_micros(micros) / KEEP_ALIVES_PER_TIMEOUT,
+            due: Instant::now(),
+        })
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.due.saturating_duration_since(Instant::now())
+    }
+
+    /// Sends a message if one is due. Only the event loop may call this, so that the messages stop when it stalls.
+    pub(super) fn send_if_due(&mut self) {
+        let now = Instant::now();
+        if now >= self.due {
+            self.due = now + self.interval;
+            send_state(State::Alive);
         }
     }
 }
