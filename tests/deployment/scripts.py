@@ -3,8 +3,8 @@
 
 Usage: tests/deployment/scripts.py DIRECTORY-WITH-THE-PROGRAMS [TEST...]
 
-Needs root. It runs in private mount, network and PID namespaces, with its own /etc and /var/lib. There is no systemd,
-so the unit's sandbox is not applied.
+Needs root. It runs in private mount, network and PID namespaces, with its own /etc, /usr/share and /var/lib. There is
+no systemd, so the unit's sandbox is not applied.
 """
 
 import contextlib
@@ -16,10 +16,12 @@ import subprocess
 import sys
 import unittest
 from pathlib import Path
+from unittest import mock
 
 ROOT = Path(__file__).resolve().parents[2]
 ETC, DATA, DISK = Path("/etc/disque"), Path("/var/lib/disque"), Path("/run/large disk")
 CONFIG, DROP_INS = ETC / "disque.conf", Path("/etc/systemd/system/disque.service.d")
+PACKAGED_CONFIG = Path("/usr/share/disque/disque.conf")
 PROGRAMS = Path("/run/programs")
 SAMPLE = (ROOT / "disque.conf").read_text()
 #: The unit's command before 0.7.0.
@@ -44,6 +46,9 @@ def isolate(programs):
     run("cp", "--recursive", ROOT / "utils/packaging", ROOT / "tests/tls", "/run")
     run("chmod", "--recursive", "a+rX", "/run/packaging")
     run("mount", "-t", "tmpfs", "tmpfs", "/var/lib")
+    run("mount", "-t", "tmpfs", "tmpfs", "/usr/share")
+    PACKAGED_CONFIG.parent.mkdir()
+    PACKAGED_CONFIG.write_text(SAMPLE)
     os.environ["PATH"] = f"{PROGRAMS}:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -85,6 +90,22 @@ def container(*arguments, stdin=b""):
     return server(["sh", "/run/packaging/docker/entrypoint", *arguments], DATA, stdin)
 
 
+@contextlib.contextmanager
+def systemd():
+    """Stand in for systemd's commands, with the running server as the unit's process. Yield the file of restarts."""
+    directory = Path("/run/systemd/system")
+    directory.mkdir(parents=True)
+    pid = re.search(r"process_id:(\d+)", run("disque", "INFO", "server"))[1]
+    for name, text in [("systemctl", f"echo {pid}"), ("deb-systemd-invoke", f'echo "$@" >>{directory}/restarts')]:
+        (directory / name).write_text(f"#!/bin/sh\n{text}\n")
+        (directory / name).chmod(0o755)
+    try:
+        with mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"):
+            yield directory / "restarts"
+    finally:
+        shutil.rmtree(directory)
+
+
 def setting(name):
     return run("disque", "--raw", "CONFIG", "GET", name).partition("\n")[2]
 
@@ -106,8 +127,6 @@ class Installed(unittest.TestCase):
         assert PROGRAMS.exists() and os.getpid() == 1, "run this file as a program, so that it has its own directories"
         for directory in (ETC, DATA, DISK, DROP_INS):
             shutil.rmtree(directory, ignore_errors=True)
-        ETC.mkdir()
-        CONFIG.write_text(SAMPLE)
         script("postinst", "configure", "")
         run("install", "--directory", "--owner", "disque", "--group", "disque", DATA, DISK)
 
@@ -152,6 +171,26 @@ class Package(Installed):
             run("disque", "CONFIG", "SET", "maxclients", 77)
             run("disque", "CONFIG", "REWRITE")
         self.assertIn("maxclients 77", CONFIG.read_text())
+
+    def test_the_configuration_is_created_once_and_removed_only_by_a_purge(self):
+        self.assertEqual(CONFIG.read_text(), SAMPLE)
+        self.assertEqual(permissions(), {ETC: ("root", "disque", 0o40770), CONFIG: ("root", "disque", 0o100660)})
+        CONFIG.write_text("maxclients 77\n")
+        script("postrm", "remove")
+        script("postinst", "configure", "0.7.0-1")
+        self.assertEqual(CONFIG.read_text(), "maxclients 77\n")
+        script("postrm", "purge")
+        self.assertFalse(ETC.exists())
+
+    def test_an_upgrade_restarts_only_a_server_that_would_keep_its_jobs(self):
+        with unit(), systemd() as restarts:
+            self.assertIn("the server was not restarted", script("postinst", "configure", "0.7.0-1"))
+            self.assertFalse(restarts.exists())
+        self.configure()
+        with unit(), systemd() as restarts:
+            add_job()
+            self.assertEqual(script("postinst", "configure", "0.7.0-1"), "")
+            self.assertEqual(restarts.read_text(), "try-restart disque.service\n")
 
     def test_the_configuration_chooses_the_directory(self):
         for text, directory in [(SAMPLE, DATA), ("", DATA), (f'dir "{DISK}"', DISK)]:
