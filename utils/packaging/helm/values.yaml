@@ -9,7 +9,7 @@ image:
   # The names of Secrets for the registry.
   pullSecrets: []
 
-# maxmemory is two thirds of the memory limit. The memory request defaults to the limit.
+# maxmemory is two thirds of the memory limit, and leaves at least 64Mi. The memory request defaults to the limit.
 resources:
   requests: { cpu: 500m }
   limits: { memory: 1536Mi }

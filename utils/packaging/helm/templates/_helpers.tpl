@@ -34,17 +34,20 @@ labels:
 {{ .Values.auth.existingSecret | default (include "disque.name" .) }}
 {{- end }}
 
-{{/* Two thirds of the memory limit, which is a Kubernetes quantity such as 1536Mi, 1.5Gi or 2G. */}}
+{{/*
+Two thirds of the memory limit, which is a Kubernetes quantity such as 1536Mi, 1.5Gi or 2G. At least 64 MiB stay free for the
+server's buffers and for commands in kubectl exec, such as a backup.
+*/}}
 {{- define "disque.maxmemory" -}}
 {{- $limit := dig "limits" "memory" "" (.Values.resources | default dict) | toString -}}
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
 {{- $number := regexFind "^[0-9.]+(e[+]?[0-9]+)?" $limit -}}
 {{- $unit := get $units (trimPrefix $number $limit) | default 0 -}}
-{{- $mebibytes := div (mulf (float64 $number) $unit 2 | int64) (mul 3 1048576) -}}
-{{- if lt $mebibytes 1 -}}
-{{- fail (printf "resources.limits.memory must be a quantity such as 1536Mi, because maxmemory is derived from it; got %q" $limit) -}}
+{{- $mebibytes := div (mulf (float64 $number) $unit | int64) 1048576 -}}
+{{- if lt $mebibytes 96 -}}
+{{- fail (printf "resources.limits.memory must be a quantity of at least 96Mi, because maxmemory is derived from it; got %q" $limit) -}}
 {{- end -}}
-{{ $mebibytes }}mb
+{{ min (div (mul $mebibytes 2) 3) (sub $mebibytes 64) }}mb
 {{- end }}
 
 {{- define "disque.conf" -}}
