@@ -8,6 +8,7 @@ tests:
   - name: backlog alerts fire for a stalled queue, and not for dead-letter queues
     interval: 1m
     input_series:
+      - &scraped { series: disque_build_info, values: 1x90 }
       - { series: 'disque_queue_jobs{queue="mail"}', values: 1x90 }
       - { series: 'disque_queue_jobs_out_total{queue="mail"}', values: 7x90 }
       - { series: 'disque_queue_paused{queue="mail",direction="out"}', values: 0x90 }
@@ -31,6 +32,7 @@ tests:
   - name: a failing schedule fires for an hour, and a refused one while it is refused
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_schedule_last_dead_letter_timestamp_seconds{instance="a",schedule="nightly"}', values: _x10 600x80 }
       - { series: 'disque_schedule_refused{instance="a",schedule="hourly"}', values: _x10 1x20 stale }
     promql_expr_test:
@@ -45,6 +47,7 @@ tests:
   - name: missing replicas are summed over the nodes, and a removed node is named
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_jobs_under_replicated{instance="a"}', values: 0x90 }
       - { series: 'disque_jobs_under_replicated{instance="b"}', values: 5x90 }
       - { series: 'disque_condition{instance="a",code="removed"}', values: 0x90 }
@@ -66,6 +69,7 @@ tests:
   - name: the records of a healthy Celery are no backlog
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_queue_jobs{queue="celery.results"}', values: 0+100x90 }
       - { series: 'disque_queue_oldest_job_age_seconds{queue="celery.results"}', values: 0+60x90 }
       - { series: 'disque_queue_jobs_out_total{queue="celery.results"}', values: 0x90 }
@@ -81,6 +85,7 @@ tests:
   - name: a paused queue is not stalled, and a busy one can still grow
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_queue_jobs{queue="paused"}', values: 5x90 }
       - { series: 'disque_queue_jobs_out_total{queue="paused"}', values: 0x90 }
       - { series: 'disque_queue_paused{queue="paused",direction="out"}', values: 1x90 }
@@ -97,6 +102,7 @@ tests:
   - name: a queue is failing by its share of failed deliveries on all nodes, unless they are very few
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_queue_jobs_delivered_total{instance="a",queue="failing"}', values: 0+100x60 }
       - { series: 'disque_queue_deliveries_failed_total{instance="b",queue="failing",reason="nacked"}', values: 0+6x60 }
       - { series: 'disque_queue_deliveries_failed_total{instance="a",queue="failing",reason="timed-out"}', values: 0+6x60 }
@@ -113,6 +119,7 @@ tests:
   - name: dead letters are noticed however their series begins, and the alert ends
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_queue_jobs_ended_total{instance="a",queue="rises",reason="dead"}', values: 0x29 1x40 }
       - { series: 'disque_queue_jobs_ended_total{instance="a",queue="starts-at-1",reason="dead"}', values: _x30 1x40 }
       - { series: 'disque_queue_jobs_ended_total{instance="a",queue="returns-at-1",reason="dead"}', values: 1x22 stale _x6 1x40 }
@@ -135,6 +142,7 @@ tests:
   - name: failed scrapes do not turn old dead letters into new ones
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_queue_jobs_ended_total{instance="a",queue="old",reason="dead"}', values: 4x22 stale _x6 4x40 }
       - { series: 'disque_jobs_ended_total{instance="a",reason="dead"}', values: 4x22 stale _x6 4x40 }
       - { series: 'disque_uptime_seconds{instance="a"}', values: 90000+60x70 }
@@ -144,6 +152,7 @@ tests:
   - name: certificates warn two weeks before they expire, and become critical on the last day
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="in-30-days"}', values: 2592000x10 }
       - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="in-7-days"}', values: 604800x10 }
       - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="in-1-hour"}', values: 3600x10 }
@@ -159,6 +168,7 @@ tests:
   - name: a disk warns below twice its reserve, and is critical at the reserve
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'disque_aof_disk_free_bytes{instance="ample"}', values: 200x20 }
       - { series: 'disque_aof_disk_reserve_bytes{instance="ample"}', values: 100x20 }
       - { series: 'disque_aof_disk_low{instance="ample"}', values: 0x20 }
@@ -181,6 +191,7 @@ tests:
   - name: node alerts are silent at first, and fire when everything fails after 20 minutes
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'up{job="disque",instance="a"}', values: 1x20 0x40 }
       - { series: 'disque_aof_write_failing{instance="a"}', values: 0x20 1x40 }
       - { series: 'disque_aof_rewrite_failed{instance="a"}', values: 0x20 1x40 }
@@ -225,3 +236,54 @@ tests:
           - { labels: '{alertname="DisqueSlow"}', value: 1 }
           - { labels: '{alertname="DisqueRestarts"}', value: 1 }
           - { labels: '{alertname="DisqueLinksCut"}', value: 1 }
+
+  - name: a cluster whose pods have all vanished fires, and one whose pods are replaced does not
+    interval: 1m
+    input_series:
+      - { series: 'disque_build_info{job="disque",namespace="production",instance="a"}', values: 1x10 stale }
+      - { series: 'disque_build_info{job="disque",namespace="production",instance="b"}', values: 1x20 stale }
+      - { series: 'disque_build_info{job="disque",namespace="staging",instance="a"}', values: 1x10 stale }
+      - { series: 'disque_build_info{job="disque",namespace="staging",instance="b"}', values: _x12 1x50 }
+    promql_expr_test:
+      - expr: &by_namespace count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+      - expr: *by_namespace
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="DisqueClusterDown",namespace="production"}', value: 1 }
+
+  - name: no metrics at all are an outage
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DisqueClusterDown"}', value: 1 }
+
+  - name: a working cluster hides no trouble of a queue with the same name in another, and a cluster fires once
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_queue_jobs{namespace="production",queue="mail"}', values: 9x40 }
+      - { series: 'disque_queue_jobs_out_total{namespace="production",queue="mail"}', values: 7x40 }
+      - { series: 'disque_queue_paused{namespace="production",queue="mail",direction="out"}', values: 0x40 }
+      - { series: 'disque_queue_jobs{namespace="staging",queue="mail"}', values: 1x40 }
+      - { series: 'disque_queue_jobs_out_total{namespace="staging",queue="mail"}', values: 0+900x40 }
+      - { series: 'disque_queue_paused{namespace="staging",queue="mail",direction="out"}', values: 0x40 }
+      - { series: 'disque_queue_jobs_delivered_total{namespace="production",queue="sms"}', values: 0+10x40 }
+      - { series: 'disque_queue_deliveries_failed_total{namespace="production",queue="sms"}', values: 0+10x40 }
+      - { series: 'disque_queue_jobs_delivered_total{namespace="staging",queue="sms"}', values: 0+900x40 }
+      - { series: 'disque_queue_oldest_job_age_seconds{namespace="production",queue="failed"}', values: 9000x40 }
+      - { series: 'disque_dead_letter_queue{namespace="staging",queue="failed"}', values: 1x40 }
+      - { series: 'disque_cluster_nodes{namespace="production",instance="a",pod="a",state="failing"}', values: 1x40 }
+      - { series: 'disque_cluster_nodes{namespace="production",instance="b",pod="b",state="failing"}', values: 1x40 }
+    promql_expr_test:
+      - expr: *by_namespace
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="DisqueQueueStands",namespace="production"}', value: 1 }
+          - { labels: '{alertname="DisqueJobsFailing",namespace="production"}', value: 1 }
+          - { labels: '{alertname="DisqueQueueLate",namespace="production"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeFailing",namespace="production"}', value: 1 }

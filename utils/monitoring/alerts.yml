@@ -10,6 +10,9 @@
 # The servers need http-port, and an http-bind address that Prometheus can reach: the default is 127.0.0.1.
 # docs/operations/security.md shows a scrape with TLS and a user for monitoring.
 #
+# Several clusters are told apart by the labels job, namespace, service, cluster and env. If another label names yours, add it to
+# each list of these labels, or a working cluster can hide a stalled queue of the same name in another.
+#
 # Queue thresholds depend on your workload: change them, or select queues in the expressions.
 # Dead-letter queues have no workers, so the backlog alerts skip them.
 groups:
@@ -22,6 +25,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped."
           description: "Check the process and its http-port. Other nodes requeue its replicated jobs; jobs with REPLICATE 1 wait until it is back."
+
+      # Pods that have vanished are no targets, so DisqueDown misses them. A cluster is remembered for a day, also one that
+      # was removed on purpose. After that, the alert lasts only if no other cluster is scraped either.
+      - alert: DisqueClusterDown
+        expr: >
+          (
+            count by (job, namespace, service, cluster, env) (last_over_time(disque_build_info[1d]))
+            unless count by (job, namespace, service, cluster, env) (disque_build_info)
+          )
+          or absent_over_time(disque_build_info[1d])
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of this cluster can be scraped."
+          description: "Check that its nodes or pods exist and run, and that Prometheus finds them. If you have removed the cluster, silence this for a day."
 
       - alert: DisqueAofFailing
         expr: disque_aof_write_failing == 1
@@ -79,7 +97,7 @@ groups:
           description: "The log names the jobs. Those with other replicas are restored. Check the disk, and replace the node if it is failing."
 
       - alert: DisqueJobsUnderReplicated
-        expr: sum without (instance) (disque_jobs_under_replicated) > 0
+        expr: sum by (job, namespace, service, cluster, env) (disque_jobs_under_replicated) > 0
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -116,7 +134,7 @@ groups:
           description: "It refuses new jobs and holds back its replicated ones. Stop it."
 
       - alert: DisqueNodeFailing
-        expr: max without (instance) (disque_cluster_nodes{state="failing"}) > 0
+        expr: max by (job, namespace, service, cluster, env) (disque_cluster_nodes{state="failing"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -158,10 +176,10 @@ groups:
       # Celery keeps its results and bindings as jobs that nobody fetches.
       - alert: DisqueQueueStands
         expr: >
-          sum by (queue) (disque_queue_jobs{queue!="",queue!~".*\\.dead|celery\\.results|.*celery\\.inspections|.*kombu\\.bindings/.*"}) > 0
-          and sum by (queue) (rate(disque_queue_jobs_out_total[15m])) == 0
-          and sum by (queue) (disque_queue_paused{direction="out"}) == 0
-          unless on (queue) disque_dead_letter_queue
+          sum by (job, namespace, service, cluster, env, queue) (disque_queue_jobs{queue!="",queue!~".*\\.dead|celery\\.results|.*celery\\.inspections|.*kombu\\.bindings/.*"}) > 0
+          and sum by (job, namespace, service, cluster, env, queue) (rate(disque_queue_jobs_out_total[15m])) == 0
+          and sum by (job, namespace, service, cluster, env, queue) (disque_queue_paused{direction="out"}) == 0
+          unless on (job, namespace, service, cluster, env, queue) disque_dead_letter_queue
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -170,9 +188,9 @@ groups:
 
       - alert: DisqueJobsFailing
         expr: >
-          sum by (queue) (increase(disque_queue_deliveries_failed_total{queue!=""}[15m]))
-          / clamp_min(sum by (queue) (increase(disque_queue_jobs_delivered_total{queue!=""}[15m])), 1) > 0.1
-          and sum by (queue) (increase(disque_queue_deliveries_failed_total{queue!=""}[15m])) >= 5
+          sum by (job, namespace, service, cluster, env, queue) (increase(disque_queue_deliveries_failed_total{queue!=""}[15m]))
+          / clamp_min(sum by (job, namespace, service, cluster, env, queue) (increase(disque_queue_jobs_delivered_total{queue!=""}[15m])), 1) > 0.1
+          and sum by (job, namespace, service, cluster, env, queue) (increase(disque_queue_deliveries_failed_total{queue!=""}[15m])) >= 5
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -183,14 +201,14 @@ groups:
       # second term catches those. It checks the node's own counter, because series also reappear after a failed scrape.
       - alert: DisqueDeadLetters
         expr: >
-          sum by (queue) (
+          sum by (job, namespace, service, cluster, env, queue) (
             increase(disque_queue_jobs_ended_total{queue!="",reason="dead"}[15m]) > 0
             or (
               max_over_time((
                 disque_queue_jobs_ended_total{queue!="",reason="dead"} > 0
                 unless disque_queue_jobs_ended_total{reason="dead"} offset 2m
               )[15m:1m])
-              and on (instance) (
+              and on (job, namespace, service, cluster, env, instance) (
                 increase(disque_jobs_ended_total{reason="dead"}[15m]) > 0 or disque_uptime_seconds < 900
               )
             )
@@ -201,14 +219,14 @@ groups:
           description: "disque --cluster failed lists them with their last error. Fix the workers, then redrive them with MOVE or the dashboard."
 
       - alert: DisqueScheduleFailing
-        expr: time() - max by (schedule) (disque_schedule_last_dead_letter_timestamp_seconds) < 3600
+        expr: time() - max by (job, namespace, service, cluster, env, schedule) (disque_schedule_last_dead_letter_timestamp_seconds) < 3600
         labels: { severity: warning }
         annotations:
           summary: "A job of the schedule {{ $labels.schedule }} was dead-lettered {{ $value | humanizeDuration }} ago."
           description: "The dashboard's Schedules tab shows the error, and links to the dead letters. Fix the worker, then redrive them."
 
       - alert: DisqueScheduleRefused
-        expr: max by (schedule) (disque_schedule_refused) == 1
+        expr: max by (job, namespace, service, cluster, env, schedule) (disque_schedule_refused) == 1
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -217,8 +235,8 @@ groups:
 
       - alert: DisqueQueueLate
         expr: >
-          max by (queue) (disque_queue_oldest_job_age_seconds{queue!="",queue!~".*\\.dead|celery\\.results"}) > 3600
-          unless on (queue) disque_dead_letter_queue
+          max by (job, namespace, service, cluster, env, queue) (disque_queue_oldest_job_age_seconds{queue!="",queue!~".*\\.dead|celery\\.results"}) > 3600
+          unless on (job, namespace, service, cluster, env, queue) disque_dead_letter_queue
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -227,8 +245,8 @@ groups:
 
       - alert: DisqueQueueGrows
         expr: >
-          sum by (queue) (disque_queue_jobs{queue!="",queue!="celery.results"}) > 1000
-          and sum by (queue) (deriv(disque_queue_jobs{queue!=""}[30m])) > 1
+          sum by (job, namespace, service, cluster, env, queue) (disque_queue_jobs{queue!="",queue!="celery.results"}) > 1000
+          and sum by (job, namespace, service, cluster, env, queue) (deriv(disque_queue_jobs{queue!=""}[30m])) > 1
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -236,7 +254,7 @@ groups:
           description: "Jobs arrive faster than they are processed, and will fill the memory."
 
       - alert: DisqueQueuePaused
-        expr: max by (queue, direction) (disque_queue_paused{queue!=""}) == 1
+        expr: max by (job, namespace, service, cluster, env, queue, direction) (disque_queue_paused{queue!=""}) == 1
         for: 1h
         labels: { severity: info }
         annotations:
@@ -259,7 +277,7 @@ groups:
           description: "Raise the open-file limit (LimitNOFILE in systemd, or ulimit -n)."
 
       - alert: DisqueSlow
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(disque_loop_turn_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, service, cluster, env, instance, le) (rate(disque_loop_turn_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -274,7 +292,7 @@ groups:
           description: "Each run's log ends with the reason. The kernel log shows processes that were killed for lack of memory."
 
       - alert: DisqueLinksCut
-        expr: sum by (instance, reason) (increase(disque_cluster_links_cut_total[10m])) > 0
+        expr: sum by (job, namespace, service, cluster, env, instance, reason) (increase(disque_cluster_links_cut_total[10m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} closed cluster bus links: {{ $labels.reason }}."
