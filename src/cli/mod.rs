@@ -97,7 +97,7 @@ fn start(options: Options) -> io::Result<Exit> {
     });
     // `--no-raw` selects the terminal format without knowing whether colour is possible.
     let format = if let Format::Terminal(_) = format { Format::Terminal(colour) } else { format };
-    let printer = Printer::new(format);
+    let printer = Printer::new(format, readable);
     let mut session = Session::new(target);
     if options.command.is_empty() && io::stdin().is_terminal() {
         return prompt::run(session, printer, colour);

@@ -6,15 +6,18 @@ use super::format::{Format, render};
 use crate::client::connection::Lost;
 use crate::client::session::Session;
 use crate::resp::Reply;
+use crate::types::quoting::is_printable;
 
 /// Prints replies.
 pub(super) struct Printer {
     format: Format,
+    /// Whether a terminal shows the output.
+    is_on_terminal: bool,
 }
 
 impl Printer {
-    pub(super) fn new(format: Format) -> Printer {
-        Printer { format }
+    pub(super) fn new(format: Format, is_on_terminal: bool) -> Printer {
+        Printer { format, is_on_terminal }
     }
 
     /// Whether the output is the terminal format, which may include extras such as timings.
@@ -24,7 +27,10 @@ impl Printer {
 
     /// Prints the reply to `command` and flushes it, since another program may be waiting for it on a pipe.
     pub(super) fn reply(&self, command: &[Vec<u8>], reply: &Reply) -> io::Result<()> {
-        self.text(&render(&self.format, command, reply))
+        let text = render(&self.format, command, reply);
+        // A file or a pipe gets the exact bytes, and so does whoever asks for the raw format.
+        let must_escape = self.is_on_terminal && matches!(self.format, Format::Csv | Format::Json);
+        self.text(&if must_escape { escaped_for_terminal(&text).into_bytes() } else { text })
     }
 
     /// Prints bytes as they are.
@@ -43,6 +49,22 @@ impl Printer {
             }
         }
     }
+}
+
+/// Escapes what could control a terminal. The escapes of characters are those of JSON, so JSON keeps its meaning.
+fn escaped_for_terminal(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if is_printable(character) || matches!(character, '\n' | '\t') {
+                text.push(character);
+            } else {
+                text.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
 }
 
 /// Whether this reply starts an endless stream of replies, as that of MONITOR does.

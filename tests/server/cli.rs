@@ -162,6 +162,18 @@ fn each_form_shows_the_same_jobs() {
 }
 
 #[test]
+fn csv_and_json_cannot_control_a_terminal() {
+    let server = FakeServer::resp3("$9\r\n\x1b[2J\u{9b}é\n\r\n".as_bytes());
+    for (form, expected) in
+        [("--csv", "\"\\u001b[2J\\u009bé\n\"\n"), ("--json", "\"\\u001b[2J\\u009bé\\n\"\n")]
+    {
+        let output = server.disque(&[form, "PING"]).env("FAKETTY", "1").output().expect("the client runs");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
+    }
+    assert_eq!(server.shown(&["--csv", "PING"]), "\"\x1b[2J\u{9b}é\n\"\n", "a pipe gets the exact bytes");
+}
+
+#[test]
 fn nothing_looks_the_same_in_both_protocols() {
     let nothing = [FakeServer::resp3(b"_\r\n"), FakeServer::resp2(b"*-1\r\n"), FakeServer::resp2(b"$-1\r\n")];
     for server in nothing {
