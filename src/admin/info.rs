@@ -291,6 +291,7 @@ pub(crate) fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item =
             word => word == name.as_bytes(),
         };
         if wanted.iter().any(includes) {
+            page.is_section_named = wanted.iter().any(|word| word == name.as_bytes());
             write(source, &mut page);
         }
     }

@@ -244,7 +244,8 @@ pub(super) const SECTIONS: [Section; 11] = [
     Section {
         name: "health",
         when: "Each active [condition](../operations/monitoring.md#conditions) adds a field such as `condition_disk_full`, with its start \
-               (`since`, in Unix seconds), `cause` and `remedy`.",
+               (`since`, in Unix seconds), `cause` and `remedy`. These texts have colons only if the section is requested by \
+               its name.",
         fields: &[
             ("health_conditions", "number of active conditions"),
             (

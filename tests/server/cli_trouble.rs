@@ -145,3 +145,16 @@ fn a_stack_trace_is_summarized_in_lists_and_shown_in_full_by_show() {
     );
     assert!(shown.contains(&lines), "{shown}");
 }
+
+#[test]
+fn a_snoozed_job_is_not_stuck_but_one_whose_lease_has_expired_is() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    client.run("ADDJOB mail x 0");
+    let id = fetch(&mut client, "mail");
+    assert_eq!(client.run(&format!("NACK {id} NOCOUNT DELAY 1h REASON busy")), Value::Int(1));
+    assert_eq!(cluster("stuck", &server), (Some(0), "No stuck jobs.\n".to_owned()));
+    client.run("ADDJOB slow x 0 RETRY 1 BACKOFF 1h");
+    fetch(&mut client, "slow");
+    wait_until("the lease expires", || cluster("stuck", &server).1.starts_with("slow: 1 job has failed"));
+}

@@ -14,8 +14,12 @@ pub(super) fn write(source: &InfoSource<'_>, page: &mut Page) {
         page.field("cluster_zone", health.zone);
     }
     for Condition { code, cause, remedy, since } in health.conditions {
-        // Clients split such a value at each comma and equals sign.
-        let [cause, remedy] = [cause, remedy].map(|text| text.replace(',', "").replace('=', " "));
+        let [cause, remedy] = [cause, remedy].map(|text| {
+            // Clients split such a value at each comma and equals sign, and txredisapi 1.4 splits a line at each
+            // colon. A client that names this section can be expected to read it, and gets exact addresses.
+            let text = text.replace(',', "").replace('=', " ");
+            if page.is_section_named { text } else { text.replace(": ", " - ").replace(':', " ") }
+        });
         let name = format!("condition_{}", code.word().replace('-', "_"));
         page.field(&name, format_args!("since={},cause={cause},remedy={remedy}", since.secs()));
     }

@@ -6,6 +6,8 @@ use std::fmt::{Display, Write};
 #[derive(Default)]
 pub(super) struct Page {
     pub(super) text: String,
+    /// Whether the client has asked for the current section by its name.
+    pub(super) is_section_named: bool,
 }
 
 impl Page {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::admin::bus_traffic::{Cut, Dropped};
+use crate::admin::conditions::{Condition, ConditionCode};
 use crate::admin::info_fields;
 use crate::types::EndReason;
 
@@ -311,5 +312,19 @@ fn the_table_of_the_manual_explains_exactly_what_is_printed_in_its_order() {
         let printed: Vec<&str> = fields.iter().chain(only_then).map(String::as_str).collect();
         let explained: Vec<&str> = section.fields.iter().map(|(field, _)| *field).collect();
         assert_eq!((section.name, explained), (name.as_str(), printed));
+    }
+}
+
+#[test]
+fn a_condition_has_colons_only_if_its_section_is_named() {
+    let (cause, remedy) = ("cannot reach node [::1]:7712".into(), "If it is gone: remove it".into());
+    let condition = Condition { code: ConditionCode::PeerFailed, cause, remedy, since: UnixMillis(0) };
+    let conditions: &[Condition] = Vec::leak(vec![condition]);
+    for (section, colons) in [(None, 1), (Some("default"), 1), (Some("all"), 1), (Some("health"), 5)] {
+        let text = info(
+            |source| source.health = Some(HealthFacts { conditions, ..HealthFacts::default() }),
+            section,
+        );
+        assert_eq!(text.lines().map(|line| line.matches(':').count()).max(), Some(colons), "{section:?}");
     }
 }

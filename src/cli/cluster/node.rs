@@ -119,6 +119,12 @@ impl Node {
         self.members = self.text(&["CLUSTER", "NODES"])?.lines().filter_map(member).collect();
         self.take_hostnames();
         self.info = self.text(&["INFO"])?;
+        // Only `INFO health` has the addresses in conditions with their colons.
+        if let Some((others, _)) =
+            self.info.clone().split_once("# Health").filter(|_| self.number("health_conditions") > 0)
+        {
+            self.info = others.to_owned() + &self.text(&["INFO", "health"])?;
+        }
         Ok(())
     }
 
@@ -178,7 +184,12 @@ impl Node {
     /// What QSTAT says about each of these queues.
     pub(in crate::cli) fn queue_stats(&mut self, names: &[Vec<u8>]) -> Result<Vec<Reply>, Fault> {
         let requests: Vec<Vec<&[u8]>> = names.iter().map(|name| vec![b"QSTAT".as_slice(), name]).collect();
-        let replies = self.session.request_many(&requests, REPLY_TIMEOUT);
+        self.request_many(&requests)
+    }
+
+    /// Sends commands as one pipeline. Errors are among the replies.
+    pub(super) fn request_many(&mut self, requests: &[Vec<&[u8]>]) -> Result<Vec<Reply>, Fault> {
+        let replies = self.session.request_many(requests, REPLY_TIMEOUT);
         replies.map_err(|lost| Fault::Unreachable(format!("connection to {} lost: {lost}", self.address())))
     }
 

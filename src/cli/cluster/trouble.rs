@@ -22,6 +22,8 @@ const MOST_QUEUES: usize = 10_000;
 const MOST_JOBS: usize = 100;
 /// The maximum number of JSCAN pages requested from a node before the search stops.
 const MOST_PIECES: usize = 1000;
+/// How many SHOW commands are sent in one pipeline.
+const SHOWN_AT_ONCE: usize = 500;
 /// After how many seconds a job is reported if it waits for busy workers, or stays with one worker.
 const LONG: u64 = 300;
 /// Dead letters that are shown.
@@ -259,21 +261,58 @@ struct Tally {
     error: Option<String>,
 }
 
-/// Collects the jobs in `state` from all nodes, by queue.
+/// Collects the jobs in `state` from all nodes, by queue. Snoozed jobs that have never failed are left out.
 fn tally(nodes: &mut [Node], state: &str) -> Result<BTreeMap<String, Tally>, Fault> {
     let mut queues: BTreeMap<String, Tally> = BTreeMap::new();
     for node in nodes {
-        scan(node, state, |job| {
-            let tally = queues.entry(text(job, "queue")).or_default();
-            tally.ids.insert(bytes(job, "id").to_vec());
-            let next = number(job, "next-requeue-within");
-            tally.next = Some(tally.next.map_or(next, |known| known.min(next)));
-            if !bytes(job, "last-error").is_empty() {
-                tally.error = Some(error_summary(job));
-            }
-        })?;
+        let mut jobs = Vec::new();
+        scan(node, state, |job| jobs.push(ScannedJob::of(job)))?;
+        let snoozed = only_snoozed(node, &jobs)?;
+        for job in jobs.into_iter().filter(|job| !snoozed.contains(&job.id)) {
+            let tally = queues.entry(job.queue).or_default();
+            tally.ids.insert(job.id);
+            tally.next = Some(tally.next.map_or(job.next, |known| known.min(job.next)));
+            tally.error = job.error.or(tally.error.take());
+        }
     }
     Ok(queues)
+}
+
+/// What a [`Tally`] needs of one job.
+struct ScannedJob {
+    id: Vec<u8>,
+    queue: String,
+    next: u64,
+    error: Option<String>,
+    /// Whether it has returned only through snoozes or expired leases, which the counters do not tell apart.
+    may_be_snoozed: bool,
+}
+
+impl ScannedJob {
+    fn of(job: &Reply) -> ScannedJob {
+        ScannedJob {
+            id: bytes(job, "id").to_vec(),
+            queue: text(job, "queue"),
+            next: number(job, "next-requeue-within"),
+            error: (!bytes(job, "last-error").is_empty()).then(|| error_summary(job)),
+            may_be_snoozed: number(job, "nacks") == 0 && number(job, "additional-deliveries") > 0,
+        }
+    }
+}
+
+/// Returns the IDs of the snoozed jobs whose histories have no failure. Servers that record no history report none.
+fn only_snoozed(node: &mut Node, jobs: &[ScannedJob]) -> Result<BTreeSet<Vec<u8>>, Fault> {
+    let ids: Vec<&[u8]> = jobs.iter().filter(|job| job.may_be_snoozed).map(|job| &job.id[..]).collect();
+    let mut snoozed = BTreeSet::new();
+    for ids in ids.chunks(SHOWN_AT_ONCE) {
+        let requests: Vec<Vec<&[u8]>> = ids.iter().map(|id| vec![&b"SHOW"[..], id, b"HISTORY"]).collect();
+        for (id, shown) in ids.iter().zip(node.request_many(&requests)?) {
+            if field(&shown, "history").and_then(Reply::elements).is_some_and(<[Reply]>::is_empty) {
+                snoozed.insert(id.to_vec());
+            }
+        }
+    }
+    Ok(snoozed)
 }
 
 /// Jobs that failed, and wait for their next try.
