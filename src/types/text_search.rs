@@ -1,48 +1,90 @@
 //! Searches bytes for a text as people type it.
 
-/// A byte that is not valid UTF-8 is mapped to the character with this code plus the byte, so that it matches only
-/// itself.
-const FIRST_BYTE_CHAR: u32 = 0x10_ff00;
+use std::collections::BTreeMap;
+
+use memchr::memchr;
+use memchr::memmem::Finder;
 
 /// A text to search for, in any case.
 #[derive(Debug)]
-pub(crate) struct Needle(String);
+pub(crate) struct Needle {
+    /// Finds the text in lower case.
+    finder: Finder<'static>,
+    case: CaseFolding,
+}
 
 impl Needle {
     pub(crate) fn new(text: &[u8]) -> Needle {
-        Needle(lower_case(text))
+        let case = CaseFolding::for_letters_of(text);
+        Needle { finder: Finder::new(&case.fold(text)).into_owned(), case }
     }
 
     /// Returns whether `bytes` contain the text, as it is or behind JSON escapes. Python writes `ü` as `\u00fc`.
     ///
     /// The time is linear in the length of `bytes`.
     pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
-        lower_case(bytes).contains(&self.0)
-            || (bytes.contains(&b'\\') && lower_case(&unescaped(bytes)).contains(&self.0))
+        let is_in = |bytes: &[u8]| self.finder.find(&self.case.fold(bytes)).is_some();
+        is_in(bytes) || (memchr(b'\\', bytes).is_some() && is_in(&unescaped(bytes)))
     }
 
     /// Returns whether `bytes` start with the text.
     pub(crate) fn begins(&self, bytes: &[u8]) -> bool {
-        lower_case(bytes).starts_with(&self.0)
+        self.case.fold(bytes).starts_with(self.finder.needle())
     }
 }
 
-/// Converts bytes to lower-case text, with invalid bytes mapped as described at `FIRST_BYTE_CHAR`.
-fn lower_case(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(
-            chunk.invalid().iter().filter_map(|byte| char::from_u32(FIRST_BYTE_CHAR + u32::from(*byte))),
-        );
+/// Converts ASCII and the letters of one text to lower case. Other letters cannot be part of a match, and looking
+/// each one up in the tables of Unicode would block the event loop on a large body.
+#[derive(Debug)]
+struct CaseFolding {
+    lower_case: BTreeMap<char, char>,
+    /// For each byte, whether a key of `lower_case` begins with it in UTF-8.
+    is_first_byte: [bool; 256],
+}
+
+impl CaseFolding {
+    fn for_letters_of(text: &[u8]) -> CaseFolding {
+        let mut folding = CaseFolding { lower_case: BTreeMap::new(), is_first_byte: [false; 256] };
+        for letter in text.utf8_chunks().flat_map(|chunk| chunk.valid().chars()) {
+            // The Greek sigma has a second lower-case form, for the end of a word.
+            let lower = if letter == 'ς' { 'σ' } else { letter.to_lowercase().next().unwrap_or(letter) };
+            let upper = Some(lower.to_uppercase()).filter(|upper| upper.len() == 1).into_iter().flatten();
+            let forms = upper.chain([letter]).chain((lower == 'σ').then_some('ς'));
+            for form in forms.filter(|form| *form != lower && !form.is_ascii()) {
+                folding.lower_case.insert(form, lower);
+                folding.is_first_byte[usize::from(form.encode_utf8(&mut [0; 4]).as_bytes()[0])] = true;
+            }
+        }
+        folding
     }
-    text.to_lowercase()
+
+    fn fold(&self, bytes: &[u8]) -> Vec<u8> {
+        if self.lower_case.is_empty() {
+            return bytes.to_ascii_lowercase();
+        }
+        let (mut folded, mut copied) = (Vec::with_capacity(bytes.len()), 0);
+        for (at, first) in bytes.iter().enumerate() {
+            // The leading ones of a character's first byte count its bytes.
+            if self.is_first_byte[usize::from(*first)]
+                && let Some(encoded) = bytes.get(at..at + first.leading_ones() as usize)
+                && let Some(letter) = str::from_utf8(encoded).ok().and_then(|text| text.chars().next())
+                && let Some(lower) = self.lower_case.get(&letter)
+            {
+                folded.extend_from_slice(&bytes[copied..at]);
+                folded.extend_from_slice(lower.encode_utf8(&mut [0; 4]).as_bytes());
+                copied = at + encoded.len();
+            }
+        }
+        folded.extend_from_slice(&bytes[copied..]);
+        folded.make_ascii_lowercase();
+        folded
+    }
 }
 
 /// Replaces the escapes of JSON strings with their characters, and leaves other backslashes as they are.
 fn unescaped(mut rest: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(rest.len());
-    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+    while let Some(at) = memchr(b'\\', rest) {
         plain.extend_from_slice(&rest[..at]);
         let (character, len) = escape(&rest[at..]).unwrap_or(('\\', 1));
         plain.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
@@ -79,6 +121,11 @@ mod tests {
         for (text, body, is_found) in [
             ("Müller", r#"{"name":"M\u00fcller"}"#, true),
             ("MÜLLER", "Herr müller", true),
+            ("привет", "ДА, ПРИВЕТ", true),
+            ("ΟΔΟΣ", "οδος", true),
+            ("οδος", "ΟΔΟΣΤΡΩΜΑ", true),
+            ("straße", "STRAßE", true),
+            ("ü", "Ö Ä", false),
             ("M\\u00fcller", r#""M\u00fcller""#, true),
             ("😀", r#""\ud83d\ude00""#, true),
             ("C:\\new", r#""C:\\new""#, true),
@@ -94,5 +141,6 @@ mod tests {
     fn bytes_that_are_no_text_match_only_themselves() {
         assert!(Needle::new(b"a\xfe").is_in(b"\xffA\xfe"));
         assert!(!Needle::new(b"a\xfe").is_in(b"a\xff"));
+        assert!(Needle::new("ü".as_bytes()).is_in(b"\xc3\xc3\x9c\xc3"));
     }
 }
