@@ -118,11 +118,14 @@ impl Features {
     pub(crate) const CATCHING_UP: Features = Features(1 << 26);
     /// Evaluates the extended criteria of job searches, and reports failure groups and the activity of queues.
     pub(crate) const CRITERIA: Features = Features(1 << 28);
+    /// Evaluates a list of job IDs in a bulk operation.
+    pub(crate) const ID_LISTS: Features = Features(1 << 31);
     /// Sends several jobs for one `GETJOB NOHANG COUNT`.
     pub(crate) const BATCH_POLLS: Features = Features(1 << 29);
     /// The features that this version always announces.
     pub const OURS: Features =
         Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24)
+            .and(Features::ID_LISTS)
             .and(Features::CRITERIA)
             .and(Features::BATCH_POLLS);
     /// The features of a node that has an append-only file: [`Features::OURS`] and [`Features::DISK`].

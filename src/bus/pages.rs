@@ -40,11 +40,8 @@ impl PageRequest {
         let search = match self {
             PageRequest::Jobs { search, .. } | PageRequest::Outcomes { search, .. } => Some(search.to_wire()),
             PageRequest::States(ids) => {
-                let ids: Vec<u8> = ids.iter().flat_map(|id| *id.bytes()).collect();
-                Some(JobSearch {
-                    text: marked_text(&Criteria::default(), &ids).into(),
-                    ..JobSearch::default()
-                })
+                let criteria = Criteria { ids: ids.clone(), ..Criteria::default() };
+                Some(Search { criteria, ..Search::default() }.to_wire())
             }
             PageRequest::Tallies { .. }
             | PageRequest::Queues { .. }
@@ -56,11 +53,9 @@ impl PageRequest {
     }
 
     pub(crate) fn from_wire(cursor: u64, search: Option<&JobSearch<'_>>) -> PageRequest {
-        match search.and_then(|search| parse_marked_text(&search.text)) {
-            Some((_, ids)) if !ids.is_empty() => {
-                PageRequest::States(ids.as_chunks().0.iter().copied().map(JobId::from_bytes).collect())
-            }
-            _ => PageRequest::at(cursor, search.map(Search::from_wire)),
+        match search.map(Search::from_wire) {
+            Some(search) if !search.criteria.ids.is_empty() => PageRequest::States(search.criteria.ids),
+            search => PageRequest::at(cursor, search),
         }
     }
 
@@ -146,7 +141,7 @@ impl Answer {
 impl Search {
     pub(crate) fn to_wire(&self) -> JobSearch<'static> {
         let Search { ref queue, dead, states, ref criteria, latest_first, after, before, most } = *self;
-        let text = if criteria.is_extended() { marked_text(criteria, b"") } else { criteria.find.clone() };
+        let text = if criteria.is_extended() { marked_text(criteria) } else { criteria.find.clone() };
         JobSearch {
             queue: queue.clone().map(Into::into),
             dead,
@@ -159,14 +154,11 @@ impl Search {
         }
     }
 
-    /// A text that is malformed, lists IDs or has fields of a later version is searched for literally, and so selects no
+    /// A text that is malformed or has fields of a later version is searched for literally, and so selects no
     /// job by mistake.
     pub(crate) fn from_wire(search: &JobSearch<'_>) -> Search {
         let JobSearch { ref queue, dead, states, ref text, latest_first, after, before, most } = *search;
-        let criteria = match parse_marked_text(text) {
-            Some((criteria, b"")) => criteria,
-            _ => Criteria::finding(text),
-        };
+        let criteria = parse_marked_text(text).unwrap_or_else(|| Criteria::finding(text));
         Search {
             queue: queue.as_deref().map(Vec::from),
             dead,
@@ -187,17 +179,17 @@ impl Criteria {
     }
 }
 
-fn marked_text(Criteria { find, contains, filter, error, group }: &Criteria, ids: &[u8]) -> Vec<u8> {
+fn marked_text(Criteria { find, contains, filter, error, group, ids }: &Criteria) -> Vec<u8> {
+    let ids: Vec<u8> = ids.iter().flat_map(|id| *id.bytes()).collect();
     let mut text = MARK.to_vec();
-    for field in [&find[..], contains, filter, error, group, ids] {
+    for field in [&find[..], contains, filter, error, group, &ids] {
         text.extend((field.len() as u32).to_le_bytes());
         text.extend(field);
     }
     text
 }
 
-/// Returns the criteria in a text, and its binary job IDs.
-fn parse_marked_text(text: &[u8]) -> Option<(Criteria, &[u8])> {
+fn parse_marked_text(text: &[u8]) -> Option<Criteria> {
     let mut rest = text.strip_prefix(MARK)?;
     let mut fields = [&b""[..]; 6];
     for field in &mut fields {
@@ -206,7 +198,9 @@ fn parse_marked_text(text: &[u8]) -> Option<(Criteria, &[u8])> {
     }
     let [texts @ .., ids] = fields;
     let [find, contains, filter, error, group] = texts.map(Vec::from);
-    rest.is_empty().then_some((Criteria { find, contains, filter, error, group }, ids))
+    let (ids, []) = ids.as_chunks() else { return None };
+    let ids = ids.iter().copied().map(JobId::from_bytes).collect();
+    rest.is_empty().then_some(Criteria { find, contains, filter, error, group, ids })
 }
 
 fn failure_text(key: &FailureKey, group: &FailureGroup) -> Box<[u8]> {
@@ -310,9 +304,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn criteria_read_back(fields: [Vec<u8>; 5]) {
+        fn criteria_read_back(fields: [Vec<u8>; 5], ids: Vec<[u8; 24]>) {
             let [find, contains, filter, error, group] = fields;
-            let search = search(Criteria { find, contains, filter, error, group });
+            let ids = ids.into_iter().map(JobId::from_bytes).collect();
+            let search = search(Criteria { find, contains, filter, error, group, ids });
             prop_assert_eq!(Search::from_wire(&search.to_wire()), search);
         }
     }

@@ -1,14 +1,16 @@
 //! Parses the bulk operations ENQUEUE IN and CANCEL IN, which apply to all jobs that match a search.
 
+use std::collections::BTreeSet;
+
 use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType};
 use crate::engine::internal::{QueueRequest, Request};
 use crate::engine::{JobStates, Order};
-use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
+use crate::types::criteria::{Criteria, MAX_SEARCH_IDS, MAX_SEARCH_TEXT};
 use crate::types::search::Search;
-use crate::types::{Args, error_text, failure};
+use crate::types::{Args, JobId, error_text, failure};
 
 /// Documents the IN form of both commands.
 pub(super) const IN_FORM: ArgDoc = ArgDoc {
@@ -18,7 +20,7 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
         ArgType::Text,
         "all waiting, delayed, retrying, working or dead jobs of a queue (* for all), on all nodes; \
          append FIND text to search IDs, keys, attributes, last errors and the start of bodies, \
-         or CONTAINS text, WHERE filter or ERROR exception",
+         or CONTAINS text, WHERE filter, ERROR exception or IDS id,id,…",
     )
     .optional()
 };
@@ -31,7 +33,7 @@ struct InOptions {
     criteria: Criteria,
 }
 
-static OPTIONS: [OptionRow<InOptions>; 5] = [
+static OPTIONS: [OptionRow<InOptions>; 6] = [
     OptionRow::value("STATE", "state", ArgType::Text, "the state in which they are", |options, value| {
         let known = [b"waiting".as_slice(), b"queued", b"delayed", b"retrying", b"working"];
         options.dead = value.eq_ignore_ascii_case(b"dead");
@@ -69,7 +71,23 @@ static OPTIONS: [OptionRow<InOptions>; 5] = [
             if options.criteria.error.is_empty() { Err(CommandError::BlankError) } else { Ok(()) }
         },
     ),
+    OptionRow::value("IDS", "list", ArgType::Text, "their IDs, separated by commas", |options, value| {
+        options.criteria.ids = id_list(value)?;
+        Ok(())
+    }),
 ];
+
+/// Parses IDs that are separated by commas, and returns each once.
+fn id_list(text: &[u8]) -> Result<Vec<JobId>, CommandError> {
+    let ids = text.split(|byte| *byte == b',').take(MAX_SEARCH_IDS + 1).map(JobId::parse);
+    let mut ids: Vec<JobId> = ids.collect::<Result<_, _>>().map_err(|_| CommandError::BadJobId)?;
+    if ids.len() > MAX_SEARCH_IDS {
+        return Err(CommandError::TooManySearchIds);
+    }
+    let mut seen = BTreeSet::new();
+    ids.retain(|id| seen.insert(*id));
+    Ok(ids)
+}
 
 /// Refuses an empty text, as from an unset shell variable, which would select all jobs.
 fn search_text(text: &[u8]) -> Result<Vec<u8>, CommandError> {
@@ -88,6 +106,11 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
     options::refuse_repeats(args, 3)?;
     if !found.dead && found.states == JobStates::default() {
         return Err(CommandError::BadOrderState);
+    }
+    // All bodies would be searched in one batch, without the usual limit.
+    let has_other_conditions = found.criteria.len() > size_of_val(&found.criteria.ids[..]);
+    if !found.criteria.ids.is_empty() && has_other_conditions {
+        return Err(CommandError::IdsWithConditions);
     }
     let search = Search {
         queue: (queue != b"*").then_some(queue),
@@ -108,6 +131,20 @@ mod tests {
         let line = format!("CANCEL IN q STATE dead CONTAINS {}", "x".repeat(4097));
         check_parsing(&line, "-ERR CONTAINS takes at most 4096 bytes");
         check_parsing("CANCEL IN q STATE dead WHERE a=", "-ERR the filter lacks a value at its end");
+    }
+
+    #[test]
+    fn a_list_has_at_most_200_ids_and_no_other_condition() {
+        let line = |ids| {
+            format!(
+                "CANCEL IN q STATE dead IDS {}",
+                vec!["D-d4b00577-BCslPUWLwDHs4w7On7XFOoD4-05a1"; ids].join(",")
+            )
+        };
+        check_parsing(&line(200), "End q dead \"\"");
+        check_parsing(&line(201), "-ERR IDS takes at most 200 IDs");
+        check_parsing(&(line(1) + " FIND a"), "-ERR IDS takes no other condition than STATE");
+        check_parsing(&(line(1) + ","), "-BADID Invalid Job ID format.");
     }
 
     #[test]

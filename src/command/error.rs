@@ -106,6 +106,10 @@ pub enum CommandError {
     BadOrderState,
     /// The text of CONTAINS is too long.
     SearchTextTooLong,
+    /// The list of IDS is too long.
+    TooManySearchIds,
+    /// IDS is combined with another condition than STATE.
+    IdsWithConditions,
     /// The text of FIND or CONTAINS is empty.
     EmptySearchText,
     /// The destination of MOVE or REPLAY is empty.
@@ -326,6 +330,8 @@ impl CommandError {
             CommandError::BadJobState => "ERR Invalid job state name",
             CommandError::BadOrderState => "ERR STATE must be waiting, delayed, retrying, working or dead",
             CommandError::SearchTextTooLong => "ERR CONTAINS takes at most 4096 bytes",
+            CommandError::TooManySearchIds => "ERR IDS takes at most 200 IDs",
+            CommandError::IdsWithConditions => "ERR IDS takes no other condition than STATE",
             CommandError::EmptySearchText => {
                 "ERR the text of FIND or CONTAINS is empty; omit the option to select all jobs"
             }

@@ -74,6 +74,11 @@ impl Monitoring<'_> {
         self.0.nodes.has_member_without(Features::CRITERIA)
     }
 
+    /// Returns whether some member is of a release whose bulk operations lack the option IDS.
+    pub(crate) fn has_member_without_id_lists(self) -> bool {
+        self.0.nodes.has_member_without(Features::ID_LISTS)
+    }
+
     /// Returns the IDs of the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.
     pub(crate) fn skewed_peers(self) -> Vec<(crate::types::NodeId, i64)> {
         self.0.nodes.skewed_members().map(|(node, ahead)| (self.0.nodes.id(node), ahead)).collect()

@@ -11,7 +11,7 @@
 //! | 13     | 2    | length of the reason              |
 //! | 15     | …    | the reason                        |
 
-use super::extras::{DELIVERIES, TIMEOUTS};
+use super::extras::{DELIVERIES, HISTORY, POSTPONED, TIMEOUTS};
 use super::{Extras, UnixMillis, error_text};
 
 /// How many recent failures are kept in addition to the first one.
@@ -53,6 +53,17 @@ pub(crate) struct FailedAttempt<'a> {
 pub(crate) fn failed_deliveries(nacks: u64, extras: &Extras<'_>) -> u32 {
     let reports = extras.number(TIMEOUTS).unwrap_or(0).saturating_add(nacks);
     u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
+}
+
+/// Returns whether the latest finished delivery of a job ended with a *snooze*: `NACK … NOCOUNT`, which is no failure.
+///
+/// Attempts are numbered by failures and snoozes together, and only failures enter the history.
+pub(crate) fn is_snoozed(nacks: u64, extras: &Extras<'_>) -> bool {
+    let Some(snoozes) = extras.number(POSTPONED) else { return false };
+    let failures = u64::from(failed_deliveries(nacks, extras));
+    let last_failure = entries(extras.get(HISTORY).unwrap_or_default()).last();
+    failures == 0
+        || last_failure.is_some_and(|last| u64::from(last.attempt) < failures.saturating_add(snoozes))
 }
 
 /// Iterates over the entries of a history, and stops at the first malformed one.

@@ -5,6 +5,9 @@ use super::JobId;
 /// The longest text for [`Criteria::contains`]. Each page of a search converts it to lower case again.
 pub(crate) const MAX_SEARCH_TEXT: usize = 4096;
 
+/// The most [`Criteria::ids`] of one command, so that a bulk operation handles them in one batch.
+pub(crate) const MAX_SEARCH_IDS: usize = 200;
+
 /// Conditions that a job must all meet. An empty field is no condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,6 +23,8 @@ pub struct Criteria {
     pub error: Vec<u8>,
     /// The name of the job's group.
     pub group: Vec<u8>,
+    /// The IDs of the jobs, which bulk operations look up directly.
+    pub ids: Vec<JobId>,
 }
 
 impl Criteria {
@@ -30,8 +35,8 @@ impl Criteria {
 
     /// Returns the total length of the conditions, in bytes.
     pub(crate) fn len(&self) -> usize {
-        let Criteria { find, contains, filter, error, group } = self;
-        find.len() + contains.len() + filter.len() + error.len() + group.len()
+        let Criteria { find, contains, filter, error, group, ids } = self;
+        find.len() + contains.len() + filter.len() + error.len() + group.len() + size_of_val(&ids[..])
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -3,23 +3,15 @@
 //! A job's extras (its optional fields) record its failures. `LastFailure::of` finds the exception's line,
 //! `pattern` removes the values from that line, and jobs with equal patterns form a `FailureGroup`.
 
-use super::attempts::{self, FailureCause};
-use super::extras::{DEAD_LETTER, HISTORY, LAST_ERROR, Pairs};
-use super::{Extras, UnixMillis, error_text};
+mod patterns;
 
-/// How many bytes of an exception's line decide its group.
-const PATTERN_BYTES: usize = 200;
-/// A number after one of these words names the error, and is therefore part of the pattern.
-const CODE_WORDS: [&[u8]; 4] = [b"http", b"status", b"code", b"errno"];
-/// Exceptions of these classes quote a name from the program, such as a field or a module. Each name is another bug.
-const NAMING_CLASSES: [&[u8]; 6] = [
-    b"AttributeError:",
-    b"ImportError:",
-    b"KeyError:",
-    b"ModuleNotFoundError:",
-    b"NameError:",
-    b"TypeError:",
-];
+use super::attempts::{self, FailureCause};
+use super::extras::{DEAD_LETTER, HISTORY, LAST_ERROR, POSTPONED, Pairs};
+use super::{Extras, UnixMillis, error_text};
+pub(crate) use patterns::{covered_name, covers, generalizations, pattern};
+
+/// How many bytes of an exception's line a group keeps as its example.
+const EXAMPLE_BYTES: usize = 200;
 
 /// The latest failure of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +28,10 @@ impl<'a> LastFailure<'a> {
         let history = || attempts::entries(extras.get(HISTORY).unwrap_or_default());
         let reported = || extras.get(LAST_ERROR).map(error_text::summary).filter(|line| !line.is_empty());
         let Some(last) = history().last() else {
+            // A job that was only snoozed has not failed, although the snooze may have left a reason.
+            if extras.get(POSTPONED).is_some() && extras.get(DEAD_LETTER).is_none() {
+                return None;
+            }
             let reason = || Some(Pairs::new(extras.get(DEAD_LETTER)?).find(|pair| pair.0 == b"reason")?.1);
             return Some(LastFailure { line: reported().or_else(reason)?, times: None });
         };
@@ -47,75 +43,6 @@ impl<'a> LastFailure<'a> {
         let first = history().find(|other| (other.cause, other.reason) == (last.cause, last.reason));
         Some(LastFailure { line, times: Some((first.unwrap_or(last).at, last.at)) })
     }
-}
-
-/// Returns what failures of one cause have in common: the exception's line with `*` in place of its values.
-///
-/// Values are quoted texts, and words with a digit or an `@`. The exception's class, status codes, and the names that
-/// [`NAMING_CLASSES`] quote stay. A pattern is its
-/// own pattern, so commands accept both a pattern and an example.
-pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
-    let mut rest = error_text::start_of(line.trim_ascii(), PATTERN_BYTES);
-    let class = rest.split(|byte| *byte == b' ').next().filter(|word| is_class(word)).unwrap_or_default();
-    let mut pattern = class.to_vec();
-    rest = &rest[class.len()..];
-    let mut previous_word = &b""[..];
-    while !rest.is_empty() {
-        // A quote directly after a word is an apostrophe, as in `can't`.
-        let follows_word = pattern.last().is_some_and(|byte| is_word_byte(*byte) || *byte == b'*');
-        let len = if let Some(len) = quoted_len(rest).filter(|_| !follows_word) {
-            let quoted = &rest[1..len - 1];
-            let stays = NAMING_CLASSES.contains(&class) && is_name(quoted);
-            pattern.extend([&rest[..1], if stays { quoted } else { b"*" }, &rest[..1]].concat());
-            len
-        } else if is_word_byte(rest[0]) {
-            let word = first_word(rest);
-            // As in `HTTPError: 503 Server Error`.
-            let is_leading_status =
-                !class.is_empty() && previous_word.is_empty() && matches!(word, [b'4' | b'5', _, _]);
-            let follows_code_word = CODE_WORDS.iter().any(|known| previous_word.eq_ignore_ascii_case(known));
-            let is_code = word.len() <= 5
-                && word.iter().all(u8::is_ascii_digit)
-                && (is_leading_status || follows_code_word);
-            let is_value = !is_code && word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@');
-            pattern.extend(if is_value { b"*" } else { word });
-            previous_word = word;
-            word.len()
-        } else {
-            pattern.push(rest[0]);
-            1
-        };
-        rest = &rest[len..];
-    }
-    pattern.trim_ascii_end().to_vec()
-}
-
-/// Returns whether the first word of a line looks like `S3Error:` or `botocore.exceptions.ClientError:`.
-fn is_class(word: &[u8]) -> bool {
-    let Some(name) = word.strip_suffix(b":") else { return false };
-    name.last().is_some_and(u8::is_ascii_alphabetic)
-        && name.iter().any(u8::is_ascii_uppercase)
-        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._:$".contains(byte))
-}
-
-fn is_name(text: &[u8]) -> bool {
-    text.iter().all(|byte| byte.is_ascii_alphabetic() || b"_.".contains(byte))
-}
-
-fn is_word_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"_@".contains(&byte)
-}
-
-/// Returns the word at the start of `text`. Addresses, paths and IDs are one word, with the punctuation inside them.
-fn first_word(text: &[u8]) -> &[u8] {
-    let len = text.iter().take_while(|byte| is_word_byte(**byte) || b".-+/".contains(byte)).count();
-    &text[..text[..len].iter().rposition(|byte| is_word_byte(*byte)).map_or(0, |last| last + 1)]
-}
-
-/// Returns the length, with its quotes, of the non-empty quoted text at the start of `text`.
-fn quoted_len(text: &[u8]) -> Option<usize> {
-    let (quote, rest) = text.split_first().filter(|(quote, _)| b"'\"`".contains(quote))?;
-    rest.iter().position(|byte| byte == quote).filter(|len| *len > 0).map(|len| len + 2)
 }
 
 /// What the jobs of a [`FailureGroup`] have in common.
@@ -150,7 +77,7 @@ impl FailureGroup {
             count: 1,
             first,
             last,
-            example: error_text::start_of(failure.line, PATTERN_BYTES).to_vec(),
+            example: error_text::start_of(failure.line, EXAMPLE_BYTES).to_vec(),
             is_uniform: true,
         }
     }
@@ -169,29 +96,8 @@ impl FailureGroup {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
     use crate::types::attempts::FailedAttempt;
-
-    #[test]
-    fn values_are_masked_and_the_class_and_codes_stay() {
-        for (line, expected) in [
-            ("KeyError: 'vat_id'", "KeyError: 'vat_id'"),
-            ("KeyError: 'user-17'", "KeyError: '*'"),
-            ("ValueError: unknown country 'Narnia'", "ValueError: unknown country '*'"),
-            ("HTTPError: 503 Server Error for order 404", "HTTPError: 503 Server Error for order *"),
-            ("S3Error: no object \"a b\" in eu-west-1.", "S3Error: no object \"*\" in *."),
-            ("ValueError: alice@example.com can't pay 12.50", "ValueError: * can't pay *"),
-            ("Error: connect ECONNREFUSED 10.0.0.7:5432", "Error: connect ECONNREFUSED *:*"),
-            ("Error: status code 503 for order 404", "Error: status code 503 for order *"),
-            ("OSError: [Errno 28] No space left", "OSError: [Errno 28] No space left"),
-            ("job-17: too late", "*: too late"),
-            ("lease expired", "lease expired"),
-        ] {
-            assert_eq!(String::from_utf8_lossy(&pattern(line.as_bytes())), expected);
-        }
-    }
 
     #[test]
     fn the_history_names_the_exception_of_a_stack_trace_that_was_cut() {
@@ -205,14 +111,5 @@ mod tests {
         let expected = LastFailure { line: b"KeyError: 1", times: Some((UnixMillis(7), UnixMillis(9))) };
         assert_eq!(LastFailure::of(&extras), Some(expected));
         assert_eq!(LastFailure::of(&Extras::NONE), None);
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(4096))]
-        #[test]
-        fn a_pattern_is_its_own_pattern(line in "(KeyError: )?(code|Err|503|[a1 :.'\"*@é-]){0,16}|(code|Err|[a1 :.'\"*@é-]){190}") {
-            let once = pattern(line.as_bytes());
-            prop_assert_eq!(String::from_utf8_lossy(&pattern(&once)).into_owned(), String::from_utf8_lossy(&once));
-        }
     }
 }

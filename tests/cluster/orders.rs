@@ -1,5 +1,6 @@
 //! ENQUEUE IN and CANCEL IN: one node is told, and all see to their jobs.
 
+use disque::bus::Features;
 use disque::types::Millis;
 
 use crate::net::Net;
@@ -41,6 +42,20 @@ fn a_delayed_job_that_was_queued_early_is_not_queued_again_when_its_time_comes()
     }
     net.run(Millis(880_000));
     assert_eq!(len(&mut net), ":0");
+}
+
+#[test]
+fn listed_jobs_are_handled_on_all_nodes_if_they_are_in_the_state() {
+    const ID_LISTS: u32 = 1 << 31;
+    let mut net = cluster();
+    let ids = [(0, "DELAY 900"), (1, "DELAY 900"), (2, "DELAY 900"), (2, "")]
+        .map(|(place, delay)| net.add_job(place, format!("ADDJOB q x 0 REPLICATE 1 {delay}").trim()));
+    let command = format!("CANCEL IN q STATE delayed IDS {},{}", ids.join(","), ids[0]);
+    assert_eq!(net.say(1, &command), ":3");
+    assert_eq!(net.say(1, "ENQUEUE IN q STATE delayed"), ":3", "the jobs that were not listed");
+    net.turn_old(2, Features::from_bits(Features::OURS.bits() & !ID_LISTS));
+    net.run(Millis(3000));
+    assert!(net.say(1, &command).starts_with('-'), "an older member would skip its jobs");
 }
 
 #[test]

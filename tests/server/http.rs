@@ -78,7 +78,9 @@ impl Http {
     pub fn get_from_all(&self, path: &str, fields: &str) -> serde_json::Value {
         let mut told = serde_json::Value::Null;
         wait_until("no node is silent", || {
-            told = self.get_with(path, fields).json();
+            let answer = self.get_with(path, fields);
+            // `/metrics/queue` refuses to answer zero then.
+            told = if answer.code == 503 { serde_json::Value::Null } else { answer.json() };
             told["silent"] == 0
         });
         told

@@ -124,3 +124,29 @@ fn the_done_list_of_a_queue_needs_no_users() {
     client.run(&format!("ACKJOB {}", ids.join(" ")));
     assert_eq!(column(&http.get("/api/jobs?queue=a&state=done").json()["jobs"], "id"), json!([ids[0]]));
 }
+
+#[test]
+fn a_worker_is_listed_for_each_of_its_queues() {
+    let (http, mut operator) = start();
+    let mut worker = http.server.connect();
+    worker.run("ADDJOB at-its-limit x 0");
+    worker.run("GETJOB FROM at-its-limit");
+    let queues: Vec<String> = (0..300).map(|number| format!("task-{number}")).collect();
+    worker.send(&[vec!["GETJOB", "FROM"], queues.iter().map(String::as_str).collect()].concat());
+    wait_blocked(&mut operator, 1);
+    for (queue, workers) in [("task-8", 1), ("task-299", 1), ("at-its-limit", 1), ("other", 0)] {
+        let list = http.get(&format!("/api/workers?queue={queue}")).json();
+        assert_eq!(list["workers"].as_array().map(Vec::len), Some(workers), "{queue}");
+        assert_eq!(list["has_unknown"], false);
+    }
+}
+
+#[test]
+fn a_list_of_workers_says_when_it_may_lack_some() {
+    let [node, other] = Http::cluster(&["--http-page", "yes"]);
+    let (mut operator, mut worker) = (other.server.connect(), other.server.connect());
+    operator.run("CONFIG SET http-page no");
+    worker.send(&["GETJOB", "FROM", "mail"]);
+    wait_blocked(&mut operator, 1);
+    assert_eq!(node.get_from_all("/api/workers?queue=mail", "")["has_unknown"], true);
+}

@@ -1,5 +1,8 @@
 //! The dashboard's API for debugging failures, and the counts for autoscalers.
 
+use std::io::{Read as _, Write as _};
+use std::net::Shutdown;
+
 use disque::resp::Value as Reply;
 use serde_json::{Value, json};
 
@@ -65,6 +68,92 @@ fn failures_are_grouped_by_exception_and_one_group_is_redriven() {
     let redrive = r#"{"order": "queue", "queue": "mail", "state": "dead", "error": "KeyError: *"}"#;
     assert_eq!(nodes[0].post("/api/order", ACTION, redrive).json()["jobs"], 6);
     wait_for(&nodes[0], "/api/failures", "/total", json!(2));
+}
+
+#[test]
+fn a_redrive_takes_one_status_code_and_all_names() {
+    let nodes = Http::cluster::<2>(&["--http-page", "yes"]);
+    for (number, name) in ["ann", "bob", "eve", "joe"].into_iter().enumerate() {
+        let mut worker = nodes[number % 2].server.connect();
+        let status = ["429 Too Many Requests", "404 Not Found"][number / 3];
+        worker.run("ADDJOBS mail 0 BODIES a b");
+        let error = format!("HTTPStatusError: Client error '{status}' for url 'https://example.com/{name}'");
+        fail(&mut worker, "mail", &["DEAD"], &error);
+        fail(&mut worker, "mail", &["DEAD"], &format!("LookupError: no mailbox for {name}"));
+    }
+    let groups = wait_for(&nodes[0], "/api/failures", "/groups/0/count", json!(4))["groups"].take();
+    assert_eq!(groups[0]["error"], "LookupError: no mailbox for <name>");
+    let alike =
+        nodes[0].get(&format!("/api/failures?error={}", query("LookupError: no mailbox for eve"))).json();
+    assert_eq!(alike["groups"][0]["count"], 4);
+    for (group, jobs) in [4, 3, 1].into_iter().enumerate() {
+        let redrive =
+            json!({ "order": "queue", "queue": "mail", "state": "dead", "error": groups[group]["error"] });
+        assert_eq!(nodes[0].post("/api/order", ACTION, &redrive.to_string()).json()["jobs"], jobs);
+    }
+}
+
+#[test]
+fn a_snoozed_job_is_delayed_and_has_not_failed() {
+    let [node, other] = Http::cluster(&["--http-page", "yes"]);
+    let mut worker = other.server.connect();
+    let (snooze, failure) = (&["NOCOUNT", "DELAY", "1h"][..], &["DELAY", "1h"][..]);
+    for (queue, first, last, state, failures) in [
+        ("healthy", snooze, snooze, "delayed", 0),
+        ("recovered", failure, snooze, "delayed", 1),
+        ("failing", snooze, failure, "retrying", 1),
+    ] {
+        worker.run(&format!("ADDJOB {queue} x 0"));
+        let id = fail(&mut worker, queue, first, "first");
+        worker.run(&format!("ENQUEUE {id}"));
+        fail(&mut worker, queue, last, "last");
+        let job = node.get_from_all(&format!("/api/jobs?queue={queue}&state={state}"), "")["jobs"][0].take();
+        assert_eq!((&job["state"], &job["failures"]), (&json!(state), &json!(failures)), "{queue}");
+        assert_eq!(job["failure"].is_null(), failures == 0, "{queue}");
+    }
+    let only_failing = json!([{ "name": "failing", "dead": 0, "retrying": 1 }]);
+    let queues = wait_for(&node, "/api/queues", "/failing/queues", only_failing);
+    assert_eq!(queues["totals"]["delayed"], 2);
+    assert_eq!(node.get_from_all("/api/failures", "")["total"], 1);
+    assert_eq!(worker.run("ENQUEUE IN healthy STATE retrying"), Reply::Int(1), "as in earlier releases");
+}
+
+#[test]
+fn an_action_on_listed_jobs_is_one_command_for_200() {
+    let nodes = Http::cluster::<2>(&["--http-page", "yes"]);
+    for node in &nodes {
+        let mut worker = node.server.connect();
+        worker.run(&format!("ADDJOBS mail 0 BODIES {}", "x ".repeat(151).trim()));
+        (0..151).for_each(|_| drop(fail(&mut worker, "mail", &["DEAD"], "no")));
+    }
+    let list = wait_for(&nodes[0], "/api/failures", "/groups/0/count", json!(302));
+    assert_eq!(list["total"], 1);
+    let mut ids = nodes[0].get("/api/job-ids?state=dead").json()["ids"].take();
+    ids.as_array_mut().expect("a list").truncate(300);
+    let redrive = json!({ "order": "queue", "queue": "mail", "state": "dead", "ids": ids }).to_string();
+    assert_eq!(nodes[0].post("/api/order", ACTION, &redrive).json()["jobs"], 300);
+    assert_eq!(nodes[0].metric("disque_command_calls_total{command=\"enqueue\"}"), 2.0);
+    wait_for(&nodes[0], "/api/jobs?state=dead", "/matches", json!(2));
+}
+
+#[test]
+fn a_search_ends_when_its_client_has_left() {
+    let [node, other] = Http::cluster(&["--http-page", "yes"]);
+    let search = |is_frozen: bool| {
+        // The search waits a second for a frozen node.
+        let _frozen = is_frozen.then(|| freeze(&other.server));
+        let (mut stream, mut response) = (node.stream(), String::new());
+        stream
+            .write_all(b"GET /api/jobs?find=a HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+            .expect("the server reads");
+        stream.shutdown(Shutdown::Write).expect("the connection is open");
+        stream.read_to_string(&mut response).expect("the server closes the connection");
+        response
+    };
+    wait_until("a client that has only half-closed gets a quick result", || {
+        search(false).starts_with("HTTP/1.1 200")
+    });
+    wait_until("a slow search ends without a response", || search(true).is_empty());
 }
 
 #[test]
@@ -208,6 +297,28 @@ fn an_autoscaler_gets_the_counts_of_the_cluster_without_the_dashboard() {
     assert_eq!(node.get_with("/metrics/queue?name=shop.a", TENANT).code, 200);
     assert_eq!(node.get_with("/metrics/queue?name=mail", TENANT).code, 403);
     assert_eq!(node.get("/metrics/queue").code, 400);
+}
+
+#[test]
+fn an_autoscaler_gets_the_sum_of_a_pattern_and_no_doubtful_zero() {
+    let [node, other] = Http::cluster(&[]);
+    let mut client = other.server.connect();
+    for command in ["ADDJOBS mail.a 0 BODIES a b c", "ADDJOBS mail.b 0 BODIES a b", "ADDJOB mailing x 0"] {
+        client.run(command);
+    }
+    fetch(&mut client, "mail.a");
+    fail(&mut client, "mail.b", &["DEAD"], "no");
+    let counts = |name: &str| node.get_from_all(&format!("/metrics/queue?name={name}"), "");
+    wait_until("the dead letter is counted", || counts("mail.b.de*")["backlog"] == 1);
+    assert_eq!((&counts("mail.*")["waiting"], &counts("mail.*")["backlog"]), (&json!(3), &json!(4)));
+    node.server.connect().run("ACL SETUSER shop on >secret %R~mail.* +qstat");
+    let code = |query: &str, user| node.get_with(&format!("/metrics/queue?{query}"), user).code;
+    assert_eq!([code("name=mail.*", TENANT), code("name=mail*", TENANT)], [200, 403]);
+    assert_eq!([code("name=*.a", ""), code("name=none&name=mail.a", "")], [400, 400]);
+    node.server.connect().run("ADDJOB local x 0 REPLICATE 1");
+    let _frozen = freeze(&other.server);
+    assert_eq!([code("name=none", ""), code("name=local", "")], [503, 200]);
+    wait_until("the cached counts have expired", || code("name=none*", "") == 503);
 }
 
 #[test]

@@ -14,7 +14,8 @@ use crate::types::value::Value as _;
 pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
     let is_new = match request {
         QueueRequest::Order { search, .. } => {
-            return search.criteria.is_extended() && local.nodes.has_member_without(Features::CRITERIA);
+            let needed = if search.criteria.ids.is_empty() { Features::CRITERIA } else { Features::ID_LISTS };
+            return search.criteria.is_extended() && local.nodes.has_member_without(needed);
         }
         QueueRequest::PauseFor { .. } => true,
         QueueRequest::QConf(QConf::Set { values, .. }) => values.iter().any(|(field, value)| {

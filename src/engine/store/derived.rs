@@ -22,6 +22,11 @@ pub(crate) fn derived_suffix(queue: &[u8]) -> Option<&'static [u8]> {
     [DEAD_SUFFIX, CHECK_SUFFIX].into_iter().find(|suffix| queue.ends_with(suffix))
 }
 
+/// Whether `queue` has the name of a derived queue, and the pattern `prefix*` does not reach into its suffix.
+pub(crate) fn is_derived_queue_hidden_from(prefix: &[u8], queue: &[u8]) -> bool {
+    derived_suffix(queue).is_some_and(|suffix| prefix.len() + suffix.len() <= queue.len() + 1)
+}
+
 /// Whether a job with these extras is a dead letter or a status check.
 pub(crate) fn is_derived(extras: &Extras<'_>) -> bool {
     extras.get(DEAD_LETTER).is_some()

@@ -9,6 +9,7 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 
 use super::deliveries::Deliveries;
+use super::fetched_queues::FetchedQueues;
 use super::unconfirmed::{Disconnect, RecentDeliveries};
 use crate::acl::User;
 use crate::command::internal::CommandSpec;
@@ -79,7 +80,7 @@ pub(crate) struct ClientDetails {
     /// Whether the login came while the AOF was loading, and so was checked against users that may be out of date.
     pub(super) is_login_provisional: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
-    pub(super) fetched_queues: Vec<Vec<u8>>,
+    pub(super) fetched_queues: FetchedQueues,
     pub(super) transaction: Option<Transaction>,
     /// The remaining commands of a running EXEC, kept while its current command is blocked.
     pub(super) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
@@ -173,10 +174,6 @@ pub(crate) enum Closing {
     /// At the end of this event-loop iteration.
     Now,
 }
-
-/// How many of a GETJOB's queue names are remembered for the dashboard, and how long each may be.
-const MAX_QUEUES: usize = 8;
-pub(in crate::net) const MAX_NAME_LEN: usize = 256;
 
 /// The maximum number of buffers in one vectored write.
 const SLICES: usize = 64;
@@ -436,23 +433,11 @@ impl Client {
     /// Remembers which queues a worker fetches from.
     #[cold]
     pub(in crate::net) fn note_fetched_queues(&mut self, request: &Request<'_>) {
-        let known = &mut self.details.fetched_queues;
-        match request {
-            Request::GetJob(get) => {
-                let names = || get.queues.iter().filter(|name| name.len() <= MAX_NAME_LEN).take(MAX_QUEUES);
-                if !known.iter().map(Vec::as_slice).eq(names()) {
-                    *known = names().map(<[u8]>::to_vec).collect();
-                }
-            }
-            Request::GetByPattern(get) if get.pattern.len() <= MAX_NAME_LEN => {
-                *known = vec![get.pattern.to_vec()]
-            }
-            _ => {}
-        }
+        self.details.fetched_queues.note(request);
     }
 
     /// Returns the queues of the client's last GETJOB. Empty unless the dashboard is on.
-    pub(in crate::net) fn fetched_queues(&self) -> &[Vec<u8>] {
+    pub(in crate::net) fn fetched_queues(&self) -> &FetchedQueues {
         &self.details.fetched_queues
     }
 
@@ -481,6 +466,6 @@ impl ClientDetails {
         let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
         let transaction = self.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
         let executing = if self.executing.is_empty() { 0 } else { self.executing_bytes };
-        names + transaction + executing
+        names + self.fetched_queues.heap_bytes() + transaction + executing
     }
 }

@@ -18,6 +18,7 @@ mod accept;
 mod client;
 mod commands;
 mod deliveries;
+mod fetched_queues;
 mod input;
 mod limits;
 mod monitor;
@@ -51,7 +52,7 @@ use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 use client::{ClientDetails, InputState, PendingReply, ReplyMode};
 
-pub(super) use client::{Client, Closing, MAX_NAME_LEN};
+pub(super) use client::{Client, Closing};
 pub(super) use commands::BAD_NAME;
 pub(super) use deliveries::Deliveries;
 pub(super) use input::{Budget, RunOutcome};

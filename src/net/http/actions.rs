@@ -56,13 +56,7 @@ pub(super) fn parse<T>(
 /// Runs commands in order as the caller, and returns a reply for each. The log names the first, and counts them.
 pub(super) async fn run_all(commands: &[Words], caller: &Caller, app: &App) -> Result<Vec<Reply>, Response> {
     let Some(first) = commands.first() else { return Ok(Vec::new()) };
-    // Bodies stay out of the log.
-    let command = shell_words(match &first[0][..] {
-        b"ADDJOB" => &first[..2],
-        b"CRON" => &first[..3],
-        _ => &first[..],
-    });
-    let count = Some(commands.len()).filter(|count| *count > 1);
+    let (command, count) = for_log(first, commands.len());
     tracing::info!(command, count, peer = %caller.peer, "the dashboard runs a command");
     let failed = |(code, why)| Response::text(code, why);
     let mut session = Session::open(caller, app).await.map_err(failed)?;
@@ -73,6 +67,20 @@ pub(super) async fn run_all(commands: &[Words], caller: &Caller, app: &App) -> R
     app.queue_cache.invalidate().await;
     app.failure_cache.invalidate().await;
     replies.map_err(failed)
+}
+
+/// Returns a command without its body and with only its first job ID, and how many it stands for if that is not one.
+fn for_log(command: &Words, commands: usize) -> (String, Option<usize>) {
+    let (words, count) = match &command[..] {
+        [name, ..] if name == b"ADDJOB" => (command[..2].to_vec(), commands),
+        [name, ..] if name == b"CRON" => (command[..3].to_vec(), commands),
+        [_, form, .., option, list] if form == b"IN" && option == b"IDS" => {
+            let ids: Vec<&[u8]> = list.split(|byte| *byte == b',').collect();
+            ([&command[..command.len() - 1], &[ids[0].to_vec()]].concat(), ids.len())
+        }
+        _ => (command.clone(), commands),
+    };
+    (shell_words(&words), (count > 1).then_some(count))
 }
 
 /// Converts a command's error to a response.

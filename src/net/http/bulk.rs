@@ -8,35 +8,40 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, source_queue_of};
-use super::json::{name, object};
+use super::json::{is_snoozed, name, object};
 use super::request::Request;
 use super::response::Response;
 use super::{App, actions, jobs};
 use crate::engine::internal::MAX_JOBS_PER_PAGE;
 use crate::resp::Reply;
+use crate::types::criteria::MAX_SEARCH_IDS;
 use crate::types::pages::{Matches, Page, PageRequest};
 use crate::types::search::Search;
 use crate::types::{FoundJob, JobId};
 
-const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …}, and may have \"find\" \
-                     or \"ids\", \"contains\", \"where\" and \"error\", each once\n";
+const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …}, and may have either \
+                     \"ids\", or \"find\", \"contains\", \"where\" and \"error\", each once\n";
 
 /// The most jobs of one action. Their IDs make a response of about 4 MB.
 const MAX_IDS: usize = 100_000;
 
 /// Lists the IDs of the jobs that match a request's search, up to [`MAX_IDS`], and counts the matches beyond those.
+/// `snoozed` repeats those of snoozed jobs, which are listed as delayed, but are retrying for commands.
 pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
     caller.check_queue(search.queue.as_deref())?;
-    let _permit = app.dashboard_scans.acquire().await;
-    let (mut ids, mut seen, mut matches) = (Vec::new(), BTreeSet::new(), 0);
+    let _permit = app.searches.begin(caller).await;
+    let (mut ids, mut snoozed, mut seen, mut matches) = (Vec::new(), Vec::new(), BTreeSet::new(), 0);
     let take = |_, asked: &PageRequest, page: Page, next: &mut Option<PageRequest>| {
         let PageRequest::Jobs { search, .. } = asked else { return *next = None };
         let Matches { count, jobs } = page.into_matches();
         matches += if search.after.is_none() { count } else { 0 };
         let listed = jobs.iter().filter(|found| caller.user.may_read(source_queue_of(found)));
         let room = MAX_IDS - ids.len();
-        ids.extend(listed.map(|found| found.job.id).filter(|id| seen.insert(*id)).take(room));
+        for found in listed.filter(|found| seen.insert(found.job.id)).take(room) {
+            ids.push(found.job.id);
+            snoozed.extend(is_snoozed(found).then_some(found.job.id));
+        }
         // A full page may have omitted matches, so ask for the rest of it before the next page.
         let has_rest = jobs.len() == MAX_JOBS_PER_PAGE && ids.len() < MAX_IDS;
         if has_rest {
@@ -51,19 +56,30 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
     // The jobs of a node that does not answer are not listed, so no action applies to them.
     app.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
     let more = if ids.len() < MAX_IDS { 0 } else { matches.saturating_sub(MAX_IDS as u64) };
-    Ok(json!({ "ids": ids.iter().map(JobId::to_string).collect::<Value>(), "more": more }))
+    let [ids, snoozed] = [ids, snoozed].map(|ids| ids.iter().map(JobId::to_string).collect::<Value>());
+    Ok(json!({ "ids": ids, "snoozed": snoozed, "more": more }))
 }
 
 /// Runs a bulk action, and returns the number of jobs that it has changed. With `ids`, a job for which the outcome is
 /// unknown does not stop the others, and `partial` has its error.
 pub(super) async fn run(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let commands = actions::parse(request, commands, USAGE)?;
+    let Action { words, ids } = actions::parse(request, parse_action, USAGE)?;
+    let is_mixed = app.event_loop.read(|engine, _| engine.monitoring().has_member_without_id_lists()).await?;
+    let commands = match &ids {
+        None => vec![words],
+        // Older members need one command for each job, which takes far longer.
+        Some(ids) if is_mixed => commands_for_ids(&words, "FIND", ids, 1),
+        Some(ids) => commands_for_ids(&words, "IDS", ids, MAX_SEARCH_IDS),
+    };
     let (mut jobs, mut partial) = (0, None);
     for reply in actions::run_all(&commands, caller, app).await? {
         match reply {
             Reply::Integer(count) => jobs += count,
-            Reply::Error(text) if text.starts_with(b"PARTIAL ") && commands.len() > 1 => {
-                partial = Some(String::from_utf8_lossy(&text).into_owned());
+            Reply::Error(text) if text.starts_with(b"PARTIAL ") && ids.is_some() => {
+                // The error begins with the number of jobs that were handled.
+                let text = String::from_utf8_lossy(&text).into_owned();
+                jobs += text.split(' ').nth(1).and_then(|count| count.parse::<i64>().ok()).unwrap_or(0);
+                partial = Some(text);
             }
             Reply::Error(text) => return Err(actions::refusal(&text)),
             _ => return Err(Response::text(500, "the command has not replied with a number\n")),
@@ -72,8 +88,13 @@ pub(super) async fn run(request: &Request, caller: &Caller, app: &App) -> Result
     Ok(partial.map_or_else(|| json!({ "jobs": jobs }), |error| json!({ "jobs": jobs, "partial": error })))
 }
 
-/// Builds ENQUEUE IN or CANCEL IN: one command for each of `ids`, or else one for all matching jobs.
-fn commands(body: &[u8]) -> Option<Vec<actions::Words>> {
+/// ENQUEUE IN or CANCEL IN, and the jobs to which it is limited.
+struct Action {
+    words: actions::Words,
+    ids: Option<Vec<JobId>>,
+}
+
+fn parse_action(body: &[u8]) -> Option<Action> {
     let action = object(body, &["order", "queue", "state", "ids", "find", "contains", "where", "error"])?;
     let command = match action.get("order")?.as_str()? {
         "queue" => "ENQUEUE",
@@ -91,13 +112,20 @@ fn commands(body: &[u8]) -> Option<Vec<actions::Words>> {
             words.extend([option.into(), name(text)?]);
         }
     }
-    let Some(ids) = action.get("ids") else { return Some(vec![words]) };
-    let for_one_job = |id: &Value| {
-        // FIND would search for any other text, and could match many jobs.
-        let id = JobId::parse(id.as_str()?.as_bytes()).ok()?;
-        Some([words.clone(), vec![b"FIND".to_vec(), id.text().to_vec()]].concat())
-    };
-    ids.as_array()?.iter().map(for_one_job).collect()
+    let Some(ids) = action.get("ids") else { return Some(Action { words, ids: None }) };
+    let ids = ids.as_array()?.iter().map(|id| JobId::parse(id.as_str()?.as_bytes()).ok());
+    Some(Action { words, ids: Some(ids.collect::<Option<_>>()?) })
+}
+
+/// Returns the command with `option` appended, once for every `per_command` of the IDs.
+fn commands_for_ids(
+    words: &[Vec<u8>],
+    option: &str,
+    ids: &[JobId],
+    per_command: usize,
+) -> Vec<actions::Words> {
+    let list = |ids: &[JobId]| ids.iter().map(JobId::to_string).collect::<Vec<_>>().join(",");
+    ids.chunks(per_command).map(|ids| [words, &[option.into(), list(ids).into()]].concat()).collect()
 }
 
 #[cfg(test)]
@@ -106,7 +134,9 @@ mod tests {
 
     fn lines(body: &str) -> Option<Vec<String>> {
         let line = |words: &actions::Words| words.join(&b' ').escape_ascii().to_string();
-        Some(commands(body.as_bytes())?.iter().map(line).collect())
+        let Action { words, ids } = parse_action(body.as_bytes())?;
+        let commands = ids.map_or(vec![words.clone()], |ids| commands_for_ids(&words, "IDS", &ids, 2));
+        Some(commands.iter().map(line).collect())
     }
 
     #[test]
@@ -122,7 +152,9 @@ mod tests {
     fn ids_select_only_their_jobs() {
         let of = |ids: &str| lines(&format!(r#"{{"order": "end", "state": "dead", "ids": {ids}}}"#));
         let id = "D-d4b00577-BCslPUWLwDHs4w7On7XFOoD4-05a1";
-        assert_eq!(of(&format!(r#"["{id}"]"#)), Some(vec![format!("CANCEL IN * STATE dead FIND {id}")]));
+        let expected =
+            [format!("{id},{id}"), id.into()].map(|ids| format!("CANCEL IN * STATE dead IDS {ids}"));
+        assert_eq!(of(&format!(r#"["{id}", "{id}", "{id}"]"#)), Some(expected.into()));
         assert_eq!(of("[]"), Some(vec![]));
         assert_eq!((of("null"), of(r#"["D-"]"#)), (None, None));
     }

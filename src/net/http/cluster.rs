@@ -47,6 +47,8 @@ pub(super) struct Sources {
 pub(super) struct Queues {
     /// Sorted by name.
     pub(super) rows: Vec<QueueFigures>,
+    /// The queues that `rows` leaves out, because they hold only dead letters. Empty in a restricted user's view.
+    pub(super) dead_letter_queues: Vec<QueueFigures>,
     pub(super) totals: QueueFigures,
     /// Empty in the view of a user who may not read all queues.
     pub(super) counters: ByNode,
@@ -65,6 +67,7 @@ impl Queues {
         Rc::new(Queues {
             totals: totals_of(&rows),
             rows,
+            dead_letter_queues: Vec::new(),
             counters: ByNode::new(),
             sources: self.sources,
             now: self.now,
@@ -230,8 +233,8 @@ impl App {
         // Keep only complete counters, because the traffic is computed from their differences (`traffic.rs`).
         counters.retain(|node, _| complete.contains(node));
         let totals = totals_of(queues.values());
-        let rows = queues.into_values().filter(|queue| !holds_only_dead_letters(queue)).collect();
-        Ok((Queues { rows, totals, counters, sources, now }, sources))
+        let (dead_letter_queues, rows) = queues.into_values().partition(holds_only_dead_letters);
+        Ok((Queues { rows, dead_letter_queues, totals, counters, sources, now }, sources))
     }
 
     /// Returns whether some member runs an older release that supports only plain text search and no failure groups.
@@ -259,7 +262,7 @@ impl App {
         let is_shown = |job: &FoundJob<'_>| {
             caller.sees(job) && named.as_deref().is_none_or(|named| queue_of(job) == Some(named))
         };
-        let _permit = self.dashboard_scans.acquire().await;
+        let _permit = self.searches.begin(caller).await;
         let mut found = Jobs::default();
         for scope in scopes {
             search.queue = scope;

@@ -29,7 +29,7 @@ use super::request::Request;
 use super::response::Response;
 use super::session::Session;
 use super::socket::{Io, READ_TIMEOUT, Socket};
-use super::{commands, health, routes};
+use super::{commands, health, routes, searches};
 use crate::net::connections::Deliveries;
 use crate::net::security::HttpDenial;
 
@@ -154,7 +154,12 @@ impl Connection {
             commands::respond(&request, body, self, app).await?
         } else {
             request.body = body.take();
-            routes::respond(&request, self.peer, app).await
+            let response = routes::respond(&request, self.peer, app);
+            if searches::is_search(&request) {
+                searches::while_connected(&self.socket, response).await?
+            } else {
+                response.await
+            }
         };
         if matches!(response.code(), 401 | 403) {
             self.log_denial(&request, response.code());

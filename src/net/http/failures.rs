@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::cluster::Sources;
+use super::failure_groups::Causes;
 use super::mailbox::Unavailable;
 use super::request::Request;
 use super::response::Response;
@@ -19,8 +20,6 @@ use crate::types::UnixMillis;
 use crate::types::failure::{self, FailureGroup, FailureKey};
 use crate::types::pages::{Page, PageRequest};
 
-/// The most groups of one queue and state. The limit is per queue, so that no tenant can crowd out another's groups.
-const MAX_GROUPS_PER_QUEUE: usize = 200;
 /// A scan is cached for this multiple of its duration. Scans run only while someone views failures or schedules.
 const CACHE_FACTOR: u32 = 4;
 /// The default and the largest number of groups in a response.
@@ -33,8 +32,7 @@ type Scope = (bool, Vec<u8>);
 /// The result of a scan for failures.
 #[derive(Default)]
 pub(super) struct Failures {
-    /// The groups by their patterns. The empty pattern collects what exceeds [`MAX_GROUPS_PER_QUEUE`].
-    queues: BTreeMap<Scope, BTreeMap<Vec<u8>, FailureGroup>>,
+    queues: BTreeMap<Scope, Causes>,
     /// The failed jobs of each schedule, whatever their exceptions.
     schedules: BTreeMap<Vec<u8>, BTreeMap<Scope, FailureGroup>>,
     sources: Sources,
@@ -52,10 +50,7 @@ impl Failures {
                 .and_modify(|known| known.add(&group))
                 .or_insert_with(|| group.clone());
         }
-        let groups = self.queues.entry(scope).or_default();
-        let has_place = groups.len() < MAX_GROUPS_PER_QUEUE || groups.contains_key(&key.pattern);
-        let pattern = if has_place { key.pattern } else { Vec::new() };
-        groups.entry(pattern).and_modify(|known| known.add(&group)).or_insert(group);
+        self.queues.entry(scope).or_default().add(key.pattern, group);
     }
 
     /// Returns the failed jobs of a schedule that the caller may see, one entry for each queue and state.
@@ -99,13 +94,14 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         |name: &[u8]| queue.as_deref().map_or_else(|| caller.user.may_read(name), |queue| queue == name);
     let scopes = failures.queues.iter().filter(|((_, name), _)| is_shown(name));
     let mut groups: Vec<_> = scopes
-        .flat_map(|(scope, groups)| groups.iter().map(move |(pattern, group)| (scope, pattern, group)))
-        .filter(|(_, pattern, _)| wanted.as_ref().is_none_or(|wanted| wanted == *pattern))
+        .flat_map(|(scope, causes)| causes.iter().map(move |(pattern, cause)| (scope, pattern, cause)))
+        .filter(|(_, pattern, _)| wanted.as_ref().is_none_or(|wanted| failure::covers(pattern, wanted)))
         .collect();
-    groups.sort_by_key(|(_, _, group)| Reverse(group.count));
+    groups.sort_by_key(|(_, _, cause)| Reverse(cause.group.count));
     let shown = groups.iter().take(request.number("limit").unwrap_or(GROUPS_SHOWN).min(MAX_GROUPS_SHOWN));
-    let shown = shown.map(|(scope, pattern, group)| {
-        let mut row = row(scope, pattern, group);
+    let shown = shown.map(|(scope, pattern, cause)| {
+        let mut row = row(scope, pattern, &cause.group);
+        row["names"] = cause.names.iter().map(|name| json::bytes(name)).collect();
         row["may"] = caller.actions_on(&scope.1);
         row
     });
@@ -130,27 +126,4 @@ fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value 
         "first": group.first.0,
         "last": group.last.0,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::failure::LastFailure;
-
-    #[test]
-    fn a_queue_with_too_many_causes_keeps_its_count_and_leaves_room_for_others() {
-        let mut failures = Failures::default();
-        let mut add = |queue: &[u8], pattern: Vec<u8>| {
-            let group = FailureGroup::of(LastFailure { line: &pattern, times: None }, UnixMillis(1));
-            failures.add(
-                FailureKey { queue: queue.to_vec(), is_dead: true, pattern, schedule: Vec::new() },
-                group,
-            );
-        };
-        (0..500).for_each(|number: u32| add(b"noisy", number.to_le_bytes().to_vec()));
-        add(b"quiet", b"KeyError".to_vec());
-        let noisy = &failures.queues[&(true, b"noisy".to_vec())];
-        assert_eq!((noisy.len(), noisy[&b""[..]].count), (MAX_GROUPS_PER_QUEUE + 1, 300));
-        assert!(failures.queues[&(true, b"quiet".to_vec())].contains_key(&b"KeyError"[..]));
-    }
 }

@@ -84,6 +84,11 @@ impl Readiness {
             out_of_memory: !storage.is_loading() && engine.memory_level() == MemoryLevel::Critical,
         }
     }
+
+    /// Whether the node may belong to a cluster whose members it does not know, or that does not accept it.
+    pub(super) fn may_lack_cluster(&self) -> bool {
+        self.lacks_seeds || self.refused
+    }
 }
 
 /// Returns one line for each reason why the node is not ready. Empty if it is ready.

@@ -316,6 +316,7 @@ mod tests {
         Rc::new(Queues {
             counters: [(NodeId::from_bytes([1; 20]), counters.collect())].into(),
             rows,
+            dead_letter_queues: Vec::new(),
             totals: QueueFigures::default(),
             sources: Sources::default(),
             now: UnixMillis(number * 2000),

@@ -20,12 +20,16 @@ use super::traffic::{Counters, Interval};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
 use crate::types::attempts::{self, FailedAttempt};
-use crate::types::extras::{ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LAST_ERROR, Pairs};
+use crate::types::extras::{
+    ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR, ORIGINAL_RETRY, Pairs,
+};
 use crate::types::failure::{self, LastFailure};
-use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, error_text};
+use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, RetainedJob, UnixMillis, error_text};
 
 /// The most bytes of a job's body that a response includes.
 const BODY_SHOWN: usize = 64 * 1024;
+/// The same for the body that a completion record retains, which is also included in lists.
+const RETAINED_SHOWN: usize = 1024;
 
 pub(super) fn overview(overview: &Overview) -> Value {
     let states = JobState::ALL.map(JobState::word);
@@ -167,6 +171,11 @@ pub(super) fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
     words.get(usize::from(found.job.state)).copied().unwrap_or(("unknown", 0))
 }
 
+/// Whether the job's latest delivery ended with a snooze.
+pub(super) fn is_snoozed(found: &FoundJob<'_>) -> bool {
+    attempts::is_snoozed(found.job.nacks.into(), &found.job.extras)
+}
+
 fn job(found: &FoundJob<'_>) -> Value {
     let job = &found.job;
     let extras = job.extras.known().map(|(row, value)| json!([row.name, extra(row, value)]));
@@ -174,6 +183,8 @@ fn job(found: &FoundJob<'_>) -> Value {
     let failure = LastFailure::of(&job.extras).map(|last| {
         json!({ "line": String::from_utf8_lossy(last.line), "error": bytes(&failure::pattern(last.line)) })
     });
+    // A body on disk is empty here.
+    let retained = job.extras.get(KEPT).and_then(RetainedJob::read).filter(|job| !job.body.is_empty());
     json!({
         "id": String::from_utf8_lossy(&job.id.text()),
         "queue": (!job.queue.is_empty() || job.ctime.0 > 0).then(|| bytes(&job.queue)),
@@ -187,6 +198,10 @@ fn job(found: &FoundJob<'_>) -> Value {
         "retry": job.retry.millis().0,
         "nacks": job.nacks,
         "additional_deliveries": job.additional_deliveries,
+        "failures": attempts::failed_deliveries(job.nacks.into(), &job.extras),
+        "snoozed": is_snoozed(found),
+        "original_retry": job.extras.number(ORIGINAL_RETRY),
+        "retained_body": retained.map(|retained| bytes(error_text::start_of(retained.body, RETAINED_SHOWN))),
         "size": found.size,
         "body": bytes(start_of(job.body.bytes())),
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),

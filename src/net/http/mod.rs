@@ -6,9 +6,10 @@
 //!
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
-//! * Endpoints: `routes`, `health`, `scaling`, `commands`, `dashboard` with `json`, `jobs`, `failures`, `policy` and `schedules`.
+//! * Endpoints: `routes`, `health`, `scaling`, `commands`, `dashboard` with `json`, `jobs`, `failures`,
+//!   `failure_groups`, `policy` and `schedules`.
 //! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
-//!   `traffic` and `history`.
+//!   `traffic` and `history`. `searches` limits and cancels job searches.
 
 mod accept;
 mod access;
@@ -23,6 +24,7 @@ mod connection;
 mod dashboard;
 mod durations;
 mod edits;
+mod failure_groups;
 mod failures;
 mod gather;
 mod health;
@@ -38,6 +40,7 @@ mod response;
 mod routes;
 mod scaling;
 mod schedules;
+mod searches;
 mod session;
 mod socket;
 mod traffic;
@@ -73,7 +76,7 @@ pub(crate) use mailbox::Mailbox;
 pub(super) use policy::Table;
 
 /// The most concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which
-/// keeps the mailbox short for health checks.
+/// keeps the mailbox short for health checks. Job searches have their own limit (`searches.rs`).
 const DASHBOARD_SCANS: usize = 8;
 const METRICS_SCANS: usize = 2;
 
@@ -134,6 +137,7 @@ struct App {
     queue_cache: cluster::Cache<cluster::Queues>,
     failure_cache: cluster::Cache<failures::Failures>,
     history: RefCell<history::History>,
+    searches: searches::Searches,
     dashboard_scans: Semaphore,
     metrics_scans: Semaphore,
 }
@@ -210,6 +214,7 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
         queue_cache: cluster::Cache::default(),
         failure_cache: cluster::Cache::default(),
         history: RefCell::default(),
+        searches: searches::Searches::default(),
         dashboard_scans: Semaphore::new(DASHBOARD_SCANS),
         metrics_scans: Semaphore::new(METRICS_SCANS),
     });

@@ -16,7 +16,7 @@ use crate::admin::internal::Condition;
 use crate::bus::internal::Message;
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
-use crate::net::connections::{Client, Connections, MAX_NAME_LEN};
+use crate::net::connections::{Client, Connections};
 use crate::net::storage::Storage;
 use crate::net::telemetry::Telemetry;
 use crate::types::pages::{Answer, Page, PageRequest, Report};
@@ -24,6 +24,10 @@ use crate::types::{NodeId, UnixMillis};
 
 /// The most workers in one page of a node's report, and in one response.
 const MAX_WORKERS: usize = 500;
+/// A page of workers also ends once it names this many queues.
+const MAX_QUEUES_PER_PAGE: usize = 4096;
+/// The longest name of a worker, or of its job's queue, in a report.
+const MAX_NAME_LEN: usize = 256;
 /// How many of a worker's latest deliveries are checked for jobs that are still in flight.
 const DELIVERIES_CHECKED: usize = 256;
 
@@ -85,7 +89,14 @@ impl Report {
                 let clients = connections.iter().skip_while(|(slot, _)| *slot < first);
                 let mut workers =
                     clients.filter_map(|(slot, client)| Some((slot, worker(client, engine, now)?)));
-                let listed: Value = workers.by_ref().take(MAX_WORKERS).map(|(_, worker)| worker).collect();
+                let (mut listed, mut queues) = (Vec::new(), 0);
+                while listed.len() < MAX_WORKERS
+                    && queues < MAX_QUEUES_PER_PAGE
+                    && let Some((_, worker)) = workers.next()
+                {
+                    queues += worker["queues"].as_array().map_or(0, Vec::len);
+                    listed.push(worker);
+                }
                 json!({ "workers": listed, "next": workers.next().map(|(slot, _)| slot) })
             }
         }
@@ -128,7 +139,8 @@ fn with_id(mut report: Value, node: NodeId) -> Value {
     report
 }
 
-/// The workers of all nodes that fetch from `queue`, or from any queue that the caller may read.
+/// The workers of all nodes that fetch from `queue`, or from any queue that the caller may read. `has_unknown` says
+/// that there may be more, because the queues of some workers are not known.
 pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) -> Result<Value, Response> {
     if queue.is_some() {
         caller.check_queue(queue)?;
@@ -141,7 +153,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
         name.strip_suffix(b"*").map_or(name == queue, |prefix| queue.starts_with(prefix))
     };
     let sees_all = caller.user.may_read(b"*");
-    let (mut workers, mut truncated) = (Vec::new(), false);
+    let (mut workers, mut truncated, mut has_unknown) = (Vec::new(), false, false);
     for report in &reports {
         // A node of an earlier release sends only its first page.
         truncated |= report["truncated"] == true;
@@ -156,12 +168,16 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
                     (worker["job"], worker["jobs"]) = (Value::Null, 0.into());
                 }
                 workers.push(worker);
+            } else {
+                // Earlier releases do not say whether a list is complete, and name at most eight queues.
+                let named = worker["queues"].as_array().map_or(0, Vec::len);
+                has_unknown |= !worker["has_all_queues"].as_bool().unwrap_or((1..8).contains(&named));
             }
         }
     }
     truncated |= workers.len() > MAX_WORKERS;
     workers.truncate(MAX_WORKERS);
-    Ok(json!({ "workers": workers, "truncated": truncated, "silent": silent }))
+    Ok(json!({ "workers": workers, "truncated": truncated, "silent": silent, "has_unknown": has_unknown }))
 }
 
 /// Describes a client as a worker. Returns `None` if it has never fetched jobs.
@@ -178,9 +194,10 @@ fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
         let queue = engine.queue_of(&handed.id).filter(|queue| queue.len() <= MAX_NAME_LEN)?;
         Some((handed.id, queue, *at))
     });
-    // The queues of a GETJOB are recorded only on nodes whose own dashboard is on. Elsewhere, use the job's queue.
-    let mut queues: Vec<&[u8]> = client.fetched_queues().iter().map(Vec::as_slice).collect();
-    queues.extend(job.as_ref().map(|(_, queue, _)| *queue).filter(|_| client.fetched_queues().is_empty()));
+    // Add the queues of its jobs, because a worker stops asking for a task that is at its concurrency limit.
+    let leased_from = leases.iter().filter_map(|(handed, _)| engine.queue_of(&handed.id));
+    let leased_from = leased_from.filter(|queue| queue.len() <= MAX_NAME_LEN);
+    let queues: BTreeSet<&[u8]> = client.fetched_queues().iter().chain(leased_from).collect();
     Some(json!({
         "address": client.peer(),
         "name": String::from_utf8_lossy(&client.name()[..client.name().len().min(MAX_NAME_LEN)]),
@@ -188,6 +205,7 @@ fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
         "connected": now.since(client.connected_at()).0,
         "waiting": is_waiting,
         "queues": queues.into_iter().map(json::bytes).collect::<Value>(),
+        "has_all_queues": client.fetched_queues().is_complete(),
         "last_delivery": latest.map(|(_, at)| now.since(at).0),
         "jobs": leases.len(),
         "job": job.as_ref().map(|(id, queue, at)| json!({

@@ -69,7 +69,12 @@ impl Request {
 
     /// The decoded value of a query parameter.
     pub(super) fn parameter(&self, name: &str) -> Option<Vec<u8>> {
-        self.query().split('&').find_map(|pair| {
+        self.parameters(name).next()
+    }
+
+    /// All decoded values of a query parameter.
+    pub(super) fn parameters(&self, name: &str) -> impl Iterator<Item = Vec<u8>> {
+        self.query().split('&').filter_map(move |pair| {
             let (key, value) = pair.split_once('=')?;
             (key == name).then(|| decode(value))
         })

@@ -24,7 +24,7 @@ use crate::net::connections::Deliveries;
 use crate::resp::{Reply, decode_reply, encode_request};
 
 /// How long commands may make no progress after the client has half-closed the connection, before they are cancelled.
-const HALF_CLOSE_GRACE: Duration = Duration::from_millis(200);
+pub(super) const HALF_CLOSE_GRACE: Duration = Duration::from_millis(200);
 /// A session that is this close to the client `timeout` is not reused, because the event loop may be about to close it.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
 const READ_SIZE: usize = 64 * 1024;

@@ -84,8 +84,8 @@ struct Tally {
 struct Operation {
     client: Option<ClientId>,
     user: Option<UserName>,
-    /// Whether it names one job by its ID. It is then complete as soon as any node has handled that job.
-    is_single: bool,
+    /// How many jobs it names by their IDs, if it does. It is then complete as soon as that many are handled.
+    named: Option<u64>,
     tally: Tally,
 }
 
@@ -186,8 +186,9 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         let (BulkCall { client, order, search }, asked) = (call, local.nodes.timely());
-        let is_single = search.criteria.job_id().is_some();
-        let operation = Operation { client, user, is_single, tally: Tally::default() };
+        let named = search.criteria.job_id().map_or(search.criteria.ids.len() as u64, |_| 1);
+        let named = (named > 0).then_some(named);
+        let operation = Operation { client, user, named, tally: Tally::default() };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message =
             Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
@@ -380,6 +381,10 @@ fn run_batch(
             ids.filter_map(|id| local.store.jobs.find(&id))
                 .find(|index| is_wanted(&local.store.jobs[*index])),
         );
+    } else if !task.search.criteria.ids.is_empty() {
+        scan = JobScan::default();
+        let known = task.search.criteria.ids.iter().filter_map(|id| local.store.jobs.find(id));
+        found.extend(known.filter(|index| is_wanted(&local.store.jobs[*index])));
     } else {
         scan.visit(&local.store.jobs, slots, |index, job| {
             found.extend(is_wanted(job).then_some(index));
@@ -454,12 +459,12 @@ fn queue_now(
 /// Replies to a finished operation. A plain count guarantees that no matching job was skipped; otherwise the reply is
 /// PARTIAL.
 fn answer_count(local: &mut Local, turns: &mut Turns, gathered: Gathered<Operation>, out: &mut Effects) {
-    let (Operation { client, user, is_single, tally }, missing) = match gathered {
+    let (Operation { client, user, named, tally }, missing) = match gathered {
         Gathered::Complete(operation) => (operation, 0),
         Gathered::Partial(operation, missing) => (operation, missing.len()),
     };
     let cause = match missing {
-        _ if is_single && tally.jobs > 0 => None,
+        _ if named.is_some_and(|named| tally.jobs >= named) => None,
         0 => tally.omission.map(Omission::cause),
         _ => Some(PartialCause::Unanswered(missing)),
     };

@@ -33,7 +33,7 @@ use crate::types::pages::{Answer, Matches, Page, PageRequest};
 use crate::types::search::Search;
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, NodeId, NodeIndex, NodeSet, Piece, Place,
-    QueueFigures, Span32, SpilledBody, UnixMillis,
+    QueueFigures, Span32, SpilledBody, UnixMillis, attempts,
 };
 
 /// How many job slots one page scans.
@@ -172,7 +172,7 @@ fn page_of_tallies(local: &Local, cursor: u64) -> Answer {
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
     let reachable = local.nodes.timely();
     let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
-        let part = part_of(&local.store, job);
+        let part = shown_part(&local.store, job, part_of(&local.store, job));
         let letter = dead_letter_source(local.store.jobs.extras(job));
         if (part.is_some() || letter.is_some()) && reported_state(local, job, reachable).is_some() {
             let tally = tallies.entry(job.queue.0).or_default();
@@ -234,7 +234,7 @@ fn page_of_states(store: &Store, ids: &[JobId]) -> Answer {
         }
         let job = &store.jobs[store.jobs.find(&id)?];
         let image = JobImage {
-            state: part_of(store, job).map_or(job.state() as u8, |part| part as u8),
+            state: shown_part(store, job, part_of(store, job)).map_or(job.state() as u8, |part| part as u8),
             queue: store.queues.name_of(job)?.to_vec().into(),
             extras: only(store.jobs.extras(job)),
             ..empty_image(id)
@@ -250,7 +250,8 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &Search, reads: &BodyReads) 
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
     let any_queue = Search { queue: None, ..search.clone() };
-    let matcher = JobMatcher::new(local, if prefix.is_some() { &any_queue } else { search }, reads);
+    let matcher =
+        JobMatcher::new(local, if prefix.is_some() { &any_queue } else { search }, reads).for_dashboard();
     let queue_of = |job: &Job| {
         dead_letter_source(local.store.jobs.extras(job)).unwrap_or(local.store.queues.name(job.queue))
     };
@@ -352,9 +353,18 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     }
 }
 
+/// Returns the state in which the dashboard shows a job. A snoozed job has not failed, so it is shown as delayed. For
+/// the option STATE of commands it is retrying, as in every release.
+pub(super) fn shown_part(store: &Store, job: &Job, part: Option<ActiveJob>) -> Option<ActiveJob> {
+    let is_snoozed = part == Some(ActiveJob::Retrying)
+        && job.phase != Phase::HandingOff
+        && attempts::is_snoozed(job.nacks().into(), store.jobs.extras(job));
+    if is_snoozed { Some(ActiveJob::Delayed) } else { part }
+}
+
 /// Converts a job to a search result, with `at` as its sort time and `body` as the part of its body to show.
 fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {
-    let part = part_of(store, job);
+    let part = shown_part(store, job, part_of(store, job));
     let mut extras = store.jobs.extras(job).to_static();
     extras.remove(RESULT);
     let image = JobImage {

@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-use super::dashboard::{reported_state, time_of};
+use super::dashboard::{reported_state, shown_part, time_of};
 use crate::engine::api::request::states::JobStates;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
@@ -32,6 +32,8 @@ pub(crate) struct JobMatcher<'a> {
     /// The text of FIND, unless it is a job ID. The caller looks that job up directly.
     find: &'a [u8],
     pub(super) states: JobStates,
+    /// Whether `states` are those that the dashboard shows, which differ for snoozed jobs.
+    is_for_dashboard: bool,
     /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
     queue: Option<QueueId>,
     reachable: NodeSet,
@@ -63,6 +65,7 @@ impl<'a> JobMatcher<'a> {
             search,
             find,
             states: JobStates::from_bits(search.states),
+            is_for_dashboard: false,
             queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
             reachable: local.nodes.timely(),
             needle: (!contains.is_empty()).then(|| Needle::new(contains)),
@@ -74,6 +77,10 @@ impl<'a> JobMatcher<'a> {
         }
     }
 
+    pub(super) fn for_dashboard(self) -> JobMatcher<'a> {
+        JobMatcher { is_for_dashboard: true, ..self }
+    }
+
     /// Returns the time by which the job is sorted, or `None` if the search does not find it on this node.
     pub(crate) fn sort_time_if_match(&self, local: &Local, job: &Job) -> Option<Ctime> {
         if self.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
@@ -81,7 +88,8 @@ impl<'a> JobMatcher<'a> {
         }
         let (state, part) = reported_state(local, job, self.reachable)?;
         let extras = local.store.jobs.extras(job);
-        let is_found = self.states.admits(state, part)
+        let selected_part = if self.is_for_dashboard { shown_part(&local.store, job, part) } else { part };
+        let is_found = self.states.admits(state, selected_part)
             && self.admits_origin(dead_letter_source(extras))
             && (self.search.criteria.is_empty() || self.meets_criteria(job, extras));
         is_found.then(|| time_of(job, part, local.store.now))
@@ -129,12 +137,13 @@ impl<'a> JobMatcher<'a> {
 
     /// Returns whether a job meets all criteria. Those that need no body are checked first.
     fn meets_criteria(&self, job: &Job, extras: &Extras<'_>) -> bool {
-        let Criteria { error, group, .. } = &self.search.criteria;
+        let Criteria { error, group, ids, .. } = &self.search.criteria;
         let fails_alike = || {
             self.charge(BYTES_PER_JOB);
-            LastFailure::of(extras).is_some_and(|last| failure::pattern(last.line) == *error)
+            LastFailure::of(extras).is_some_and(|last| failure::covers(error, &failure::pattern(last.line)))
         };
-        (group.is_empty() || extras.get(GROUP) == Some(group))
+        (ids.is_empty() || ids.contains(&{ job.id }))
+            && (group.is_empty() || extras.get(GROUP) == Some(group))
             && (error.is_empty() || fails_alike())
             && self.passes_filter(job, extras)
             && self.has_needle(job, extras)

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::dashboard::{JOBS, queue_slots, reported_state};
+use super::dashboard::{JOBS, queue_slots, reported_state, shown_part};
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::features::schedules::health::schedule_of;
 use crate::engine::local::Local;
@@ -29,7 +29,7 @@ pub(super) fn page_of_failures(local: &Local, first: u64) -> Answer {
             && let Some((_, part)) = reported_state(local, job, reachable)
             && let extras = store.jobs.extras(job)
             && let origin = dead_letter_source(extras)
-            && (origin.is_some() || part == Some(ActiveJob::Retrying))
+            && (origin.is_some() || shown_part(store, job, part) == Some(ActiveJob::Retrying))
             && let Some(last) = LastFailure::of(extras)
         {
             let queue = origin.unwrap_or(store.queues.name(job.queue));

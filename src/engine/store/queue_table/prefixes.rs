@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::QueueTable;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::derived::{derived_suffix, is_derived};
+use crate::engine::store::derived::{derived_suffix, is_derived, is_derived_queue_hidden_from};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::Queue;
 use crate::types::{Ctime, UnixMillis};
@@ -219,6 +219,6 @@ fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime 
 /// and matches only a pattern that reaches into that suffix. A client may have given an ordinary queue such a name,
 /// so the oldest job must also be *derived*: made by the server from another job.
 fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
-    derived_suffix(name).is_some_and(|suffix| prefix.len() + suffix.len() <= name.len() + 1)
+    is_derived_queue_hidden_from(prefix, name)
         && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))
 }

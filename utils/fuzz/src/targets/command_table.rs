@@ -194,8 +194,10 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
             words.add("STATE");
             words.add(JobStates::from_bits(search.states).words().next().unwrap_or("dead"));
-            let disque::internals::Criteria { find, contains, filter, error, .. } = &search.criteria;
-            let conditions = [("FIND", find), ("CONTAINS", contains), ("WHERE", filter), ("ERROR", error)];
+            let disque::internals::Criteria { find, contains, filter, error, ids, .. } = &search.criteria;
+            let ids = &ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",").into_bytes();
+            let conditions =
+                [("FIND", find), ("CONTAINS", contains), ("WHERE", filter), ("ERROR", error), ("IDS", ids)];
             let given = conditions.into_iter().filter(|(_, text)| !text.is_empty());
             given.fold(words, |words, (option, text)| with_text(words, option, Some(text)))
         }

@@ -1,0 +1,140 @@
+//! Merges the failure groups of one queue and state, and joins those that differ only in a name.
+
+use std::collections::BTreeMap;
+
+use crate::types::failure::{self, FailureGroup};
+
+/// The most groups. The limit is per queue, so that no tenant can crowd out another's groups.
+const MAX_GROUPS: usize = 200;
+/// Groups are joined once this many differ in the same place. Fewer words may well be different causes.
+const MIN_NAMES: usize = 4;
+/// How many of its names a joined group lists, so that an operator can see what was joined.
+const NAMES_LISTED: usize = 6;
+
+/// Jobs that failed alike.
+pub(super) struct Cause {
+    pub(super) group: FailureGroup,
+    /// Some of the names for which the pattern has `<name>`.
+    pub(super) names: Vec<Vec<u8>>,
+}
+
+impl Cause {
+    /// Adds the jobs whose `pattern` is covered by this cause's, which is `general`.
+    fn add(&mut self, general: &[u8], pattern: &[u8], group: &FailureGroup) {
+        self.group.add(group);
+        if let Some(name) = failure::covered_name(general, pattern)
+            && self.names.len() < NAMES_LISTED
+            && !self.names.iter().any(|known| known == name)
+        {
+            self.names.push(name.to_vec());
+        }
+    }
+}
+
+/// The causes by their patterns. The empty pattern collects what exceeds [`MAX_GROUPS`].
+#[derive(Default)]
+pub(super) struct Causes(BTreeMap<Vec<u8>, Cause>);
+
+impl Causes {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Cause)> {
+        self.0.iter().map(|(pattern, cause)| (&pattern[..], cause))
+    }
+
+    pub(super) fn add(&mut self, pattern: Vec<u8>, group: FailureGroup) {
+        if let Some(cause) = self.0.get_mut(&pattern) {
+            return cause.group.add(&group);
+        }
+        let generalizations: Vec<Vec<u8>> = failure::generalizations(&pattern).collect();
+        for general in &generalizations {
+            if let Some(cause) = self.0.get_mut(general) {
+                return cause.add(general, &pattern, &group);
+            }
+        }
+        if self.0.len() >= MAX_GROUPS {
+            let rest = self.0.entry(Vec::new()).and_modify(|rest| rest.group.add(&group));
+            rest.or_insert(Cause { group, names: Vec::new() });
+            return;
+        }
+        self.0.insert(pattern, Cause { group, names: Vec::new() });
+        let covered = |general: &[u8]| self.0.keys().filter(|known| failure::covers(general, known)).count();
+        let widest = generalizations.into_iter().map(|general| (covered(&general), general)).max();
+        if let Some((MIN_NAMES.., general)) = widest {
+            self.join(general);
+        }
+    }
+
+    /// Replaces the causes that `general` covers with one.
+    fn join(&mut self, general: Vec<u8>) {
+        let covered: Vec<_> =
+            self.0.extract_if(.., |pattern, _| failure::covers(&general, pattern)).collect();
+        let Some((_, first)) = covered.first() else { return };
+        let mut joined = Cause { group: FailureGroup { count: 0, ..first.group.clone() }, names: Vec::new() };
+        covered.iter().for_each(|(pattern, cause)| joined.add(&general, pattern, &cause.group));
+        self.0.insert(general, joined);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::UnixMillis;
+    use crate::types::failure::LastFailure;
+
+    fn causes_of(lines: &[String]) -> Causes {
+        let mut causes = Causes::default();
+        for line in lines.iter().map(String::as_bytes) {
+            let group = FailureGroup::of(LastFailure { line, times: None }, UnixMillis(1));
+            causes.add(failure::pattern(line), group);
+        }
+        causes
+    }
+
+    #[test]
+    fn a_queue_with_too_many_causes_keeps_its_count() {
+        let causes = causes_of(&Vec::from_iter((0..500).map(|code| format!("exit code {code}"))));
+        assert_eq!((causes.0.len(), causes.0[&b""[..]].group.count), (MAX_GROUPS + 1, 300));
+    }
+
+    #[test]
+    fn groups_are_joined_from_the_fourth_name_on() {
+        let lines = ["ann", "bob", "eve", "joe"].map(|name| format!("no mailbox for {name}"));
+        assert_eq!(causes_of(&lines[..3]).0.len(), 3);
+        let joined = &causes_of(&lines).0[&b"no mailbox for <name>"[..]];
+        assert_eq!((joined.group.count, joined.names.join(&b' ')), (4, b"ann bob eve joe".to_vec()));
+    }
+
+    /// Each line of the file is one cause, and its variants differ in the values in braces.
+    #[test]
+    fn each_message_of_common_libraries_is_one_group_that_selects_its_own_jobs() {
+        let values = [
+            ("{name}", ["ann", "bob", "zoë", "jean-luc", "mallory", "joe77"]),
+            ("{person}", ["Ann Lee", "Bob", "Zoë Ray", "Mary Ann Smith", "Eve Adams", "Joe Bloggs"]),
+            (
+                "{slug}",
+                ["a", "my-first-post", "about-us", "top-10", "über-uns", "ten-long-words-about-nothing"],
+            ),
+            (
+                "{host}",
+                ["a.example", "b.example", "hooks.c.example", "d-e.example", "f.example", "s3.example"],
+            ),
+            ("{n}", ["7", "404", "500", "1234", "99999", "31415926"]),
+        ];
+        let templates = include_str!("../../../tests/monitoring/exceptions.txt").lines();
+        let templates: Vec<&str> =
+            templates.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        let variant = |template: &str, at: usize| {
+            values.iter().fold(template.to_owned(), |line, (mark, values)| line.replace(mark, values[at]))
+        };
+        let lines: Vec<String> =
+            (0..6).flat_map(|at| templates.iter().map(move |template| variant(template, at))).collect();
+        let causes = causes_of(&lines);
+        for (pattern, cause) in causes.iter() {
+            // The pattern returns as the value of ERROR.
+            let wanted = failure::pattern(pattern);
+            let selected =
+                lines.iter().filter(|line| failure::covers(&wanted, &failure::pattern(line.as_bytes())));
+            assert_eq!((cause.group.count, selected.count()), (6, 6), "{}", String::from_utf8_lossy(pattern));
+        }
+        assert_eq!(causes.0.len(), templates.len());
+    }
+}

@@ -1,0 +1,353 @@
+//! Reduces the line of an exception to its *pattern*: what all failures of one cause have in common.
+//!
+//! [`pattern`] replaces the values that one line reveals as such, like numbers and paths, with `*`. An unquoted name
+//! looks like any other word, and shows only when many patterns differ in one place. [`generalizations`] lists those
+//! places, and a pattern with [`NAME`] in one of them *covers* the patterns that have any name there.
+
+use std::ops::Range;
+
+use crate::types::error_text;
+
+/// Stands for an unquoted name in a pattern.
+const NAME: &[u8] = b"<name>";
+
+/// How many bytes of a line are read. The history of a job stores no more.
+const LINE_BYTES: usize = 256;
+/// A pattern ends after this many words, so that the lengths of its values do not decide where a long line is cut.
+const MAX_WORDS: usize = 24;
+/// This leaves space for [`NAME`] within [`LINE_BYTES`].
+const MAX_BYTES: usize = 240;
+/// The most capitalized words that count as one name, as in `Mary Ann Smith`.
+const MAX_NAME_WORDS: usize = 3;
+/// A message needs this many words besides a name. In `invalid email` or `connection reset`, each word is the cause.
+const MIN_OTHER_WORDS: usize = 2;
+
+const QUOTES: &[u8] = b"'\"`";
+/// A number after one of these words names the error.
+const CODE_WORDS: [&str; 7] = ["code", "errno", "http", "sqlstate", "status", "status_code", "statuscode"];
+/// So does a number from 400 to 599 after one of these, or after a word that ends in `error`.
+const STATUS_WORDS: [&str; 3] = ["responded", "response", "returned"];
+/// A quoted name after one of these words says where the fault is.
+const NAMING_WORDS: [&str; 5] = ["column", "constraint", "host", "relation", "table"];
+/// Exceptions of these classes give a name from the program, such as a field or a module. Each name is another bug.
+const NAMING_CLASSES: [&str; 7] = [
+    "AttributeError:",
+    "ImportError:",
+    "KeyError:",
+    "ModuleNotFoundError:",
+    "NameError:",
+    "ReferenceError:",
+    "TypeError:",
+];
+
+/// Returns the line with `*` in place of its values: quoted texts, paths, and words with a digit or an `@`.
+///
+/// The exception's class, error codes, hosts, and names from the program or its database stay. A pattern is its own
+/// pattern, so commands accept both a pattern and an example.
+pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
+    let mut pattern = masked(error_text::start_of(line.trim_ascii(), LINE_BYTES));
+    // A cut may leave a quote open, so mask the rest again.
+    while let Some(end) = end_if_too_long(&pattern) {
+        pattern = masked(&pattern[..end]);
+    }
+    pattern
+}
+
+/// Returns whether `wanted` is the pattern itself, or one of its [`generalizations`].
+pub(crate) fn covers(wanted: &[u8], pattern: &[u8]) -> bool {
+    wanted == pattern || covered_name(wanted, pattern).is_some()
+}
+
+/// Returns the name that `pattern` has where `general` has [`NAME`], if they are otherwise equal.
+pub(crate) fn covered_name<'a>(general: &[u8], pattern: &'a [u8]) -> Option<&'a [u8]> {
+    let start = find(general, NAME)?;
+    let name = pattern.strip_prefix(&general[..start])?.strip_suffix(&general[start + NAME.len()..])?;
+    name_places(pattern).contains(&(start..start + name.len())).then_some(name)
+}
+
+/// Returns the pattern with [`NAME`] in each place that could be a name.
+pub(crate) fn generalizations(pattern: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    name_places(pattern)
+        .into_iter()
+        .map(|place| [&pattern[..place.start], NAME, &pattern[place.end..]].concat())
+}
+
+fn end_if_too_long(pattern: &[u8]) -> Option<usize> {
+    let mut spaces = pattern.iter().enumerate().filter(|(_, byte)| **byte == b' ').map(|(at, _)| at);
+    // Cut well below the limit, because closing a quote or a URL adds a few bytes.
+    let by_bytes =
+        || (pattern.len() > MAX_BYTES).then(|| error_text::start_of(pattern, MAX_BYTES - 16).len());
+    spaces.nth(MAX_WORDS - 1).or_else(by_bytes)
+}
+
+fn masked(line: &[u8]) -> Vec<u8> {
+    let class = class_of(line);
+    let mut masker = Masker { class, previous_word: b"", pattern: class.to_vec() };
+    let mut rest = &line[class.len()..];
+    while !rest.is_empty() {
+        rest = &rest[masker.take_next(rest)..];
+    }
+    masker.pattern.trim_ascii_end().to_vec()
+}
+
+/// Builds a pattern from left to right.
+struct Masker<'a> {
+    class: &'a [u8],
+    /// As it is in the pattern. Empty directly after the class.
+    previous_word: &'a [u8],
+    pattern: Vec<u8>,
+}
+
+impl<'a> Masker<'a> {
+    /// Appends what stands for the first part of `text`, and returns the length of that part.
+    fn take_next(&mut self, text: &'a [u8]) -> usize {
+        let last = self.pattern.last().copied().unwrap_or(b' ');
+        // A quote directly after a word is an apostrophe, as in `can't`, except in Python's `b'…'`.
+        let follows_word = last == b'*' || (is_word_byte(last) && self.previous_word != b"b");
+        match text {
+            [quote, next, ..] if QUOTES.contains(quote) && !follows_word && *next != b' ' => {
+                self.take_quoted(text)
+            }
+            [b'/', next, ..] if is_word_byte(*next) && b" (=".contains(&last) => {
+                self.pattern.push(b'*');
+                address_len(text)
+            }
+            [first, ..] if is_word_byte(*first) => self.take_word(text),
+            _ => {
+                self.pattern.push(text[0]);
+                1
+            }
+        }
+    }
+
+    /// A line that was cut may lack the closing quote.
+    fn take_quoted(&mut self, text: &[u8]) -> usize {
+        let quote = text[0];
+        let quoted = text[1..].split(|byte| *byte == quote).next().unwrap_or_default();
+        let is_named = is_one_of(self.class, &NAMING_CLASSES) || is_one_of(self.previous_word, &NAMING_WORDS);
+        // As in httpx's `Client error '429 Too Many Requests'`.
+        let is_status_line = self.expects_status()
+            && quoted
+                .split_at_checked(3)
+                .is_some_and(|(code, rest)| is_status(code) && rest.starts_with(b" "));
+        self.pattern.push(quote);
+        if is_status_line || (is_named && is_identifier(quoted)) {
+            self.pattern.extend(quoted);
+        } else {
+            self.pattern.extend(masked_url(quoted).unwrap_or_else(|| b"*".to_vec()));
+        }
+        self.pattern.push(quote);
+        text.len().min(quoted.len() + 2)
+    }
+
+    fn take_word(&mut self, text: &'a [u8]) -> usize {
+        let word = first_word(text);
+        if let Some(url) = masked_url(text) {
+            self.pattern.extend(url);
+            self.previous_word = b"*";
+            return address_len(text).max(word.len() + b"://".len());
+        }
+        let is_value = word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@');
+        let stays = !is_value || self.is_code(word, text.get(word.len()).copied());
+        self.previous_word = if stays { word } else { b"*" };
+        self.pattern.extend(self.previous_word);
+        word.len()
+    }
+
+    /// Returns whether a word is the number of an error. `next` is the byte after it.
+    fn is_code(&self, word: &[u8], next: Option<u8>) -> bool {
+        // As in botocore's `occurred (404)`, smtplib's `(550, b'…')` and MySQL's `(1213, '…')`.
+        let is_in_parentheses = self.pattern.ends_with(b" (") && matches!(next, Some(b')' | b','));
+        word.len() <= 5
+            && word.iter().all(u8::is_ascii_digit)
+            && (is_one_of(self.previous_word, &CODE_WORDS)
+                || (self.expects_status() && (is_status(word) || is_in_parentheses))
+                || (is_status(word) && is_in_parentheses))
+    }
+
+    /// Returns whether a status is likely next, as in `HTTPError: 503 Server Error` or `HTTP Error 503`.
+    fn expects_status(&self) -> bool {
+        let word = self.previous_word;
+        (word.is_empty() && !self.class.is_empty())
+            || word.last_chunk::<5>().is_some_and(|end| end.eq_ignore_ascii_case(b"error"))
+            || is_one_of(word, &STATUS_WORDS)
+    }
+}
+
+/// Returns the scheme and host of the URL at the start of `text`, followed by `/*`.
+fn masked_url(text: &[u8]) -> Option<Vec<u8>> {
+    let scheme = first_word(text);
+    let rest = text[scheme.len()..].strip_prefix(b"://")?;
+    let authority = rest[..address_len(rest)].split(|byte| b"/?#".contains(byte)).next()?;
+    let host = authority.rsplit(|byte| *byte == b'@').next()?.split(|byte| *byte == b':').next()?;
+    Some([scheme, b"://", if is_identifier(host) { host } else { b"*" }, b"/*"].concat())
+}
+
+/// Returns the length of the URL or path at the start of `text`, without the punctuation of its sentence.
+fn address_len(text: &[u8]) -> usize {
+    let address = text.split(|byte| byte.is_ascii_whitespace() || QUOTES.contains(byte)).next();
+    without_punctuation(address.unwrap_or_default()).len()
+}
+
+fn without_punctuation(text: &[u8]) -> &[u8] {
+    &text[..text.iter().rposition(|byte| !b".,:;!?)]".contains(byte)).map_or(0, |last| last + 1)]
+}
+
+/// Returns the places in a pattern that could be an unquoted name or a host.
+fn name_places(pattern: &[u8]) -> Vec<Range<usize>> {
+    let class = class_of(pattern);
+    if is_one_of(class, &NAMING_CLASSES) {
+        return Vec::new();
+    }
+    let (mut start, mut words) = (class.len(), Vec::new());
+    for word in pattern[class.len()..].split(|byte| *byte == b' ') {
+        words.extend((!word.is_empty()).then_some(start..start + word.len()));
+        start += word.len() + 1;
+    }
+    let is_capitalized = |name: &Range<usize>| !pattern[name.start].is_ascii_lowercase();
+    let mut places: Vec<_> = words.iter().filter_map(|word| host_in(pattern, word)).collect();
+    for (at, word) in words.iter().enumerate() {
+        // After a masked number comes its unit or the text of a status, as in `* Bad Gateway`.
+        let follows_value = pattern[..word.start].ends_with(b"* ");
+        let Some(mut place) = name_in(pattern, word).filter(|_| !follows_value) else { continue };
+        for len in 1..=MAX_NAME_WORDS.min(words.len().saturating_sub(MIN_OTHER_WORDS)) {
+            places.push(place.clone());
+            match words.get(at + len).and_then(|word| name_in(pattern, word)) {
+                Some(next)
+                    if next.start == place.end + 1 && is_capitalized(&place) && is_capitalized(&next) =>
+                {
+                    place.end = next.end;
+                }
+                _ => break,
+            }
+        }
+    }
+    // A pattern has at most one `NAME`.
+    if let Some(known) = find(pattern, NAME) {
+        places.retain(|place| place.contains(&known));
+    }
+    places
+}
+
+/// Returns where a word has the host of a URL, or the value of `host='…'`.
+fn host_in(pattern: &[u8], word: &Range<usize>) -> Option<Range<usize>> {
+    let text = &pattern[word.clone()];
+    let start = [&b"://"[..], b"host='"].into_iter().find_map(|lead| Some(find(text, lead)? + lead.len()))?;
+    let len = text[start..].iter().position(|byte| b"/'".contains(byte))?;
+    Some(word.start + start..word.start + start + len)
+}
+
+/// Returns where a word has a possible name, without the punctuation or `key=` around it. Words like `ECONNRESET`,
+/// `NoSuchKey` and `card_declined` are error codes.
+fn name_in(pattern: &[u8], word: &Range<usize>) -> Option<Range<usize>> {
+    let text = without_punctuation(&pattern[word.clone()]);
+    // A host may have a port.
+    let text = text.strip_suffix(b":*").unwrap_or(text);
+    let name = text.rsplit(|byte| b"=([".contains(byte)).next()?;
+    let is_plain = |part: &[u8]| {
+        part.iter().enumerate().all(|(at, byte)| {
+            byte.is_ascii_lowercase() || !byte.is_ascii() || (at == 0 && byte.is_ascii_uppercase())
+        })
+    };
+    let is_word = name.first().is_some_and(|byte| is_word_byte(*byte))
+        && name.split(|byte| b".-/".contains(byte)).all(is_plain);
+    let end = word.start + text.len();
+    (is_word || name == b"*" || name == NAME).then_some(end - name.len()..end)
+}
+
+/// Returns the first word of a line if it looks like `S3Error:` or `botocore.exceptions.ClientError:`.
+fn class_of(line: &[u8]) -> &[u8] {
+    let word = line.split(|byte| *byte == b' ').next().unwrap_or_default();
+    let is_class = word.strip_suffix(b":").is_some_and(|name| {
+        name.last().is_some_and(u8::is_ascii_alphabetic)
+            && name.iter().any(u8::is_ascii_uppercase)
+            && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._:$".contains(byte))
+    });
+    if is_class { word } else { b"" }
+}
+
+fn is_status(word: &[u8]) -> bool {
+    matches!(word, [b'4' | b'5', b'0'..=b'9', b'0'..=b'9'])
+}
+
+fn is_identifier(text: &[u8]) -> bool {
+    text == NAME
+        || (!text.is_empty() && text.iter().all(|byte| byte.is_ascii_alphabetic() || b"_.-".contains(byte)))
+}
+
+fn is_one_of(word: &[u8], known: &[&str]) -> bool {
+    known.iter().any(|known| word.eq_ignore_ascii_case(known.as_bytes()))
+}
+
+fn is_word_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"_@".contains(&byte)
+}
+
+/// Returns the word at the start of `text`. Addresses, paths and IDs are one word, with the punctuation inside them.
+fn first_word(text: &[u8]) -> &[u8] {
+    let len = text.iter().take_while(|byte| is_word_byte(**byte) || b".-+/".contains(byte)).count();
+    &text[..text[..len].iter().rposition(|byte| is_word_byte(*byte)).map_or(0, |last| last + 1)]
+}
+
+fn find(text: &[u8], part: &[u8]) -> Option<usize> {
+    memchr::memmem::find(text, part)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn values_are_masked_and_the_class_and_codes_stay() {
+        for (line, expected) in [
+            ("KeyError: 'vat_id'", "KeyError: 'vat_id'"),
+            ("KeyError: 'user-17'", "KeyError: '*'"),
+            ("ValueError: unknown country 'Narnia'", "ValueError: unknown country '*'"),
+            ("ValueError: '' is no country", "ValueError: '*' is no country"),
+            ("HTTPError: 503 Server Error for order 404", "HTTPError: 503 Server Error for order *"),
+            ("S3Error: no object \"a b\" in eu-west-1.", "S3Error: no object \"*\" in *."),
+            ("ValueError: alice@example.com can't pay 12.50", "ValueError: * can't pay *"),
+            ("Error: connect ECONNREFUSED 10.0.0.7:5432", "Error: connect ECONNREFUSED *:*"),
+            ("Error: status code 503 for order 404", "Error: status code 503 for order *"),
+            ("OSError: [Errno 28] No space left", "OSError: [Errno 28] No space left"),
+            ("no page (https://ann:secret@example.com:8443/a?b=c).", "no page (https://example.com/*)."),
+            ("cannot read /srv/ann/cv.pdf: gone", "cannot read *: gone"),
+            ("job-17: too late", "*: too late"),
+            ("lease expired", "lease expired"),
+        ] {
+            assert_eq!(String::from_utf8_lossy(&pattern(line.as_bytes())), expected);
+        }
+    }
+
+    #[test]
+    fn a_name_covers_words_but_no_codes() {
+        for (wanted, line, is_covered) in [
+            ("LookupError: user <name> not found", "LookupError: user ann not found", true),
+            ("LookupError: user <name> not found", "LookupError: user Mary Ann Smith not found", true),
+            ("LookupError: user <name> not found", "LookupError: user ann7 not found", true),
+            ("LookupError: user <name> not found", "LookupError: user table is not found", false),
+            ("LookupError: user * not found", "LookupError: user ann not found", false),
+            ("Error: connect <name> *:*", "Error: connect ECONNRESET 10.0.0.7:80", false),
+            ("ValueError: invalid <name>", "ValueError: invalid email", false),
+            ("TypeError: <name> is not a function", "TypeError: send is not a function", false),
+        ] {
+            assert_eq!(covers(wanted.as_bytes(), &pattern(line.as_bytes())), is_covered, "{wanted}: {line}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(4096))]
+        #[test]
+        fn a_pattern_is_its_own_pattern_and_its_generalizations_cover_it(
+            line in "(KeyError: |Err: )?(code|error|host=|http://|503| |[aAb1 :.,/()'\"*@é-]){0,16}|(code|Err|[a1 :./'\"*@é-]){190}"
+        ) {
+            let once = pattern(line.as_bytes());
+            prop_assert_eq!(String::from_utf8_lossy(&pattern(&once)).into_owned(), String::from_utf8_lossy(&once));
+            for general in generalizations(&once) {
+                prop_assert!(covers(&general, &once));
+            }
+        }
+    }
+}
