@@ -8,10 +8,10 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 
 import { start } from './browser.mjs';
+import { all, runAt } from './helpers.mjs';
 
 const [program, ...urls] = process.argv.slice(2);
 const browser = await start(program);
-const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
 let tab;
 
 const shows = (selector, wanted) =>
@@ -22,18 +22,7 @@ const click = (selector) =>
   );
 const isDisabled = (selector) => tab.value(`${all(selector)}.every((element) => element.disabled)`);
 
-/** Runs a command on a node. */
-async function run(node, ...words) {
-  const answer = await fetch(urls[node], {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify(words),
-  });
-  const { result, error } = await answer.json();
-  assert.equal(error, undefined);
-  return result;
-}
-
+const run = (node, ...words) => runAt(urls[node], words);
 const add = (node, queue, jobs) => run(node, 'ADDJOBS', queue, 0, 'BODIES', ...Array(jobs).fill('x'));
 
 /** Fetches so many jobs, and fails them with these options of NACK. */

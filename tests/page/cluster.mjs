@@ -5,23 +5,12 @@
 import assert from 'node:assert/strict';
 
 import { start } from './browser.mjs';
+import { helpersFor } from './helpers.mjs';
 
 const [program, ...urls] = process.argv.slice(2);
 const browser = await start(program);
-const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
-const texts = (selector) =>
-  `${all(selector)}.map((element) => element.innerText.trim().replace(/\\s+/g, ' ')).join(' | ')`;
 const tab = await browser.tab();
-
-/** Waits until the elements' texts, joined by bars, are this string or match this pattern. */
-const shows = (selector, wanted) =>
-  tab.until(
-    typeof wanted === 'string'
-      ? `${texts(selector)} === ${JSON.stringify(wanted)}`
-      : `${wanted}.test(${texts(selector)})`,
-  );
-const click = (selector) => tab.until(`${all(selector)}.slice(0, 1).some((element) => !element.click())`);
-const go = (hash) => tab.value(`location.hash = ${JSON.stringify(hash)}`);
+const { shows, click, go } = helpersFor(() => tab);
 
 async function submit(values) {
   await tab.until('document.querySelector("#question").open');

@@ -9,25 +9,14 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 
 import { start } from './browser.mjs';
+import { all, helpersFor, texts } from './helpers.mjs';
 
 const [program, url, smtpId, timeoutId, perCause] = process.argv.slice(2);
 const jobs = Number(perCause).toLocaleString('en-US');
 const browser = await start(program);
 const phone = { width: 390, height: 844 };
-const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
-const texts = (selector) =>
-  `${all(selector)}.map((element) => element.innerText.trim().replace(/\\s+/g, ' ')).join(' | ')`;
 let tab;
-
-/** Waits until the elements' texts, joined by bars, are this string or match this pattern. */
-const shows = (selector, wanted) =>
-  tab.until(
-    typeof wanted === 'string'
-      ? `${texts(selector)} === ${JSON.stringify(wanted)}`
-      : `${wanted}.test(${texts(selector)})`,
-  );
-const click = (selector) => tab.until(`${all(selector)}.slice(0, 1).some((element) => !element.click())`);
-const go = (hash) => tab.value(`location.hash = ${JSON.stringify(hash)}`);
+const { shows, click, go } = helpersFor(() => tab);
 
 /** Checks that the first such element lies wholly on the screen, and that none of its text is cut off. */
 async function assertOnScreen(selector) {
@@ -107,7 +96,7 @@ await test('failing queues are visible at once, and lead to their causes', '', {
   await click('#failures td.name a');
   await shows('#jobs-shown', `50 of ${jobs} jobs failing with “SMTPRecipientsRefused: no mailbox for *”`);
   await shows(
-    '#queue-facts figcaption .soft',
+    '#queue-charts figcaption .soft',
     'Jobs | Throughput, jobs / s | Retrying and dead | Failed deliveries / s | Waiting time | Run time',
   );
   await shows('#jobs .bad', /^SMTPRecipientsRefused: no mailbox for user-0@example.com /);

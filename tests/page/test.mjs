@@ -180,7 +180,7 @@ await test('a reload shows the plots that the server has kept', async () => {
   await tab.open(url)
   await tab.until('document.querySelectorAll("#numbers polyline").length >= 3')
   await tab.open(`${url}#queue=plain-149`)
-  await tab.until('document.querySelectorAll("#queue-facts polyline").length >= 3')
+  await tab.until('document.querySelectorAll("#queue-charts polyline").length >= 3')
 })
 
 await test('a job is found by its ID, and a wrong ID is told', async () => {

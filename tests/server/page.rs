@@ -192,6 +192,12 @@ fn a_bulk_action_applies_only_to_the_jobs_that_its_confirmation_described() {
     run_script("bulk.mjs", &urls.each_ref().map(String::as_str), 4);
 }
 
+#[test]
+fn the_dashboard_is_readable_on_a_laptop_and_on_a_phone() {
+    let (_server, url) = start(&["--http-commands", "yes"]);
+    run_script("reading.mjs", &[&url], 9);
+}
+
 /// Dead-letters so many new jobs of a queue, each with the reason for its number, and returns the ID of the last one.
 fn dead_letter(server: &Server, queue: &str, jobs: usize, reason: fn(usize) -> String) -> String {
     const AT_ONCE: usize = 500;

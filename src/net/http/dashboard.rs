@@ -45,6 +45,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("jobs.js"),
     script!("json.js"),
     script!("nodes.js"),
+    script!("notices.js"),
     script!("orders.js"),
     script!("patch.js"),
     script!("plots.js"),

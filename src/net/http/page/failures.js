@@ -13,6 +13,7 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
  * @property {'dead' | 'retrying'} state
  * @property {Name | null} error The pattern; null for the rest of a queue that has too many.
  * @property {string} example
+ * @property {Name[]} names Some of those that `<name>` in the pattern stands for.
  * @property {boolean} uniform Whether all jobs have exactly the example's error.
  * @property {number} count
  * @property {number} first
@@ -56,13 +57,19 @@ function redriveButton(group, suffix, refresh) {
  * @returns {Element}
  */
 function row(group, now, refresh) {
-  const { queue, state, error, example, uniform } = group;
+  const { queue, state, error, example, names, uniform } = group;
+  const notes = [!uniform && `Latest: ${example}`, names.length > 0 && `Names include: ${names.map(shown).join(', ')}`];
   const title =
     error === null ? 'Other errors' : make('a', { href: addressOf(group, error) }, uniform ? example : shown(error));
   return make(
     'tr',
     { 'data-key': JSON.stringify([queue, state, error]) },
-    cell('', 'name wrap', title, ...(uniform ? [] : [make('div', { class: 'soft example' }, `Latest: ${example}`)])),
+    cell(
+      '',
+      'name wrap',
+      title,
+      ...notes.flatMap((note) => (note ? [make('div', { class: 'soft example' }, note)] : [])),
+    ),
     cell('queue', 'wrap', queueLink(queue)),
     cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
     cell('first', 'number', ago(group.first, now)),
@@ -93,7 +100,7 @@ export function draw({ now, total, silent, groups, lacks_older_nodes: isPartial 
       : `${counted(total, 'group')}.`;
   setText(
     'failures-shown',
-    `${summary} A * stands for a value that differs.${isPartial ? ' Jobs on nodes of an older release are missing.' : ''}`,
+    `${summary} A * or <name> stands for a value that differs.${isPartial ? ' Jobs on nodes of an older release are missing.' : ''}`,
   );
 }
 
@@ -140,7 +147,7 @@ export async function alikeSection({ queue, state, error }, refresh) {
       make(
         'p',
         {},
-        make('a', { href: addressOf(group, error) }, jobsOf(group)),
+        make('a', { href: addressOf(group, group.error ?? error) }, jobsOf(group)),
         ' failed like this, the first ',
         ago(group.first, now),
         ` (${clock(group.first)}) and the last `,

@@ -17,6 +17,13 @@ import { ask, fault, make, shown } from './words.js';
 /** @typedef {{ name: Name, schedule: Name, tz: Name, queue: Name, body: Name, options: string }} Schedule */
 
 /**
+ * Returns whether a schedule belongs to a periodic task of the packages, whose workers keep it as their code declares it.
+ * @param {Name} name
+ * @returns {boolean}
+ */
+export const isOfTask = (name) => shown(name).startsWith('disque-task:');
+
+/**
  * @param {Field} field
  * @returns {{ element: Element, read: () => Name }}
  */
@@ -153,7 +160,16 @@ export function editSchedule(schedule, refresh) {
   openForm(
     schedule ? 'Edit the schedule' : 'Add a schedule',
     [
-      { name: 'name', label: 'Name', value: schedule?.name, kind: schedule ? 'fixed' : 'required' },
+      {
+        name: 'name',
+        label: 'Name',
+        value: schedule?.name,
+        kind: schedule ? 'fixed' : 'required',
+        help:
+          schedule && isOfTask(schedule.name)
+            ? ['A task declares this schedule. A running worker undoes changes within seconds, so change the code.']
+            : [],
+      },
       {
         name: 'schedule',
         label: 'When',

@@ -33,10 +33,10 @@ function when(job, now) {
   const left = Math.max(0, job.at - now);
   const past = Math.max(0, now - job.at);
   switch (job.state) {
-    case 'delayed': return `in ${span(left)}`;
+    case 'delayed': return `${job.snoozed ? 'snoozed, due ' : ''}in ${span(left)}`;
     case 'retrying': return `retry in ${span(left)}`;
     case 'working': return job.retry === 0 ? `for ${span(past)} at most` : left > 0 ? `${span(left)} left` : 'lease expired';
-    case 'done': return `${extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
+    case 'done': return `${extra(job, 'ended') === 'dead' ? 'dead-lettered' : extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
     default: return `${letterOf(job) === undefined ? '' : 'dead-lettered '}${span(past)} ago`;
   }
 }
@@ -46,7 +46,7 @@ let listed = { matches: 0, jobs: [], after: null, may: {} };
 const stateOf = (job) => (letterOf(job) === undefined ? job.state : 'dead');
 
 /** Names a job for an action. The queue is included, because a tenant may not search all of them. */
-const addressed = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, id: job.id });
+const addressed = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, id: job.id, snoozed: job.snoozed });
 
 const isSelectable = (job) => job.state !== 'done' && (job.may.queue || job.may.end);
 
@@ -85,7 +85,7 @@ function buttonsForAll() {
   const describe = (number) => `${counted(number, kind)} of ${scope}`;
   const suffix = `all ${count(matches)}`;
   const target = matches === jobs.length
-    ? knownJobs(jobs.map(({ id }) => ({ queue, id })), suffix, describe(matches))
+    ? knownJobs(jobs.map(({ id, snoozed }) => ({ queue, id, snoozed })), suffix, describe(matches))
     : matchingJobs(queue, search.query(), suffix, describe);
   return orderButtons(view.state, target, lookAgain, may);
 }
@@ -131,7 +131,7 @@ function drawConditions() {
 }
 
 function row(job, now) {
-  const tries = Number(letterOf(job)?.deliveries ?? job.nacks + job.additional_deliveries);
+  const tries = Number(letterOf(job)?.deliveries ?? job.failures);
   const about = [];
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
   if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
@@ -139,15 +139,29 @@ function row(job, now) {
   about.push(...firstFailure(job.history, now));
   if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
   if (job.failure !== null) about.push(make('span', { class: 'bad' }, job.failure.line.slice(0, 256)));
-  if (extra(job, 'key') !== undefined) about.push(make('span', { class: 'soft' }, `key ${shown(extra(job, 'key'))}`));
+  if (snoozeReason(job) !== undefined) about.push(make('span', {}, snoozeReason(job).slice(0, 256)));
+  // The packages make up a random key for each job that has none.
+  const key = extra(job, 'key');
+  if (key !== undefined && !shown(key).startsWith('disque-resend:')) about.push(make('span', { class: 'soft' }, `key ${shown(key)}`));
   // Traces are for machines; the job itself shows them.
   const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => name !== 'traceparent' && name !== 'tracestate');
   for (const [name, value] of attributes) about.push(make('span', { class: 'soft' }, `${shown(name)}=${shown(value)}`));
-  const body = job.state === 'done' ? job.id : shown(job.body).slice(0, 200) || '(empty body)';
+  const [headline, ...more] = job.state === 'done' ? outcomeTexts(job) : [job.body === '' ? '(empty body)' : shown(job.body)];
+  about.push(...more.map((text) => make('span', { class: 'soft' }, text.slice(0, 200))));
   const link = make('a', { class: 'row', href: `#job=${job.id}` },
-    make('span', { class: 'mono' }, body), make('span', { class: 'when' }, when(job, now)), make('span', { class: 'about' }, ...about));
+    make('span', { class: 'mono' }, headline.slice(0, 200)), make('span', { class: 'when' }, when(job, now)), make('span', { class: 'about' }, ...about));
   return make('div', { class: 'job', 'data-id': job.id }, ...(isSelectable(job) ? [selection.checkbox(job.id)] : []), link);
 }
+
+/** What is known of a completed job, the most telling first. */
+function outcomeTexts(job) {
+  const result = extra(job, 'result');
+  const texts = [job.retained_body && shown(job.retained_body), result && `result ${shown(result)}`].filter(Boolean);
+  return [...(texts.length > 0 ? texts : ['(no body or result is kept)']), job.id];
+}
+
+/** The reason that a worker gave for snoozing a job. Without one, the last error is that of an earlier failure. */
+const snoozeReason = (job) => (job.snoozed && job.error && !(job.failure && job.error.startsWith(job.failure.line)) ? job.error : undefined);
 
 /** The story of a dead letter: where it comes from, why, and since when. */
 function letterOf(job) {
@@ -156,9 +170,9 @@ function letterOf(job) {
 }
 
 function drawQueue(queue, nodes, lines, now) {
-  el('jobs-range').hidden = queue === null;
+  el('queue-charts').hidden = queue === null;
   if (queue === null) return patch(el('queue-facts'));
-  const drawings = lines === null ? [] : [make('div', { class: 'cards' }, ...cards(now, queue, lines), ...healthCards(now, queue, lines))];
+  patch(el('queue-cards'), ...(lines === null ? [] : [...cards(now, queue, lines), ...healthCards(now, queue, lines)]));
   const facts = [];
   if (queue.paused_until !== null) facts.push(`resumes in ${span(Math.max(0, queue.paused_until - now))}, at ${clock(queue.paused_until)}`);
   if (queue.age !== null) facts.push(`oldest job ${span(queue.age)}`);
@@ -171,7 +185,7 @@ function drawQueue(queue, nodes, lines, now) {
   pauses.append(button('Pause for…', 'pause-for', () => pauseFor(queue.name, lookAgain)));
   patch(el('queue-facts'),
     make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), facts.join(' · ')),
-    ...(queue.may.pause ? [pauses] : []), ...drawings);
+    ...(queue.may.pause ? [pauses] : []));
 }
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
@@ -217,7 +231,28 @@ function later(id, content) {
 /** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
 function redeliveries(job) {
   if (letterOf(job) !== undefined && job.nacks + job.additional_deliveries === 0) return [];
-  return [['Redeliveries', `${job.nacks} after NACK, ${job.additional_deliveries} for other reasons`]];
+  return [['Redeliveries', `${job.nacks} after NACK, ${job.additional_deliveries} for other reasons, such as a snooze or an expired lease`]];
+}
+
+/** A dead letter has the lease of its own queue. What matters is the one that the job had, which a redrive restores. */
+function lease(job) {
+  const retry = letterOf(job) === undefined ? job.retry : job.original_retry;
+  if (retry === null) return `the default of ${shown(letterOf(job).from)}`;
+  return retry === 0 ? 'none: delivered at most once' : `${span(retry)} for each delivery (RETRY)`;
+}
+
+/** The body and the result come first, because they say which job this is. */
+function contents(job) {
+  const section = (heading, value) => [make('h3', {}, heading), make('pre', { tabindex: '0' }, shownBody(value))];
+  const parts = [];
+  if (job.queue !== null) {
+    const told = length(job.body);
+    const note = told < job.size ? `, the first ${size(told)}` : typeof job.body === 'string' ? '' : ', binary';
+    parts.push(...section(`Body, ${size(job.size)}${note}`, job.body));
+  }
+  if (job.retained_body) parts.push(...section('Body, up to its first 1 KiB', job.retained_body));
+  if (extra(job, 'result') !== undefined) parts.push(...section('Result', extra(job, 'result')));
+  return parts;
 }
 
 function drawOne(job, nodes, now) {
@@ -229,7 +264,7 @@ function drawOne(job, nodes, now) {
     pairs.push(
       [letterOf(job) === undefined ? 'Created' : 'Dead-lettered', moment(job.created, now)],
       ...redeliveries(job),
-      ['Lease', job.retry === 0 ? 'none: delivered at most once' : `${span(job.retry)} for each delivery (RETRY)`],
+      ['Lease', lease(job)],
       ['Expires in', span(Math.max(0, job.expires - now))],
     );
   }
@@ -240,18 +275,12 @@ function drawOne(job, nodes, now) {
   }
   const list = make('dl', { class: 'facts' });
   for (const [name, value] of pairs) list.append(make('dt', {}, name), make('dd', {}, value));
-  const parts = [make('p', { class: 'mono id' }, job.id), list, ...historySection(job.history, now)];
+  const parts = [...contents(job), make('p', { class: 'mono id' }, job.id), list, ...historySection(job.history, now)];
   const error = extra(job, 'last-error');
   if (error !== undefined) {
     // The server cuts long errors, perhaps inside a character. The rest is still text.
     const text = typeof error === 'string' ? prettyPrint(error) : shown(error).replaceAll('\\x0a', '\n');
-    parts.push(make('h3', {}, 'Last error'), make('pre', { tabindex: '0', class: text.trim().includes('\n') ? 'trace' : '' }, text));
-  }
-  if (extra(job, 'result') !== undefined) parts.push(make('h3', {}, 'Result'), make('pre', { tabindex: '0' }, shownBody(extra(job, 'result'))));
-  if (job.queue !== null) {
-    const told = length(job.body);
-    const note = told < job.size ? `, the first ${size(told)}` : typeof job.body === 'string' ? '' : ', binary';
-    parts.push(make('h3', {}, `Body, ${size(job.size)}${note}`), make('pre', { tabindex: '0' }, shownBody(job.body)));
+    parts.push(make('h3', {}, snoozeReason(job) === undefined ? 'Last error' : 'Reason for the snooze'), make('pre', { tabindex: '0', class: text.trim().includes('\n') ? 'trace' : '' }, text));
   }
   return parts;
 }
@@ -274,7 +303,11 @@ export function begin(look) {
     el('bulk').hidden = true;
     look();
   };
-  el('jobs-find').addEventListener('input', () => setCondition('find', el('jobs-find').value));
+  search.onTyped(el('jobs-find'), () => setCondition('find', el('jobs-find').value));
+  // Until the new list arrives, the old one must not be acted on.
+  el('jobs-find').addEventListener('input', () => { el('bulk').hidden = true; });
+  // The charts are beside the list on a wide screen. Above it they would push it down, so they start folded there.
+  el('queue-charts').open = matchMedia('(min-width: 70rem)').matches;
   // A filter is malformed while it is being typed, so it applies on Enter.
   el('jobs-where').addEventListener('change', () => setCondition('where', el('jobs-where').value.trim()));
   el('jobs-order').addEventListener('change', () => { Object.assign(view, { order: el('jobs-order').value, pages: [] }); look(); });
@@ -295,6 +328,8 @@ export function begin(look) {
 export function show(address) {
   const before = search.currentAddress();
   const state = STATES.some(([word]) => word === address.state) ? address.state : 'waiting';
+  if ((state === 'done') !== (view.state === 'done')) view.order = state === 'done' ? 'latest' : '';
+  el('jobs-order').value = view.order;
   Object.assign(view, { queue: address.queue ?? null, state, conditions: search.conditionsOf(address) });
   for (const name of ['find', 'where']) el(`jobs-${name}`).value = view.conditions[name] ? shown(view.conditions[name]) : '';
   if (search.currentAddress() === before) return;

@@ -1,7 +1,7 @@
 // The nodes of the cluster with their state and resource use.
 
 import { cell, fill } from './tables.js';
-import { count, make, size, span, timeOfDay } from './words.js';
+import { count, make, size, span } from './words.js';
 
 /** @typedef {{ id: string, address: string | null, port: number, myself: boolean, state: keyof typeof STATES, leaving: boolean, linked: boolean, heard: number | null }} Member */
 /** @typedef {{ used: number, max: number }} Memory */
@@ -85,34 +85,4 @@ export function draw(members, reports) {
       );
     }),
   );
-}
-
-/** The conditions under which a node still accepts jobs. */
-const WARNINGS = [
-  'refusing-replicas',
-  'rewrite-failing',
-  'spill-failing',
-  'peer-lagging',
-  'peer-unstable',
-  'peer-replaced',
-  'under-replicated',
-  'clock-skew',
-];
-
-/**
- * Describes the conditions of all nodes. Nodes that are down are left out, since the page names each of them once.
- * @param {Member[]} members
- * @param {Report[]} reports
- * @returns {{ kind: string, text: string }[]}
- */
-export function conditions(members, reports) {
-  return reports.flatMap((report) => {
-    const name = `${members.find((member) => member.id === report.id)?.address ?? 'with the ID'} (${report.id.slice(0, 8)})`;
-    return (report.conditions ?? [])
-      .filter(({ code }) => code !== 'peer-failed')
-      .map(({ code, cause, remedy, since }) => ({
-        kind: WARNINGS.includes(code) ? 'warn' : 'bad',
-        text: `Node ${name} ${cause}. ${remedy}. Since ${timeOfDay(since)}.`,
-      }));
-  });
 }

@@ -78,21 +78,24 @@ export const knownJobs = (jobs, suffix, subject) => ({ suffix, list: async () =>
  * question is asked, so that it describes exactly the jobs that are affected. `describe` words a number of them. */
 export function matchingJobs(queue, query, suffix, describe) {
   const list = async () => {
-    const { ids, more } = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
+    const { ids, snoozed, more } = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
     const subject = more === 0 ? describe(ids.length) : `${count(ids.length)} of the ${describe(ids.length + more)}`;
-    return { jobs: ids.map((id) => ({ queue, id })), suffix: `${more === 0 ? 'all ' : ''}${count(ids.length)}`, subject };
+    const snoozedIds = new Set(snoozed);
+    return { jobs: ids.map((id) => ({ queue, id, snoozed: snoozedIds.has(id) })), suffix: `${more === 0 ? 'all ' : ''}${count(ids.length)}`, subject };
   };
   return { suffix, list };
 }
 
 /** Splits jobs into the parts that one request can name. */
-function requestsFor(jobs) {
+function requestsFor(jobs, shownState) {
   const byQueue = new Map();
-  for (const { queue, id } of jobs) {
-    const key = JSON.stringify(queue);
+  for (const { queue, id, snoozed } of jobs) {
+    // A snoozed job is shown as delayed, but commands know it as retrying.
+    const state = snoozed && shownState === 'delayed' ? 'retrying' : shownState;
+    const key = JSON.stringify([queue, state]);
     if (!byQueue.has(key)) byQueue.set(key, []);
     const requests = byQueue.get(key);
-    if (requests.length === 0 || requests.at(-1).ids.length === IDS_PER_REQUEST) requests.push({ queue, ids: [] });
+    if (requests.length === 0 || requests.at(-1).ids.length === IDS_PER_REQUEST) requests.push({ queue, state, ids: [] });
     requests.at(-1).ids.push(id);
   }
   return [...byQueue.values()].flat();
@@ -103,10 +106,10 @@ async function apply(order, verb, state, jobs, showProgress) {
   const asked = el('question').firstChild;
   let [sent, done, partial] = [0, 0, undefined];
   try {
-    for (const request of requestsFor(jobs)) {
+    for (const request of requestsFor(jobs, state)) {
       if (!el('question').open || !asked.isConnected) return `${verb}: stopped after ${counted(done, 'job')}.`;
       if (sent > 0) showProgress(`${count(sent)} of ${count(jobs.length)}…`);
-      const answer = await post('api/order', { ...request, state, order });
+      const answer = await post('api/order', { ...request, order });
       [sent, done, partial] = [sent + request.ids.length, done + answer.jobs, answer.partial ?? partial];
     }
     if (partial !== undefined) throw new Error(partial);

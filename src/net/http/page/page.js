@@ -5,6 +5,7 @@ import * as failures from './failures.js';
 import { addJob, editSchedule } from './forms.js';
 import * as jobs from './jobs.js';
 import * as nodes from './nodes.js';
+import { drawNotices } from './notices.js';
 import { patch, pointerReleased } from './patch.js';
 import { PERIOD } from './plots.js';
 import * as policy from './policy.js';
@@ -12,7 +13,7 @@ import * as queues from './queues.js';
 import * as schedules from './schedules.js';
 import * as search from './search.js';
 import { setText } from './tables.js';
-import { ask, coded, count, counted, decoded, el, make, shown, size, timeOfDay } from './words.js';
+import { ask, coded, count, counted, decoded, el, make, shown, timeOfDay } from './words.js';
 import * as workers from './workers.js';
 
 const seen = { overview: null, lines: null, linesOf: null, linesAt: 0 };
@@ -64,24 +65,6 @@ function drawTabs(figures) {
   if (current !== null && !current.textContent.startsWith(before ?? '\0')) el('tabs').scrollLeft = current.offsetLeft - (el('tabs').clientWidth - current.offsetWidth) / 2;
 }
 
-// ---- The nodes --------------------------------------------------------------------------------------------------------
-
-function drawNotices(now, silent, reports) {
-  const notices = [];
-  const say = (kind, text) => notices.push(make('p', { class: 'notice ' + kind }, text));
-  if (now.loading) say('warn', `This node is loading its AOF: ${size(now.loading.loaded)} of ${size(now.loading.total)}. It refuses commands until then.`);
-  if (now.leaving) say('warn', 'This node is leaving the cluster: it stores no new jobs and still delivers those it has.');
-  const away = now.nodes.filter((node) => node.state === 'failing' || node.state === 'suspected');
-  for (const node of away) {
-    const name = `${node.address ?? 'address unknown'} (${node.id.slice(0, 8)})`;
-    if (node.state === 'failing') say('bad', `Node ${name} is down: most nodes cannot reach it. Its replicated jobs are requeued by other nodes.`);
-    else say('warn', `Node ${name} is unreachable from this node.`);
-  }
-  if (silent > away.length) say('warn', `${counted(silent, 'node')} did not respond. The numbers cover the other nodes.`);
-  nodes.conditions(now.nodes, reports).forEach(({ kind, text }) => say(kind, text));
-  patch(el('notices'), ...notices);
-}
-
 // ---- Looking again ----------------------------------------------------------------------------------------------------
 
 /** The lines change slowly: they are asked for when another queue is shown, and every ten seconds. */
@@ -95,10 +78,29 @@ async function lines(queue) {
 }
 
 let looking = 0;
-async function look() {
+/** A search is repeated only after this multiple of its duration, since it may read every body in the cluster. */
+const REST_AFTER_SEARCH = 4;
+/** The automatic refresh waits until this time, and for the latest look, which it would otherwise cancel. */
+let restUntil = 0;
+let latestLook = Promise.resolve();
+
+function look() {
+  search.cancel();
+  const began = Date.now();
+  const mine = load().then(() => {
+    if (mine !== latestLook) return;
+    const isSearch = place === 'jobs' && search.described() !== '';
+    restUntil = isSearch ? Date.now() + REST_AFTER_SEARCH * (Date.now() - began) : 0;
+  });
+  [latestLook, restUntil] = [mine, Infinity];
+  return mine;
+}
+
+async function load() {
   const mine = ++looking;
   try {
     const overview = await ask('api/overview');
+    if (mine !== looking) return;
     const inQueue = search.view.queue !== null;
     const path = inQueue ? `api/queue?name=${search.view.queue}` : place === 'queues' ? queues.path() : 'api/queues?limit=0';
     const drawn = (inQueue && place === 'jobs') || place === 'queues' ? lines(inQueue ? search.view.queue : null) : null;
@@ -132,7 +134,7 @@ async function look() {
     showAge();
     document.body.dataset.looked = 'yes';
   } catch (error) {
-    if (mine !== looking) return;
+    if (mine !== looking || error.name === 'AbortError') return;
     const known = seen.overview ? `; showing data from ${timeOfDay(seen.overview.now)}` : '';
     el('state').textContent = `Update failed: ${error.name === 'TimeoutError' ? 'timed out' : error.message}${known}`;
     el('state').className = 'late';
@@ -140,7 +142,7 @@ async function look() {
 }
 async function lookOn() {
   // A page that nobody sees asks once, and then rests.
-  if (!(document.hidden || isPaused) || seen.overview === null) await look();
+  if (Date.now() >= restUntil && (!(document.hidden || isPaused) || seen.overview === null)) await look();
   setTimeout(lookOn, PERIOD);
 }
 

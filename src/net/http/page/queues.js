@@ -4,6 +4,7 @@ import { coded, count, counted, el, make, rate, shown, span } from './words.js';
 import { chart, perSecond, range } from './charts.js';
 import { patch } from './patch.js';
 import { plot } from './plots.js';
+import { onTyped } from './search.js';
 import { setText } from './tables.js';
 
 const SHOWN = 100;
@@ -19,7 +20,7 @@ const COLUMNS = [
   ['Trend', '', '', (queue) => plot([queue.line], 'Waiting jobs in the selected time range')],
   ['Working', 'working', 'Jobs delivered and not yet acknowledged', (queue) => count(queue.working)],
   ['Retrying', 'retrying', 'Failed jobs in backoff', (queue) => count(queue.retrying)],
-  ['Delayed', 'delayed', 'Jobs scheduled for later', (queue) => count(queue.delayed)],
+  ['Delayed', 'delayed', 'Jobs scheduled for later, or snoozed', (queue) => count(queue.delayed)],
   ['Dead', 'dead', 'Dead letters', (queue) => count(queue.dead)],
   ['In / s', 'in', 'Jobs enqueued, including retries; for a topic, jobs published', (queue) => rate(queue.rates.in)],
   ['Out / s', 'out', 'Jobs delivered to workers', (queue) => rate(queue.rates.out)],
@@ -120,6 +121,6 @@ export function begin(look) {
   const sortBy = (sort) => { view.sort = sort; look(); };
   for (const button of document.querySelectorAll('[data-sort]')) button.addEventListener('click', () => sortBy(button.dataset.sort));
   el('sort').addEventListener('change', () => sortBy(el('sort').value));
-  el('find').addEventListener('input', () => { view.find = el('find').value; view.limit = SHOWN; look(); });
+  onTyped(el('find'), () => { view.find = el('find').value; view.limit = SHOWN; look(); });
   el('more').addEventListener('click', () => { view.limit = Math.min(MOST, view.limit * 3); look(); });
 }

@@ -1,6 +1,6 @@
 // Schedules: when each adds its next job, what came of the last one, and what can be done about it.
 
-import { button as formButton, editSchedule } from './forms.js';
+import { button as formButton, editSchedule, isOfTask } from './forms.js';
 import { jobsOf } from './failures.js';
 import { post, question } from './orders.js';
 import { addressOf } from './queues.js';
@@ -10,11 +10,13 @@ import { coded, make, shown, span } from './words.js';
 
 export const path = 'api/schedules';
 
+const RESTORED = 'A running worker that declares it restores it within seconds. To stop it, pause it, or remove it from the code.';
+
 const DEEDS = {
   run: ['Run now', (name) => `Run the schedule ${name} now? Its regular runs stay as they are.`],
   pause: ['Pause', (name) => `Pause the schedule ${name}? It adds no jobs until it is resumed.`],
   resume: ['Resume', (name) => `Resume the schedule ${name}?`],
-  delete: ['Delete', (name) => `Delete the schedule ${name}? The jobs that it has added stay. This cannot be undone.`],
+  delete: ['Delete', (name) => `Delete the schedule ${name}? The jobs that it has added stay. ${isOfTask(name) ? RESTORED : 'This cannot be undone.'}`],
 };
 
 export function draw({ schedules }, now, after) {

@@ -7,6 +7,9 @@ import { ask, coded, decoded, shown } from './words.js';
 
 export const PAGE_SIZE = 50;
 export const MAX_PAGE_SIZE = 500;
+/** In milliseconds: how long a search may take, and the pause in typing after which it starts. */
+const TIMEOUT = 15000;
+const TYPING_PAUSE = 400;
 
 /** The conditions, and the words that introduce each in a sentence. */
 const CONDITIONS = /** @type {const} */ ([
@@ -80,6 +83,39 @@ export function query() {
   return [`state=${view.state}`, ...conditions, ...(view.queue === null ? [] : [`queue=${view.queue}`])].join('&');
 }
 
+let running = new AbortController();
+
+/** Aborts the running search. That closes its connection, so the server abandons it too. */
+export function cancel() {
+  running.abort();
+  running = new AbortController();
+}
+
+/**
+ * Calls `apply` when the user pauses while typing into a field, or presses Enter.
+ * @param {HTMLInputElement} field
+ * @param {() => void} apply
+ */
+export function onTyped(field, apply) {
+  /** @type {{ text: string, timer: ReturnType<typeof setTimeout> } | undefined} */
+  let pending;
+  const flush = () => {
+    clearTimeout(pending?.timer);
+    // A link may have replaced the text meanwhile.
+    if (pending?.text === field.value) apply();
+    pending = undefined;
+  };
+  field.addEventListener('input', () => {
+    cancel();
+    clearTimeout(pending?.timer);
+    pending = { text: field.value, timer: setTimeout(flush, TYPING_PAUSE) };
+  });
+  field.addEventListener('keydown', (event) => {
+    if (event.key === 'Enter') flush();
+  });
+  field.addEventListener('blur', flush);
+}
+
 /**
  * Requests the current page. A search that the server refuses, such as a malformed filter, is a result with a `refusal`.
  * @returns {Promise<object>}
@@ -88,7 +124,8 @@ export async function load() {
   const parts = [query(), `limit=${view.limit}`, `order=${view.order}`];
   parts.push(...view.pages.slice(-1).map(({ after }) => `after=${coded(after)}`));
   try {
-    return await ask(`api/jobs?${parts.join('&')}`);
+    const signal = AbortSignal.any([running.signal, AbortSignal.timeout(TIMEOUT)]);
+    return await ask(`api/jobs?${parts.join('&')}`, { signal });
   } catch (error) {
     if (error instanceof Error && error.cause === 400) return { matches: 0, jobs: [], refusal: error };
     throw error;

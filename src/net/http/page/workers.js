@@ -19,6 +19,8 @@ import { coded, count, counted, decoded, make, shown, span } from './words.js';
  * @property {number} [jobs] How many it has. Older nodes do not say.
  */
 
+const QUEUES_SHOWN = 12;
+
 /**
  * @param {string | null} queue Percent-encoded.
  * @returns {string}
@@ -66,9 +68,14 @@ function row(connections) {
           ? 'waiting'
           : 'idle';
   const names = new Map(connections.flatMap(({ queues }) => queues.map((queue) => [coded(queue), queue])));
-  const queues = Array.from(names.values())
+  const all = Array.from(names.values());
+  const queues = all
+    .slice(0, QUEUES_SHOWN)
     .flatMap((queue) => [', ', queueLink(queue)])
     .slice(1);
+  const rest = all.slice(QUEUES_SHOWN);
+  if (rest.length > 0)
+    queues.push(make('span', { title: rest.map(shown).join('\n') }, ` and ${count(rest.length)} more`));
   const deliveries = connections.flatMap((connection) => connection.last_delivery ?? []);
   const addresses = make(
     'span',
@@ -95,14 +102,22 @@ function row(connections) {
 }
 
 /**
- * @param {{ workers: Connection[], truncated: boolean, silent: number }} list
+ * @param {{ workers: Connection[], truncated: boolean, silent: number, has_unknown: boolean }} list
  * @param {string | null} queue Percent-encoded.
  */
-export function draw({ workers: connections, truncated, silent }, queue) {
+export function draw({ workers: connections, truncated, silent, has_unknown: hasUnknown }, queue) {
   setText('workers-title', queue === null ? 'Workers' : `Workers of ${shown(decoded(queue))}`);
   const workers = byName(connections);
-  fill('workers', workers.map(row), 'No worker is connected. A connection is listed once it has sent GETJOB.');
+  const none =
+    hasUnknown || silent > 0
+      ? 'No worker is known, but there may be some.'
+      : 'No worker is connected. A connection is listed once it has sent GETJOB.';
+  fill('workers', workers.map(row), none);
   const busy = workers.filter((worker) => worker.some(({ job }) => job !== null)).length;
   const summary = `${truncated ? 'The first ' : ''}${counted(workers.length, 'worker')}, ${count(busy)} busy, with ${counted(connections.length, 'connection')}`;
-  setText('workers-shown', silent > 0 ? `${summary}. ${counted(silent, 'node')} did not report.` : summary);
+  const gaps = [
+    silent > 0 && `${counted(silent, 'node')} did not report`,
+    hasUnknown && 'The queues of some connections are unknown: only nodes with http-page yes record them',
+  ];
+  setText('workers-shown', [summary, ...gaps.filter(Boolean)].join('. '));
 }
