@@ -19,7 +19,7 @@ impl FetchedQueues {
     pub(super) fn note(&mut self, request: &Request<'_>) {
         match request {
             Request::GetJob(get) => self.replace(get.queues.iter()),
-            Request::GetByPattern(get) => self.replace([&get.pattern[..]].into_iter()),
+            Request::GetByPattern(get) => self.replace([get.pattern].into_iter()),
             _ => {}
         }
     }
