@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+#[cfg(feature = "server")]
 use super::criteria::Criteria;
 use super::{Ctime, JobId, JobImage, QueueFigures};
 
@@ -10,6 +11,7 @@ use super::{Ctime, JobId, JobImage, QueueFigures};
 pub type Place = (u64, JobId);
 
 /// Which jobs a search selects, and the range of matches to return.
+#[cfg(feature = "server")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Search {
@@ -31,6 +33,7 @@ pub struct Search {
     pub most: u32,
 }
 
+#[cfg(feature = "server")]
 impl Search {
     /// Whether `place` lies between `after` and `before` in the search's sort order.
     pub(crate) fn is_in_range(&self, place: Place) -> bool {
