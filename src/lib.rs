@@ -13,7 +13,8 @@
 //! * [`config`]: the parameter table, for the configuration file, the command line and CONFIG.
 //! * [`admin`]: INFO, SLOWLOG, LATENCY and statistics.
 //! * [`net`]: the event loop, connections and signals.
-//! * [`client`]: a client library for Rust programs.
+//! * [`client`]: a client library for Rust programs. With the feature `tasks`, it has typed, async tasks in
+//!   `disque::tasks`.
 //! * [`cli`]: the command line client `disque`.
 //! * [`check`]: the program `disque-check-aof`, which verifies, repairs and converts append-only files.
 //! * [`benchmark`]: the program `disque-benchmark`, a load generator for this server and for Redis.
@@ -65,6 +66,10 @@ pub mod resp;
 #[cfg(feature = "tls")]
 pub mod tunnel;
 pub mod types;
+
+#[cfg(feature = "tasks")]
+#[doc(inline)]
+pub use client::tasks;
 
 /// The server's internal types, for this package's own tests and tools. Unsupported: they may change in any
 /// release.

@@ -36,6 +36,8 @@ pub struct Config {
     pub(super) topology: Arc<Topology>,
     /// For CLIENT SETNAME.
     pub(super) name: Option<String>,
+    /// Whether a node that has fallen silent is left before the reply timeout (`silence.rs`).
+    pub(super) leaves_silent_nodes: bool,
 }
 
 impl Config {
@@ -70,6 +72,7 @@ impl Config {
             refresh: Duration::from_secs(10),
             topology: Arc::default(),
             name: None,
+            leaves_silent_nodes: false,
         })
     }
 

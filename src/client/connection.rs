@@ -222,6 +222,18 @@ impl Connection {
         self.set_nonblocking(false).is_err() || !still_open
     }
 
+    /// Closes the connection. With the feature `tasks` it is reset, so that the kernel does not deliver an abandoned
+    /// request minutes later.
+    pub(crate) fn reset(self) {
+        #[cfg(feature = "tasks")]
+        let _ = match &self.stream {
+            Stream::Tcp(stream) => socket2::SockRef::from(stream).set_linger(Some(Duration::ZERO)),
+            Stream::Unix(_) => Ok(()),
+            #[cfg(feature = "tls")]
+            Stream::Tls(stream) => socket2::SockRef::from(stream.socket()).set_linger(Some(Duration::ZERO)),
+        };
+    }
+
     /// Returns a handle with which another thread can interrupt a wait for a reply.
     pub(crate) fn interrupter(&self) -> io::Result<Interrupter> {
         self.stream.try_clone().map(Interrupter)

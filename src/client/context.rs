@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use super::AddOptions;
 use super::stop::Stop;
 use super::successor::Successor;
-use crate::types::extras::MAX_PROGRESS;
 
 /// The limit of ACKJOB RESULT.
-const MAX_RESULT_BYTES: usize = 64 * 1024;
+pub(super) const MAX_RESULT_BYTES: usize = 64 * 1024;
 /// How often [`JobContext::sleep`] checks the signal.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -141,8 +140,7 @@ impl JobContext {
     /// Reports progress for SHOW and the dashboard, without waiting. The latest text is sent with a renewal about half a
     /// second later, cut to 1,024 bytes.
     pub fn progress(&self, text: &str) {
-        let end = (0..=MAX_PROGRESS).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
-        (self.reporter)(&text[..end]);
+        (self.reporter)(text);
     }
 
     /// Sets the result for [`Client::call`](super::Client::call) and [`Client::wait`](super::Client::wait).

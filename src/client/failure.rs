@@ -24,12 +24,12 @@ const MAX_CAUSES: usize = 16;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    reason: String,
-    delay: Option<Duration>,
+    pub(super) reason: String,
+    pub(super) delay: Option<Duration>,
     /// Whether the job is dead-lettered instead of retried.
     pub(super) for_good: bool,
     /// Whether the failure counts towards the job's `max-deliveries`.
-    counts: bool,
+    pub(super) counts: bool,
 }
 
 impl Failure {

@@ -388,7 +388,7 @@ pub(super) fn job_id(reply: &Reply) -> Option<JobId> {
 }
 
 /// Parses one row of a reply to WAITJOB.
-fn end(reply: &Reply) -> Option<End> {
+pub(super) fn end(reply: &Reply) -> Option<End> {
     let [_, state, reason, result] = reply.elements()? else { return None };
     match state.bytes()? {
         b"open" => Some(End::Open),

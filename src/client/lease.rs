@@ -18,24 +18,28 @@ const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The lease counts as lost after this time if no node ever confirms its length.
 const ASSUMED_LENGTH: Duration = Duration::from_secs(30);
+/// The lease of a job that was added without one, unless its TTL is short.
+pub(super) const SERVER_LEASE: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
 pub(super) struct Lease {
     pub(super) id: JobId,
     /// The fencing token, or 0 if the server gave none.
-    token: u64,
+    pub(super) token: u64,
     pub(super) signal: Arc<Signal>,
     /// The handler's latest report, which every renewal carries.
     pub(super) progress: Option<String>,
     /// Whether an older server has refused the PROGRESS option.
     lacks_progress: bool,
     /// The node that delivered the job or last renewed its lease.
-    node: Peer,
+    pub(super) node: Peer,
     /// The length of the lease. Known from the first renewal on, and zero for a job that is delivered at most once.
     length: Option<Duration>,
-    /// Whether plain WORKING has been refused, as happens after half of the job's TTL. Renewals must then state the
-    /// length with FOR.
-    is_late: bool,
+    /// Replaces the length if that is [`SERVER_LEASE`].
+    pub(super) preferred: Option<Duration>,
+    /// Whether renewals state the length with FOR: for a preferred length, and after half of the job's TTL, when plain
+    /// WORKING is refused.
+    states_length: bool,
     /// Whether `renew` has been called before.
     was_tried: bool,
 }
@@ -58,7 +62,8 @@ impl Lease {
             lacks_progress: false,
             node,
             length: None,
-            is_late: false,
+            preferred: None,
+            states_length: false,
             was_tried: false,
         }
     }
@@ -90,8 +95,13 @@ impl Lease {
     /// Renews the lease on one node, with plain WORKING or, once that is refused, with WORKING … FOR.
     fn renew_at(&mut self, client: &mut Client, node: &Peer) -> Result<(), Error> {
         let mut command = words(&[b"WORKING", &self.id.text()]);
-        if !self.is_late {
+        if !self.states_length {
             match self.send(client, node, &command) {
+                Ok(Reply::Integer(seconds))
+                    if self.preferred.is_some() && seconds.unsigned_abs() == SERVER_LEASE.as_secs() =>
+                {
+                    (self.length, self.states_length) = (self.preferred, true);
+                }
                 Ok(Reply::Integer(seconds)) => {
                     let length = Duration::from_secs(seconds.unsigned_abs());
                     self.length = Some(length);
@@ -100,7 +110,7 @@ impl Lease {
                 }
                 Ok(reply) => return Err(unexpected(&command, &reply)),
                 Err(error) if error.code() == Some("TOOLATE") && self.id.is_at_least_once() => {
-                    self.is_late = true
+                    self.states_length = true
                 }
                 Err(error) => return Err(error),
             }
@@ -180,7 +190,12 @@ impl Lease {
     /// Sends a command to the node that holds the lease, and falls back to the current node if that one is
     /// unavailable. Only a node with a replica can take the job back, and the client may have moved to another
     /// node.
-    fn send_to_holder(&self, client: &mut Client, command: &[Vec<u8>], resend: Resend) -> Result<(), Error> {
+    pub(super) fn send_to_holder(
+        &self,
+        client: &mut Client,
+        command: &[Vec<u8>],
+        resend: Resend,
+    ) -> Result<(), Error> {
         let is_elsewhere = client.current.as_ref().is_none_or(|current| !current.is(&self.node));
         if is_elsewhere && !client.config.topology.has_failed(&self.node.address) {
             match client.run_at(&self.node, command) {

@@ -50,8 +50,11 @@ mod schedules;
 #[cfg(feature = "tls")]
 mod seed_names;
 pub(crate) mod session;
+mod silence;
 mod stop;
 mod successor;
+#[cfg(feature = "tasks")]
+pub mod tasks;
 #[cfg(feature = "tls")]
 mod tls;
 mod topics;
@@ -91,6 +94,9 @@ const MAX_ATTEMPTS: u32 = 3;
 enum Resend {
     Safe,
     Unsafe,
+    /// The caller sends another form of the command.
+    #[cfg(feature = "tasks")]
+    ByCaller,
 }
 
 /// A client of a cluster, connected to the best available node.
@@ -150,20 +156,19 @@ impl Client {
     /// Retries on another node if this one is leaving, is loading or cannot write to disk. After a lost connection,
     /// retries only if `resend` allows it.
     fn run(&mut self, words: &[Vec<u8>], resend: Resend, timeout: Duration) -> Result<Reply, Error> {
-        let limit = self.config.reply_timeout.saturating_add(timeout);
         for attempt in 1.. {
             let last = attempt >= MAX_ATTEMPTS;
-            let session = self.session()?;
-            let address = session.address().clone();
+            let address = self.session()?.address().clone();
             let node = address.to_string();
-            match session.request_within(words, limit) {
+            match self.request(words, resend, timeout) {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
                     let should_fail_over = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
-                    // After these two kinds of NOREPL the job may exist.
-                    let may_exist =
-                        text.starts_with(b"NOREPL Timeout") || text.starts_with(b"NOREPL job removed");
-                    if refused.code() == Some("NOREPL") && self.move_to_better_node() && !may_exist && !last {
+                    if refused.code() == Some("NOREPL")
+                        && self.move_to_better_node()
+                        && !may_exist(&text)
+                        && !last
+                    {
                         continue;
                     }
                     if !should_fail_over {
@@ -178,7 +183,7 @@ impl Client {
                 Err(lost) => {
                     self.current = None;
                     let error = self.lost(&address, words, &lost);
-                    if last || resend == Resend::Unsafe {
+                    if last || resend != Resend::Safe {
                         return Err(error);
                     }
                 }
@@ -342,6 +347,11 @@ fn refusal(node: String, text: &[u8]) -> Error {
         "NOAUTH" | "WRONGPASS" => Error::Denied { node, text },
         _ => Error::Refused { node, code, text },
     }
+}
+
+/// Whether an error reply is one of the two kinds of NOREPL after which the job may exist.
+fn may_exist(error: &[u8]) -> bool {
+    error.starts_with(b"NOREPL Timeout") || error.starts_with(b"NOREPL job removed")
 }
 
 /// Builds a command from borrowed arguments.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use super::context::{Aborted, Reporter, Signal};
 use super::lease::{Lease, Renewed};
 use super::{Client, Config, Error, Failure, JobId};
+use crate::types::extras::MAX_PROGRESS;
 
 /// How long the thread sleeps while no job is held.
 const IDLE: Duration = Duration::from_secs(60);
@@ -44,6 +45,8 @@ struct State {
     busy: Option<JobId>,
     /// Failures that no node has confirmed, each with the time of its next NACK.
     unreported: VecDeque<(Instant, Lease, Failure)>,
+    /// When the thread wakes up by itself, while it sleeps.
+    wakes_at: Option<Instant>,
     is_stopping: bool,
     renewed: u64,
 }
@@ -83,8 +86,12 @@ impl Renewal {
     /// Renews these leases from now on.
     pub(super) fn hold(&self, leases: impl Iterator<Item = Lease>) {
         let due = Instant::now().checked_add(self.first);
-        self.shared.lock().held.extend(leases.map(|lease| Held { lease, due }));
-        self.shared.changed.notify_all();
+        let mut state = self.shared.lock();
+        state.held.extend(leases.map(|lease| Held { lease, due }));
+        // Most jobs end before their first renewal, and waking the thread for each would cost more than the job.
+        if !state.held.is_empty() && state.wakes_at > due {
+            self.shared.changed.notify_all();
+        }
     }
 
     /// Starts the time limit of a job and returns its signal. `None` if the job was given back meanwhile.
@@ -103,6 +110,7 @@ impl Renewal {
     pub(super) fn reporter(&self, id: JobId) -> Reporter {
         let shared = Arc::clone(&self.shared);
         Box::new(move |text| {
+            let text = &text[..text.floor_char_boundary(MAX_PROGRESS)];
             let mut state = shared.lock();
             if let Some(held) = state.held.iter_mut().find(|held| held.lease.id == id) {
                 held.lease.progress = Some(text.to_owned());
@@ -121,12 +129,14 @@ impl Renewal {
     /// Stops renewing a job's lease and waits for a renewal in progress, so that the job can be returned to its
     /// queue. Returns `None` if the job is no longer held.
     pub(super) fn release(&self, id: &JobId) -> Option<Lease> {
-        let mut state = self.shared.lock();
-        let lease = state.remove(id);
-        while state.busy == Some(*id) {
-            state = self.shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
+        let lease = self.shared.lock().remove(id);
+        self.await_renewal(id);
         lease
+    }
+
+    /// Waits until no renewal of this job is in progress.
+    pub(super) fn await_renewal(&self, id: &JobId) {
+        drop(self.shared.changed.wait_while(self.shared.lock(), |state| state.busy == Some(*id)));
     }
 
     /// Queues a NACK, which is repeated until a node answers or the worker ends.
@@ -192,7 +202,9 @@ impl Shared {
                     .chain(report)
                     .chain(state.time_limit.map(|(_, deadline)| deadline));
                 let wait = times.min().map_or(IDLE, |time| time - now);
+                state.wakes_at = Some(now + wait);
                 state = self.changed.wait_timeout(state, wait).unwrap_or_else(PoisonError::into_inner).0;
+                state.wakes_at = None;
                 continue;
             };
             state.busy = Some(lease.id);

@@ -264,6 +264,33 @@ impl Session {
         outcome
     }
 
+    /// Like [`Session::request_within`], but whenever the reply is late, `patience` says how much longer to wait for it.
+    /// A connection whose reply is given up is reset.
+    pub(crate) fn request_while(
+        &mut self,
+        args: &[Vec<u8>],
+        (first, limit): (Duration, Duration),
+        mut patience: impl FnMut() -> Option<Duration>,
+    ) -> Result<Reply, Lost> {
+        let mut connection = self.connection.take().ok_or(Lost::Closed)?;
+        let deadline = Instant::now() + bounded(limit);
+        let mut outcome = connection.limit_writes(limit).map_err(Lost::from).and_then(|()| {
+            connection.send(args)?;
+            connection.receive_by(deadline.min(Instant::now() + bounded(first)))
+        });
+        while matches!(outcome, Err(Lost::TimedOut))
+            && Instant::now() < deadline
+            && let Some(longer) = patience()
+        {
+            outcome = connection.receive_by(deadline.min(Instant::now() + longer));
+        }
+        match outcome {
+            Ok(_) => self.connection = Some(connection),
+            Err(_) => connection.reset(),
+        }
+        outcome
+    }
+
     /// Pipelines commands and waits up to `limit` for all replies. After an error the session is no longer
     /// connected.
     pub(crate) fn request_many<Word: AsRef<[u8]>>(

@@ -16,10 +16,13 @@ use super::{Aborted, Client, Config, Error, Failure, GetOptions, Job, JobContext
 
 /// The timeout of one GETJOB, which bounds how soon an idle worker notices a stop. Closing the connection would be
 /// quicker, but could lose a job that is being delivered.
-const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The initial and the maximum backoff while no node can be used.
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(20);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The defaults of [`Worker::first_renewal`] and [`Worker::grace`].
+pub(super) const FIRST_RENEWAL: Duration = Duration::from_millis(400);
+pub(super) const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 /// A job that fails twice within this time got no backoff from the server.
 const SPIN_WINDOW: Duration = Duration::from_millis(500);
 
@@ -63,8 +66,7 @@ impl Worker {
     /// Creates a worker for these queues. Earlier queues are served first.
     pub fn new<Queue: AsRef<[u8]>>(config: Config, queues: impl IntoIterator<Item = Queue>) -> Worker {
         let queues = queues.into_iter().map(|queue| queue.as_ref().to_vec()).collect();
-        let first_renewal = Duration::from_millis(400);
-        let grace = Duration::from_secs(30);
+        let (first_renewal, grace) = (FIRST_RENEWAL, DEFAULT_GRACE);
         let config = config.named_after_process();
         Worker { config, queues, count: 1, first_renewal, time_limit: None, grace, stop: Stop::default() }
     }
@@ -321,7 +323,7 @@ impl Run<'_> {
     }
 }
 
-fn describe_panic(payload: &(dyn Any + Send)) -> String {
+pub(super) fn describe_panic(payload: &(dyn Any + Send)) -> String {
     let message =
         payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
     format!("the handler panicked: {}", message.unwrap_or("no message"))

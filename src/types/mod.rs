@@ -10,10 +10,10 @@ mod counted;
 #[cfg(feature = "server")]
 pub(crate) mod criteria;
 mod decimal;
-#[cfg(any(feature = "server", feature = "tools"))]
+#[cfg(any(feature = "server", feature = "tools", feature = "tasks"))]
 #[cfg_attr(
     not(feature = "server"),
-    allow(dead_code, reason = "the tools derive only the IDs of dead letters")
+    allow(dead_code, reason = "tools and tasks derive only the IDs of dead letters")
 )]
 mod derived_id;
 mod duration;

@@ -85,6 +85,8 @@ mod spill_filters;
 mod spill_loading;
 mod startup;
 mod stored_files;
+mod tasks;
+mod tasks_worker;
 mod tenant_guides;
 mod tenants;
 mod text_files;

@@ -1,0 +1,108 @@
+//! The future of one attempt: it checks whether the job may run, reads its data, and calls the handler.
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Instant;
+
+use super::run::{Ending, Run};
+use super::{Job, callbacks, limits, settling};
+use crate::client::peers::Peer;
+use crate::client::worker::describe_panic;
+use crate::client::{Aborted, Client, Failure};
+
+/// What an attempt needs beside its job.
+pub(super) struct Input {
+    /// The index of the job's task.
+    pub(super) task: usize,
+    /// The task's data as JSON.
+    pub(super) data: Vec<u8>,
+    /// The node that has delivered the job.
+    pub(super) node: Peer,
+}
+
+/// Returns a future that settles the job when it ends, and also when it is dropped.
+pub(super) fn future(run: &Arc<Run>, job: &Job, input: Input) -> impl Future<Output = ()> + use<> {
+    let attempt = Attempt { run: Arc::clone(run), job: job.clone(), ending: None };
+    async move {
+        // As a local, it is dropped after the handler's future. So a retry never overlaps this attempt.
+        let mut attempt = attempt;
+        attempt.ending = Some(attempt.run_catching_panics(input).await);
+    }
+}
+
+struct Attempt {
+    run: Arc<Run>,
+    job: Job,
+    ending: Option<Ending>,
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        let ending = match (self.ending.take(), self.job.check()) {
+            (Some(success @ Ending::Succeeded(_)), _) => success,
+            (Some(ending), Ok(()) | Err(Aborted::LeaseLost)) => ending,
+            // The handler's own error may only be the consequence of the abort.
+            (_, Err(reason)) => Ending::Aborted(reason),
+            // The runtime is shutting down.
+            (None, Ok(())) => Ending::Aborted(Aborted::Shutdown),
+        };
+        settling::finish(&self.run, &self.job, ending);
+    }
+}
+
+impl Attempt {
+    async fn run_catching_panics(&self, input: Input) -> Ending {
+        let (mut future, is_polled) = (pin!(self.run(input)), &self.job.0.execution.is_polled);
+        let outcome = poll_fn(|context| {
+            is_polled.store(true, Ordering::Relaxed);
+            let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
+            is_polled.store(false, Ordering::Relaxed);
+            polled.unwrap_or_else(|payload| Poll::Ready(Err(describe_panic(&*payload).into())))
+        });
+        outcome.await.unwrap_or_else(Ending::Failed)
+    }
+
+    async fn run(&self, Input { task, data, node }: Input) -> Result<Ending, Failure> {
+        let (served, job) = (&self.run.tasks[task], &self.job);
+        if limits::may_be_exhausted(job, &served.declared) {
+            let node = node.clone();
+            let check =
+                move |client: &mut _, run: &_, job: &_| limits::exhaustion(client, run, (job, task), &node);
+            self.ask(check).await?.map_or(Ok(()), Err)?;
+        }
+        if !job.0.batch.is_empty() {
+            let check = |client: &mut _, _: &_, job: &Job| {
+                callbacks::postponement(client, &job.0.batch, job.0.number)
+            };
+            self.ask(check).await?.map_or(Ok(()), Err)?;
+        }
+        let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
+        let decoded = match (served.decoder)(&data, job.clone()) {
+            Ok(decoded) => decoded,
+            Err(error) if error.is_data() => return Ok(Ending::Misfit(misfit(error.to_string()))),
+            Err(error) => return Err(Failure::from(misfit(format!("it is not JSON: {error}"))).for_good()),
+        };
+        drop(data);
+        // The body of a plain job, such as a webhook's, often has more fields than its task wants.
+        if let Some(field) = decoded.unknown_field
+            && self.ask(move |client, _, job| limits::was_enqueued_as_task(client, job, &node)).await?
+        {
+            return Ok(Ending::Misfit(misfit(format!("unknown field `{field}`"))));
+        }
+        job.0.execution.started.get_or_init(Instant::now);
+        decoded.value.await.map(Ending::Succeeded)
+    }
+
+    /// Runs blocking work for this job in one of the worker's threads.
+    async fn ask<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Client, &Run, &Job) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (run, job) = (Arc::clone(&self.run), self.job.clone());
+        Ok(self.run.calls.call(move |client| Ok(work(client, &run, &job))).await?)
+    }
+}

@@ -1,0 +1,128 @@
+//! Decides how many jobs of which tasks a worker may ask for, so that it leases no job that cannot start.
+//!
+//! An open GETJOB reserves its count in the worker, and in each task that it names. A task without a free slot is left
+//! out. When one of its slots becomes free, another GETJOB is opened beside the first, which cannot be changed or
+//! safely aborted. Tasks are known by their index in the worker.
+
+use std::sync::{Condvar, Mutex, PoisonError};
+
+use super::lock;
+
+pub(super) struct Capacity {
+    total: usize,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    free: usize,
+    tasks: Vec<TaskSlots>,
+    jobs_fetched: u64,
+    is_paused: bool,
+    is_closed: bool,
+}
+
+struct TaskSlots {
+    free: usize,
+    /// How many open GETJOBs name the task.
+    fetches: usize,
+    /// The value of `jobs_fetched` after its latest job.
+    last_turn: u64,
+}
+
+/// The slots of one GETJOB.
+pub(super) struct Reservation {
+    /// The task whose last turn is the longest ago comes first.
+    pub(super) tasks: Vec<usize>,
+    pub(super) count: usize,
+}
+
+impl Capacity {
+    pub(super) fn new(total: usize, limits: impl Iterator<Item = Option<usize>>) -> Capacity {
+        let tasks = limits.map(|limit| TaskSlots { free: limit.unwrap_or(total), fetches: 0, last_turn: 0 });
+        let state = State {
+            free: total,
+            tasks: tasks.collect(),
+            jobs_fetched: 0,
+            is_paused: false,
+            is_closed: false,
+        };
+        Capacity { total, state: Mutex::new(state), changed: Condvar::new() }
+    }
+
+    /// Waits until a GETJOB is needed. Returns `None` once the worker stops.
+    pub(super) fn reserve(&self) -> Option<Reservation> {
+        let woken =
+            self.changed.wait_while(lock(&self.state), |state| !state.is_closed && !state.needs_fetch());
+        let state = &mut *woken.unwrap_or_else(PoisonError::into_inner);
+        if state.is_closed {
+            return None;
+        }
+        let mut tasks: Vec<_> = (0..state.tasks.len()).filter(|task| state.tasks[*task].free > 0).collect();
+        tasks.sort_by_key(|task| state.tasks[*task].last_turn);
+        let count = tasks.iter().map(|task| state.tasks[*task].free).fold(state.free, usize::min);
+        state.free -= count;
+        for task in &tasks {
+            state.tasks[*task].free -= count;
+            state.tasks[*task].fetches += 1;
+        }
+        Some(Reservation { tasks, count })
+    }
+
+    /// Ends a reservation, and takes a slot for each job that its GETJOB has returned.
+    pub(super) fn exchange(&self, reservation: Reservation, fetched: impl Iterator<Item = usize>) {
+        self.change(|state| {
+            state.free += reservation.count;
+            for task in reservation.tasks {
+                state.tasks[task].free += reservation.count;
+                state.tasks[task].fetches -= 1;
+            }
+            for task in fetched {
+                state.jobs_fetched += 1;
+                state.free -= 1;
+                state.tasks[task].free -= 1;
+                state.tasks[task].last_turn = state.jobs_fetched;
+            }
+        });
+    }
+
+    /// Frees a slot of each of these tasks.
+    pub(super) fn release(&self, tasks: impl IntoIterator<Item = usize>) {
+        self.change(|state| {
+            for task in tasks {
+                state.free += 1;
+                state.tasks[task].free += 1;
+            }
+        });
+    }
+
+    pub(super) fn set_paused(&self, is_paused: bool) {
+        self.change(|state| state.is_paused = is_paused);
+    }
+
+    pub(super) fn close(&self) {
+        lock(&self.state).is_closed = true;
+        self.changed.notify_all();
+    }
+
+    /// Whether no job and no GETJOB has a slot.
+    pub(super) fn is_unused(&self) -> bool {
+        lock(&self.state).free == self.total
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = lock(&self.state);
+        change(&mut state);
+        let needs_fetch = state.needs_fetch();
+        drop(state);
+        if needs_fetch {
+            self.changed.notify_one();
+        }
+    }
+}
+
+impl State {
+    fn needs_fetch(&self) -> bool {
+        !self.is_paused && self.free > 0 && self.tasks.iter().any(|task| task.free > 0 && task.fetches == 0)
+    }
+}

@@ -1,0 +1,137 @@
+//! The threads that fetch jobs, and spawn a future for each.
+
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::Instrument as _;
+
+use super::capacity::Reservation;
+use super::job::{Delivery, Execution, attribute};
+use super::run::{Ending, Leased, Run, Running};
+use super::{Job, attempt, callbacks, lock, settling};
+use crate::client::jobs::{jobs, unexpected};
+use crate::client::lease::Lease;
+use crate::client::peers::Peer;
+use crate::client::worker::{BACKOFF_MAX, BACKOFF_MIN, FETCH_TIMEOUT};
+use crate::client::{self, Aborted, Client, Config, Error, Reply, Resend, words};
+
+/// The most jobs that one GETJOB asks for.
+const COUNT_MAX: usize = 1000;
+
+struct Fetched {
+    job: client::Job,
+    task: usize,
+    attempt: u64,
+    node: Peer,
+}
+
+/// Fetches jobs until the worker stops.
+pub(super) fn serve(run: &Arc<Run>, config: Config) {
+    // This loop has its own backoff, which a stop interrupts.
+    let mut client = Client::new(config.rounds(1));
+    let mut backoff = None;
+    while let Some(reservation) = run.capacity.reserve() {
+        let outcome = fetch(run, &mut client, &reservation);
+        run.capacity.exchange(reservation, outcome.iter().flatten().map(|fetched| fetched.task));
+        match outcome {
+            Ok(jobs) => {
+                if backoff.take().is_some() {
+                    tracing::info!("the worker fetches jobs again");
+                }
+                jobs.into_iter().for_each(|fetched| start(run, fetched));
+            }
+            Err(error) if error.is_passing() => {
+                if backoff.is_none() {
+                    tracing::warn!("the worker cannot fetch jobs, and keeps trying: {error}");
+                }
+                let pause = backoff.map_or(BACKOFF_MIN, |last: Duration| BACKOFF_MAX.min(last * 2));
+                run.stop.sleep(*backoff.insert(pause));
+            }
+            Err(error) => run.fail(error),
+        }
+    }
+}
+
+fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Vec<Fetched>, Error> {
+    let (timeout, count) =
+        (FETCH_TIMEOUT.as_millis().to_string(), reservation.count.min(COUNT_MAX).to_string());
+    let mut command = words(&[b"GETJOB", b"TIMEOUT", timeout.as_bytes(), b"COUNT", count.as_bytes()]);
+    command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT", b"FROM"]));
+    command.extend(reservation.tasks.iter().map(|task| run.tasks[*task].queue.clone().into_bytes()));
+    client.compare_nodes_if_due();
+    let reply = client.run(&command, Resend::Safe, FETCH_TIMEOUT)?;
+    let node = client.current.as_ref().expect("it has just answered").peer();
+    let complete = |(job, row): (client::Job, &Reply)| {
+        let task = *reservation.tasks.iter().find(|task| run.tasks[**task].queue.as_bytes() == job.queue)?;
+        let Reply::Integer(attempt) = row.elements()?.last()? else { return None };
+        Some(Fetched { job, task, attempt: attempt.unsigned_abs(), node: node.clone() })
+    };
+    let rows = reply.elements().unwrap_or_default();
+    let jobs = jobs(&reply).filter(|jobs| jobs.len() <= reservation.count);
+    let fetched = jobs.and_then(|jobs| jobs.into_iter().zip(rows).map(complete).collect());
+    fetched.ok_or_else(|| unexpected(&command, &reply))
+}
+
+fn start(run: &Arc<Run>, fetched: Fetched) {
+    let (leased, data) = lease(run, fetched);
+    let job = leased.job.clone();
+    if !register(run, leased) {
+        return;
+    }
+    match data {
+        // A barrier has no function.
+        None => settling::finish(run, &job, Ending::Succeeded(Some("null".to_owned()))),
+        // An at-most-once job cannot be requeued, so it runs even after a stop.
+        Some(_) if run.stop.is_stopped() && job.id().is_at_least_once() => {
+            settling::finish(run, &job, Ending::Aborted(Aborted::Shutdown));
+        }
+        Some(attempt) => {
+            let future = attempt::future(run, &job, attempt).instrument(job.0.span.clone());
+            job.0.execution.future.get_or_init(|| run.runtime.spawn(future).abort_handle());
+        }
+    }
+}
+
+fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, Option<attempt::Input>) {
+    let (served, mut lease) = (&run.tasks[task], Lease::new(&job, node));
+    let traceparent = attribute(&job.attributes, "traceparent");
+    let span = tracing::info_span!("job", queue = served.queue, id = %job.id, attempt, traceparent);
+    let content = callbacks::unwrap(job.body);
+    let job = Job(Arc::new(Delivery {
+        id: job.id,
+        attempt,
+        number: 1 + job.nacks + job.additional_deliveries,
+        attributes: job.attributes,
+        batch: content.batch,
+        disque: run.disque.clone(),
+        reporter: run.renewal.reporter(job.id),
+        span,
+        execution: Execution::default(),
+    }));
+    lease.preferred = served.declared.lease.filter(|lease| !lease.is_zero() && !job.has_own_options());
+    let input = content.data.map(|data| attempt::Input { task, data, node: lease.node.clone() });
+    (Leased { job, task, lease }, input)
+}
+
+/// Adds a job to the running ones. Returns false if it is already running, as after a lost lease. The running attempt
+/// then gets the new lease, so that the job does not run twice at once.
+fn register(run: &Run, leased: Leased) -> bool {
+    let mut running = lock(&run.running);
+    match running.entry(leased.job.id()) {
+        Entry::Vacant(entry) => {
+            run.renewal.hold([leased.lease.clone()].into_iter());
+            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None });
+            true
+        }
+        Entry::Occupied(mut entry) => {
+            let first = &mut entry.get_mut().leased;
+            run.renewal.forget(&leased.job.id());
+            run.renewal.hold([leased.lease.clone()].into_iter());
+            first.lease = leased.lease;
+            lock(&first.job.0.execution.aborted).take_if(|reason| *reason == Aborted::LeaseLost);
+            run.capacity.release([leased.task]);
+            false
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! [`Handle`]: one job of a task, as its producer sees it.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+
+use super::callbacks::Member;
+use super::{Disque, Error, State, Status, status, waiting};
+use crate::client::options::bounded;
+use crate::client::{self, Client, End, JobId};
+
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+/// A short WAITJOB in a cluster cannot tell a forgotten job from an open one, and during an outage it tells nothing. So
+/// a wait asks all nodes for its job after the first of these times, and then at the interval of the second.
+const FIRST_CHECK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A job whose result has the type `R`. Dropping the handle does not affect the job.
+pub struct Handle<R> {
+    disque: Disque,
+    pub(super) job: Member,
+    /// The `enqueue_timeout` of its task.
+    timeout: Duration,
+    result: PhantomData<fn() -> R>,
+}
+
+impl<R> Handle<R> {
+    pub(super) fn new(disque: &Disque, job: Member, timeout: Duration) -> Handle<R> {
+        Handle { disque: disque.clone(), job, timeout, result: PhantomData }
+    }
+
+    /// Returns the job's ID, from which [`Task::handle`](super::Task::handle) makes a handle in any process.
+    pub fn id(&self) -> JobId {
+        self.job.id
+    }
+
+    /// Returns the job's queue.
+    pub fn queue(&self) -> &str {
+        &self.job.queue
+    }
+
+    /// Changes the type of the result, as for a batch of different tasks.
+    pub fn cast<Other>(&self) -> Handle<Other> {
+        Handle::new(&self.disque, self.job.clone(), self.timeout)
+    }
+
+    /// Returns where the job stands, without waiting for it.
+    pub async fn status(&self) -> Result<Status, Error> {
+        match &self.disque.shared.capture {
+            Some(capture) => Ok(Status::of_state(capture.state(self.id()))),
+            None => self.call(status::status).await,
+        }
+    }
+
+    /// Ends the job. If it is running, its worker aborts it within about five seconds.
+    pub async fn cancel(&self) -> Result<(), Error> {
+        self.change(State::Cancelled, Client::cancel).await
+    }
+
+    /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers.
+    pub async fn commit(&self) -> Result<(), Error> {
+        self.change(State::Waiting, Client::enqueue).await
+    }
+
+    async fn change(
+        &self,
+        state: State,
+        command: fn(&mut Client, &[JobId]) -> Result<u64, client::Error>,
+    ) -> Result<(), Error> {
+        match &self.disque.shared.capture {
+            Some(capture) => capture.set_state(self.id(), state),
+            None => _ = self.call(move |client, id| command(client, &[*id])).await?,
+        }
+        Ok(())
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Client, &JobId) -> Result<T, client::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let id = self.id();
+        Ok(self.disque.call(self.timeout, move |client, _| work(client, &id)).await?)
+    }
+
+    /// Returns `End::Open` only after the timeout.
+    async fn end_within(&self, timeout: Duration) -> Result<End, Error> {
+        let (deadline, mut stretch) = (Instant::now() + bounded(timeout), FIRST_CHECK);
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let waiting = self.disque.shared.waiters.wait(self.id());
+            let end = match tokio::time::timeout(left.min(stretch), waiting).await {
+                Ok(Some(end)) => end,
+                // The shared WAITJOB has failed. One of its own gives this call the error.
+                Ok(None) => {
+                    let wait = |client: &mut Client, id: &JobId| client.wait(&[*id], waiting::TURN);
+                    self.call(wait).await?.pop().unwrap_or(End::Open)
+                }
+                Err(_) => self.call(|client, id| status::find(client, id, |_| true)).await?.end(),
+            };
+            if end != End::Open || Instant::now() >= deadline {
+                return Ok(end);
+            }
+            stretch = CHECK_INTERVAL;
+        }
+    }
+}
+
+impl<R: DeserializeOwned> Handle<R> {
+    /// Waits up to 30 seconds for the job to end, and returns its result.
+    pub async fn result(&self) -> Result<R, Error> {
+        self.result_within(DEFAULT_WAIT).await
+    }
+
+    /// Like [`Handle::result`], with another timeout. After [`Error::TimedOut`] the job goes on.
+    pub async fn result_within(&self, timeout: Duration) -> Result<R, Error> {
+        let id = self.id();
+        if self.disque.shared.capture.is_some() {
+            return Err(Error::TimedOut(id));
+        }
+        let dead = |error| Error::Failed { id, reason: "dead".to_owned(), error };
+        let json = match self.end_within(timeout).await? {
+            End::Done { reason, result } => match &*reason {
+                "acknowledged" => result.ok_or(Error::NoResult(id))?,
+                // The queues of a topic have their own copies, each with its own result.
+                "distributed" => b"null".to_vec(),
+                "dead" => {
+                    let letter = self.call(|client, id| Ok(status::await_dead_letter(client, id))).await;
+                    return Err(dead(letter.ok().flatten().and_then(|letter| letter.error)));
+                }
+                _ => return Err(Error::Failed { id, reason, error: None }),
+            },
+            End::Open => return Err(Error::TimedOut(id)),
+            // A dead letter outlasts the outcome of its job.
+            End::Unknown => {
+                let letter = self.call(|client, id| Ok(status::dead_letter(client, id))).await?;
+                return Err(letter.map_or(Error::ResultExpired(id), |letter| dead(letter.error)));
+            }
+        };
+        serde_json::from_slice(&json)
+            .map_err(|error| Error::Json(format!("the result of job {id} does not fit its task: {error}")))
+    }
+}
+
+impl<R> Clone for Handle<R> {
+    fn clone(&self) -> Handle<R> {
+        self.cast()
+    }
+}
+
+impl<R> fmt::Debug for Handle<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handle").field("queue", &self.job.queue).field("id", &self.job.id).finish()
+    }
+}

@@ -1,0 +1,120 @@
+//! [`Job`]: one attempt of a job, as its handler sees it.
+
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
+
+use tokio::task::AbortHandle;
+use tracing::Span;
+
+use super::callbacks::Member;
+use super::capture::made_up_id;
+use super::options::{Declared, OWN_OPTIONS};
+use super::{Disque, Handle, lock};
+use crate::client::context::Reporter;
+use crate::client::{Aborted, JobId};
+
+/// The second argument of a task's handler. Clones are the same attempt.
+#[derive(Clone)]
+pub struct Job(pub(super) Arc<Delivery>);
+
+/// What the handler, its future and the worker's threads share.
+pub(super) struct Delivery {
+    pub(super) id: JobId,
+    pub(super) attempt: u64,
+    /// Counts every time that the job was queued, also after a snooze or a failover.
+    pub(super) number: u64,
+    pub(super) attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(super) batch: Vec<Member>,
+    pub(super) disque: Disque,
+    pub(super) reporter: Reporter,
+    pub(super) span: Span,
+    pub(super) execution: Execution,
+}
+
+/// The state of an attempt's future.
+#[derive(Default)]
+pub(super) struct Execution {
+    pub(super) future: OnceLock<AbortHandle>,
+    /// When the handler was called.
+    pub(super) started: OnceLock<Instant>,
+    /// Whether a thread is running the future's code at this moment.
+    pub(super) is_polled: AtomicBool,
+    pub(super) aborted: Mutex<Option<Aborted>>,
+}
+
+impl Job {
+    /// Creates a first attempt that belongs to no worker, to call a handler in a test.
+    pub fn for_test(disque: &Disque) -> Job {
+        Job(Arc::new(Delivery {
+            id: made_up_id(0),
+            attempt: 1,
+            number: 1,
+            attributes: Vec::new(),
+            batch: Vec::new(),
+            disque: disque.clone(),
+            reporter: Box::new(|_| {}),
+            span: Span::none(),
+            execution: Execution::default(),
+        }))
+    }
+
+    /// Returns the job's ID, which is the same in all attempts.
+    pub fn id(&self) -> JobId {
+        self.0.id
+    }
+
+    /// Returns the number of this attempt, from 1.
+    pub fn attempt(&self) -> u64 {
+        self.0.attempt
+    }
+
+    /// Returns an attribute that is text, such as `traceparent`.
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        attribute(&self.0.attributes, name)
+    }
+
+    /// Returns the worker's connection, to enqueue further tasks.
+    pub fn disque(&self) -> &Disque {
+        &self.0.disque
+    }
+
+    /// In a callback, returns the handles of its batch, in order. In any other job there are none.
+    pub fn batch<R>(&self) -> Vec<Handle<R>> {
+        let timeout = Declared::NOTHING.enqueue_timeout;
+        self.0.batch.iter().map(|member| Handle::new(&self.0.disque, member.clone(), timeout)).collect()
+    }
+
+    /// Reports progress for the job's status and the dashboard, without waiting. The text is cut to 1,024 bytes.
+    pub fn progress(&self, text: &str) {
+        (self.0.reporter)(text);
+    }
+
+    /// Returns an error if the work should stop. Call it in code that an abort cannot reach, as in `spawn_blocking`.
+    ///
+    /// Only this method reports [`Aborted::LeaseLost`]. The future is not aborted then, since its success still ends
+    /// the job.
+    pub fn check(&self) -> Result<(), Aborted> {
+        lock(&self.0.execution.aborted).map_or(Ok(()), Err)
+    }
+
+    /// Whether the producer has chosen the job's options, even if they look like defaults.
+    pub(super) fn has_own_options(&self) -> bool {
+        self.attribute(OWN_OPTIONS.0) == Some(OWN_OPTIONS.1)
+    }
+}
+
+pub(super) fn attribute<'a>(attributes: &'a [(Vec<u8>, Vec<u8>)], name: &str) -> Option<&'a str> {
+    let (_, value) = attributes.iter().find(|(known, _)| known == name.as_bytes())?;
+    std::str::from_utf8(value).ok()
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Job")
+            .field("id", &self.0.id)
+            .field("attempt", &self.0.attempt)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,165 @@
+//! Applies a task's attempts and backoff to jobs that do not carry them, such as those of other producers, and leaves
+//! jobs whose data does not fit to a newer worker.
+//!
+//! All of this needs SHOW. Without it, the server's own limits apply.
+
+use std::time::{Duration, SystemTime};
+
+use super::adding::RESEND_PREFIX;
+use super::options::{DEFAULT_ATTEMPTS, Declared};
+use super::run::{Leased, Run};
+use super::{Job, status};
+use crate::client::peers::Peer;
+use crate::client::{Client, Failure, Fields, words};
+
+/// Begins the last error of a job that waits for a newer worker. The time of the first refusal follows.
+const NEEDS_NEWER_WORKER: &str = "NeedsNewerWorker: since ";
+/// The bounds of the pause before such a job is offered again.
+const DEPLOY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const DEPLOY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The server's default TTL, in seconds.
+const PLAIN_TTL: i64 = 86_400;
+const NO_LIMIT: u64 = u64::MAX;
+
+/// What follows from a failed attempt.
+pub(super) struct Verdict {
+    /// What the NACK says.
+    pub(super) failure: Failure,
+    /// Whether that NACK dead-letters the job.
+    pub(super) is_final: bool,
+}
+
+/// A job as its node knows it, with the numbers of attempts at which it is dead-lettered.
+struct Record {
+    shown: Fields,
+    has_queue_limit: bool,
+    server_limit: u64,
+    /// The limit that the server would not apply by itself.
+    worker_limit: u64,
+    /// Whether the task's options replace those that the job lacks.
+    follows_task: bool,
+}
+
+impl Record {
+    fn read(client: &mut Client, run: &Run, (job, task): (&Job, usize), node: &Peer) -> Option<Record> {
+        let (served, shown) = (&run.tasks[task], show(client, job, node)?);
+        let of_queue = run.disque.shared.policies.of(client, &served.queue).ok()?.max_deliveries();
+        let of_job = shown.number("max-deliveries").map(i64::unsigned_abs);
+        // A dead letter is never dead-lettered again.
+        let is_dead_letter = shown.get("dead-letter").is_some();
+        let follows_task = !job.has_own_options() && !is_dead_letter;
+        let default = u64::from(DEFAULT_ATTEMPTS);
+        let of_worker = match (of_job, served.declared.attempts()) {
+            (Some(own), _) if own != default => None,
+            (_, Some(declared)) => Some(declared),
+            (_, None) => of_job.or(of_queue).is_none().then_some(default),
+        };
+        let limit = |limit: Option<u64>| limit.filter(|limit| *limit > 0).unwrap_or(NO_LIMIT);
+        Some(Record {
+            shown,
+            has_queue_limit: of_queue.is_some(),
+            server_limit: limit(of_job.or(of_queue).filter(|_| !is_dead_letter)),
+            worker_limit: limit(of_worker.filter(|_| follows_task)),
+            follows_task,
+        })
+    }
+}
+
+impl Declared {
+    fn attempts(&self) -> Option<u64> {
+        if self.lease == Some(Duration::ZERO) { Some(1) } else { self.max_attempts.map(u64::from) }
+    }
+}
+
+fn show(client: &mut Client, job: &Job, node: &Peer) -> Option<Fields> {
+    Fields::from_reply(&client.run_at(node, &words(&[b"SHOW", &job.id().text(), b"HISTORY"])).ok()?)
+}
+
+/// Whether [`exhaustion`] is worth its round trip.
+pub(super) fn may_be_exhausted(job: &Job, declared: &Declared) -> bool {
+    (1..job.attempt()).contains(&declared.attempts().unwrap_or(DEFAULT_ATTEMPTS.into()))
+}
+
+/// Returns the final failure of a job that has no attempt left, because its last worker died instead of reporting.
+pub(super) fn exhaustion(client: &mut Client, run: &Run, job: (&Job, usize), node: &Peer) -> Option<Failure> {
+    let record =
+        Record::read(client, run, job, node).filter(|record| job.0.attempt() > record.worker_limit)?;
+    Some(
+        Failure::from(status::last_error(&record.shown).as_deref().unwrap_or("no attempt is left"))
+            .for_good(),
+    )
+}
+
+pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure: Failure) -> Verdict {
+    let Leased { job, task, lease } = leased;
+    // A job that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
+    failure.for_good |= !job.id().is_at_least_once();
+    let is_open = failure.counts && !failure.for_good;
+    let Some(record) = is_open.then(|| Record::read(client, run, (job, *task), &lease.node)).flatten() else {
+        return Verdict { is_final: failure.for_good, failure };
+    };
+    // At the server's limit, a plain NACK gives the dead letter the reason `max-deliveries`.
+    if job.attempt() >= record.server_limit {
+        return Verdict { failure, is_final: true };
+    }
+    failure.for_good = job.attempt() >= record.worker_limit;
+    if record.follows_task && record.shown.get("backoff").is_none() {
+        failure.delay = failure.delay.or(run.tasks[*task].declared.backoff.map(|range| backoff(range, job)));
+    }
+    Verdict { is_final: failure.for_good, failure }
+}
+
+/// Returns the delay that the server would compute, with a jitter of a tenth.
+fn backoff((first, longest): (Duration, Duration), job: &Job) -> Duration {
+    let doublings = u32::try_from(job.attempt().saturating_sub(1)).unwrap_or(u32::MAX);
+    let delay = first.saturating_mul(2_u32.saturating_pow(doublings)).min(longest);
+    (delay / 100).saturating_mul(90 + job.id().slot_bytes() % 21)
+}
+
+/// This wants clear signs, since a plain job would otherwise be kept from running.
+pub(super) fn was_enqueued_as_task(client: &mut Client, job: &Job, node: &Peer) -> bool {
+    show(client, job, node).is_none_or(|shown| {
+        let signs =
+            [shown.get("max-deliveries").is_some(), shown.get("keep").is_some(), has_long_ttl(&shown)];
+        shown.text("key").is_some_and(|key| key.starts_with(RESEND_PREFIX))
+            || signs.into_iter().filter(|sign| *sign).count() > 1
+    })
+}
+
+fn has_long_ttl(shown: &Fields) -> bool {
+    shown.number("ttl") > Some(PLAIN_TTL)
+}
+
+/// Returns how to give back a job whose data does not fit. During a rolling deploy, new producers enqueue data that only
+/// new workers understand.
+pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Leased, why: &str) -> Failure {
+    let Leased { job, task, lease } = leased;
+    let (now, record) = (SystemTime::now(), Record::read(client, run, (job, *task), &lease.node));
+    let recorded = record.as_ref().and_then(|record| {
+        let last_error = record.shown.text("last-error")?;
+        humantime::parse_rfc3339(last_error.strip_prefix(NEEDS_NEWER_WORKER)?.split_once(": ")?.0).ok()
+    });
+    let (waited, pause) = match record {
+        Some(_) => {
+            let waited = recorded.and_then(|since| now.duration_since(since).ok()).unwrap_or_default();
+            (waited, (waited / 10).clamp(DEPLOY_PAUSE_MIN, DEPLOY_PAUSE_MAX))
+        }
+        // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
+        None => {
+            let pauses = u32::try_from(job.0.number.saturating_sub(job.attempt())).unwrap_or(u32::MAX);
+            (DEPLOY_PAUSE_MAX.saturating_mul(pauses), DEPLOY_PAUSE_MAX)
+        }
+    };
+    // A job that no task has enqueued comes from no newer version of that task.
+    let is_plain = record.is_some_and(|Record { shown, has_queue_limit, .. }| {
+        !has_queue_limit && shown.get("max-deliveries").is_none() && !has_long_ttl(&shown)
+    });
+    if is_plain || waited >= run.deploy_window || !job.id().is_at_least_once() {
+        return Failure::from(why).for_good();
+    }
+    if recorded.is_none() {
+        tracing::warn!("the job waits up to {:?} for a newer worker: {why}", run.deploy_window);
+    }
+    let since = humantime::format_rfc3339_seconds(recorded.unwrap_or(now));
+    Failure::from(format!("{NEEDS_NEWER_WORKER}{since}: {why}")).snooze(pause)
+}

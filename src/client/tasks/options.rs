@@ -1,0 +1,174 @@
+//! The options of a task's jobs. Those of the call win, then those of the task, then the queue's policy, and last the
+//! defaults here.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::error::is_outage;
+use super::lock;
+use crate::client::lease::SERVER_LEASE;
+use crate::client::{AddOptions, Client, Error, Resend, lossy, words};
+use crate::types::parse_duration;
+
+pub(super) const DEFAULT_ATTEMPTS: u32 = 5;
+const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
+/// With the server's default of one day, a weekend without workers would delete jobs.
+const DEFAULT_TTL: Duration = Duration::from_secs(30 * 86_400);
+const DEFAULT_LEASE: Duration = Duration::from_secs(60);
+/// The attribute that tells a worker not to apply its task's options to a job, and its value.
+pub(super) const OWN_OPTIONS: (&str, &str) = ("disque-options", "own");
+/// How long a queue's policy is cached.
+const POLICY_LIFETIME: Duration = Duration::from_secs(10);
+
+/// What the application has stated for all jobs of a task.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Declared {
+    pub(super) max_attempts: Option<u32>,
+    pub(super) backoff: Option<(Duration, Duration)>,
+    pub(super) lease: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
+    pub(super) keep: Option<Duration>,
+    pub(super) time_limit: Option<Duration>,
+    pub(super) concurrency: Option<usize>,
+    pub(super) enqueue_timeout: Duration,
+}
+
+impl Declared {
+    pub(super) const NOTHING: Declared = Declared {
+        max_attempts: None,
+        backoff: None,
+        lease: None,
+        ttl: None,
+        keep: None,
+        time_limit: None,
+        concurrency: None,
+        enqueue_timeout: Duration::from_secs(5),
+    };
+
+    /// Returns all that the application has stated for a job with these options of its own.
+    pub(super) fn merge(&self, own: &AddOptions) -> AddOptions {
+        let mut options = own
+            .clone()
+            .or("MAXDELIVERIES", self.max_attempts, AddOptions::max_deliveries)
+            .or("BACKOFF", self.backoff, |options, (first, longest)| options.backoff(first, longest))
+            .or("RETRY", self.lease, AddOptions::retry)
+            .or("TTL", self.ttl, AddOptions::ttl)
+            .or("KEEP", self.keep, AddOptions::keep);
+        let lease = options.duration("RETRY");
+        // The server accepts a job that runs at most once only with one replica.
+        options =
+            options.or("REPLICATE", (lease == Some(Duration::ZERO)).then_some(1), AddOptions::replicate);
+        // A worker takes these values for a producer's defaults, and would replace them with those of its task.
+        let has_usual_attempts =
+            options.value("MAXDELIVERIES") == Some(DEFAULT_ATTEMPTS.to_string().as_bytes());
+        if has_usual_attempts || lease == Some(SERVER_LEASE) {
+            options = options.attribute(OWN_OPTIONS.0, OWN_OPTIONS.1);
+        }
+        options
+    }
+}
+
+/// The fields that a queue's policy sets.
+#[derive(Default)]
+pub(super) struct Policy(BTreeMap<String, String>);
+
+impl Policy {
+    pub(super) fn duration(&self, field: &str) -> Option<Duration> {
+        to_duration(self.0.get(field)?.as_bytes())
+    }
+
+    pub(super) fn max_deliveries(&self) -> Option<u64> {
+        self.0.get("max-deliveries")?.parse().ok()
+    }
+
+    /// Adds the defaults of those options that neither the application nor this policy has set.
+    pub(super) fn with_defaults(&self, stated: AddOptions) -> AddOptions {
+        let is_unset = |field| !self.0.contains_key(field);
+        let ttl = stated.duration("TTL").or(self.duration("ttl")).unwrap_or(DEFAULT_TTL);
+        // A short TTL keeps the server's lease of a tenth of it, or the job would expire before its retry.
+        let lease = (is_unset("retry") && ttl / 10 > DEFAULT_LEASE).then_some(DEFAULT_LEASE);
+        // The server counts a TTL from the command, so the delay is added to it.
+        let default_ttl = DEFAULT_TTL + stated.duration("DELAY").unwrap_or_default();
+        stated
+            .or(
+                "MAXDELIVERIES",
+                is_unset("max-deliveries").then_some(DEFAULT_ATTEMPTS),
+                AddOptions::max_deliveries,
+            )
+            .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
+            .or("TTL", is_unset("ttl").then_some(default_ttl), AddOptions::ttl)
+            .or("RETRY", lease, AddOptions::retry)
+    }
+}
+
+/// A cache of the policies of queues.
+#[derive(Default)]
+pub(super) struct Policies(Mutex<HashMap<String, (Instant, Arc<Policy>)>>);
+
+impl Policies {
+    pub(super) fn of(&self, client: &mut Client, queue: &str) -> Result<Arc<Policy>, Error> {
+        if let Some((read_at, policy)) = lock(&self.0).get(queue)
+            && read_at.elapsed() < POLICY_LIFETIME
+        {
+            return Ok(Arc::clone(policy));
+        }
+        let policy = Arc::new(read_policy(client, queue)?);
+        lock(&self.0).insert(queue.to_owned(), (Instant::now(), Arc::clone(&policy)));
+        Ok(policy)
+    }
+}
+
+fn read_policy(client: &mut Client, queue: &str) -> Result<Policy, Error> {
+    let reply = match client.run(&words(&[b"QCONF", b"GET", queue.as_bytes()]), Resend::Safe, Duration::ZERO)
+    {
+        // The user may not read policies.
+        Err(error @ Error::Refused { .. }) if !is_outage(&error) => return Ok(Policy::default()),
+        outcome => outcome?,
+    };
+    let fields = reply.elements().unwrap_or_default().iter().filter_map(|row| {
+        let [field, value, origin, ..] = row.elements()? else { return None };
+        (origin.bytes()? != b"default").then_some((lossy(field.bytes()?), lossy(value.bytes()?)))
+    });
+    Ok(Policy(fields.collect()))
+}
+
+impl AddOptions {
+    /// Returns the value of the option with this name, if it is set.
+    pub(super) fn value(&self, name: &str) -> Option<&[u8]> {
+        let (mut rest, mut found) = (&self.words[..], None);
+        while let [option, values @ ..] = rest {
+            let count = match &option[..] {
+                b"ASYNC" | b"BARRIER" => 0,
+                b"ATTR" => 2,
+                _ => 1,
+            };
+            if option == name.as_bytes() {
+                found = values.first().map(Vec::as_slice);
+            }
+            rest = values.get(count..)?;
+        }
+        found
+    }
+
+    pub(super) fn duration(&self, name: &str) -> Option<Duration> {
+        to_duration(self.value(name)?)
+    }
+
+    /// Sets an option with `set`, unless it is already set or there is no value.
+    fn or<T>(
+        self,
+        name: &str,
+        value: Option<T>,
+        set: impl FnOnce(AddOptions, T) -> AddOptions,
+    ) -> AddOptions {
+        match value {
+            Some(value) if self.value(name).is_none() => set(self, value),
+            _ => self,
+        }
+    }
+}
+
+fn to_duration(text: &[u8]) -> Option<Duration> {
+    parse_duration(text).ok().map(|millis| Duration::from_millis(millis.0))
+}

@@ -1,0 +1,154 @@
+//! Tells the cluster how an attempt has ended, and then frees its slot.
+//!
+//! Both acknowledgements and NACKs are repeated through an outage, because the job would otherwise run again, or wait
+//! for its lease to end.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Job;
+use super::error::is_outage;
+use super::limits::{self, Verdict};
+use super::run::{Ending, Leased, Run};
+use super::threads::{Duty, Threads};
+use crate::client::{Aborted, Client, Config, Error, Failure, Reply, Resend, words};
+
+/// The wait before a command is sent again.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A job that has succeeded.
+pub(super) struct Ack {
+    run: Arc<Run>,
+    leased: Leased,
+    result: Option<String>,
+}
+
+/// One thread pipelines all acknowledgements that have come up during its last round trip.
+pub(super) fn ack_thread(config: &Config) -> Threads<Ack> {
+    Threads::new(config, Duty { name: "disque-ack", threads_max: 1, batch_max: 500, work: acknowledge })
+}
+
+/// Hands a running job to the threads that settle it, unless that has happened before. Does not block.
+pub(super) fn finish(run: &Arc<Run>, job: &Job, ending: Ending) {
+    let Some(leased) = run.take(job) else { return };
+    let (task, shared) = (leased.task, Arc::clone(run));
+    let handed = match ending {
+        Ending::Succeeded(result) => run.acks.push(Ack { run: shared, leased, result }),
+        ending => run.calls.push(Box::new(move |client| {
+            leased.job.0.span.in_scope(|| give_back(client, &shared, &leased, ending));
+            shared.capacity.release([task]);
+        })),
+    };
+    if let Err(error) = handed {
+        run.capacity.release([task]);
+        run.fail(error);
+    }
+}
+
+fn acknowledge(client: &mut Client, acks: Vec<Ack>) -> Vec<Ack> {
+    let commands: Vec<_> = acks.iter().map(|ack| ack.command(ack.result.as_deref())).collect();
+    let replies = pipeline(client, &commands).unwrap_or_default();
+    for (at, ack) in acks.iter().enumerate() {
+        if !matches!(replies.get(at), Some(Reply::Integer(_))) {
+            ack.leased.job.0.span.in_scope(|| ack.send_alone(client));
+        }
+    }
+    if let Some(first) = acks.first() {
+        first.run.capacity.release(acks.iter().map(|ack| ack.leased.task));
+    }
+    Vec::new()
+}
+
+fn pipeline(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>, Error> {
+    let limit = client.config.reply_timeout;
+    let session = client.session()?;
+    session.request_many(commands, limit).map_err(|lost| {
+        let node = client.current.take().expect("the session was its").session;
+        client.lost(node.address(), &commands[0], &lost)
+    })
+}
+
+impl Ack {
+    fn command(&self, result: Option<&str>) -> Vec<Vec<u8>> {
+        let Leased { job, lease, .. } = &self.leased;
+        let mut command = words(&[b"ACKJOB", &job.id().text()]);
+        // Only a group needs an outdated worker to be refused. Any other job is done once one attempt has succeeded.
+        // Outside groups the token is the number of the delivery, and in a group it counts microseconds.
+        if lease.token > u64::from(u32::MAX) {
+            command.extend(words(&[b"TOKEN", lease.token.to_string().as_bytes()]));
+        }
+        command.extend(result.into_iter().flat_map(|result| words(&[b"RESULT", result.as_bytes()])));
+        command
+    }
+
+    fn send_alone(&self, client: &mut Client) {
+        let mut send = |result| persist(&self.run, || client.number(&self.command(result), Resend::Safe));
+        let outcome = match send(self.result.as_deref()) {
+            // A result that the server cannot store must not make the job run again.
+            Err(error @ Error::Refused { .. }) if self.result.is_some() && !is_outdated(&error) => {
+                tracing::error!("the job is acknowledged without its result: {error}");
+                send(None)
+            }
+            outcome => outcome,
+        };
+        if let Err(error) = outcome {
+            tracing::warn!("the job has succeeded, but is not acknowledged: {error}");
+        }
+    }
+}
+
+fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
+    let Leased { job, task, lease } = leased;
+    let failure = match ending {
+        Ending::Failed(failure) => failure,
+        Ending::Misfit(why) => limits::leave_to_newer_worker(client, run, leased, &why),
+        Ending::Aborted(reason @ Aborted::Shutdown) => Failure::from(reason).interrupted(),
+        Ending::Aborted(reason @ Aborted::TimeLimit) => Failure::from(reason),
+        Ending::Aborted(Aborted::Cancelled) => return tracing::info!("{}", Aborted::Cancelled),
+        Ending::Aborted(Aborted::LeaseLost) | Ending::Succeeded(_) => return,
+    };
+    if failure.counts {
+        tracing::warn!("the attempt has failed: {}", failure.reason);
+    } else {
+        tracing::debug!("the job returns to its queue: {}", failure.reason);
+    }
+    // A WORKING that arrives after the NACK would take the job out of its queue again.
+    run.renewal.await_renewal(&job.id());
+    // After a lost lease, the server has counted the failure itself.
+    if lease.signal.reason().is_some() && !failure.for_good {
+        return;
+    }
+    let Verdict { failure, is_final } = limits::judge(client, run, leased, failure);
+    // With the token, any node accepts the NACK, and a repeated one cannot take the job from its next worker.
+    let nack = || {
+        failure.nack(&job.id(), lease.token, |command| lease.send_to_holder(client, command, Resend::Safe))
+    };
+    match persist(run, nack) {
+        Ok(()) if is_final => {
+            let (queue, why) = (&run.tasks[*task].queue, failure.reason.lines().next().unwrap_or_default());
+            tracing::error!("job {} of {queue} is dead-lettered: {why}", job.id());
+        }
+        Err(error) if !is_outdated(&error) => {
+            tracing::warn!("the job returns only when its lease ends: {error}")
+        }
+        _ => {}
+    }
+}
+
+/// Repeats a command through an outage, until the worker has ended.
+fn persist<T>(run: &Run, mut send: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+    loop {
+        match send() {
+            Err(error) if is_outage(&error) && !run.has_ended.load(Ordering::Relaxed) => {
+                std::thread::sleep(RETRY_DELAY);
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Whether the job is over, or with another worker.
+fn is_outdated(error: &Error) -> bool {
+    matches!(error.code(), Some("STALE" | "CANCELLED"))
+}

@@ -1,0 +1,203 @@
+//! Finds a job on any node, and turns the reply to SHOW into a [`Status`].
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::client::{Client, End, Error, Fields, JobId, Reply, Resend, words};
+
+/// The server keeps the first and the last four failed attempts of a job.
+const HISTORY_MAX: usize = 5;
+/// How long each other node gets to answer, once the usual one has.
+const OTHER_NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A dead letter is added just after its job has ended, so a look for it may have to be repeated after these pauses.
+const DEAD_LETTER_PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(200)];
+
+/// Where a job stands. It is displayed in lower case, as Python and Node.js name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// It waits for [`Handle::commit`](super::Handle::commit).
+    Prepared,
+    /// It waits for its delay, or was snoozed.
+    Delayed,
+    /// It waits for a worker.
+    Waiting,
+    /// A worker has it.
+    Running,
+    /// It waits for the backoff after a failure.
+    Retrying,
+    /// A worker has finished it.
+    Succeeded,
+    /// It is dead-lettered, or has ended in another way than those below.
+    Failed,
+    /// It was cancelled or replaced.
+    Cancelled,
+    /// Its TTL has ended.
+    Expired,
+    /// No node remembers it.
+    Unknown,
+}
+
+impl State {
+    /// Whether the job will not run again.
+    pub fn has_ended(self) -> bool {
+        matches!(self, State::Succeeded | State::Failed | State::Cancelled | State::Expired | State::Unknown)
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// What [`Handle::status`](super::Handle::status) reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// Where the job stands.
+    pub state: State,
+    /// How many attempts have begun. 0 once the job has ended, unless it is dead-lettered.
+    pub attempt: u64,
+    /// The running attempt's latest [`Job::progress`](super::Job::progress).
+    pub progress: Option<String>,
+    /// The error of the last attempt.
+    pub error: Option<String>,
+}
+
+impl Status {
+    pub(super) fn of_state(state: State) -> Status {
+        Status { state, attempt: 0, progress: None, error: None }
+    }
+}
+
+/// The outcome of a search for a job.
+pub(super) struct Found {
+    shown: Option<Fields>,
+    has_all_answers: bool,
+}
+
+impl Found {
+    pub(super) fn is_open(&self) -> bool {
+        self.shown.as_ref().is_some_and(|shown| !has_ended(shown))
+    }
+
+    pub(super) fn end(&self) -> End {
+        let Some(shown) = &self.shown else {
+            return if self.has_all_answers { End::Unknown } else { End::Open };
+        };
+        let result = shown.get("result").and_then(Reply::bytes).map(<[u8]>::to_vec);
+        shown.text("ended").map_or(End::Open, |reason| End::Done { reason, result })
+    }
+}
+
+/// Asks the usual node for a job, and then the others, until an answer is conclusive.
+pub(super) fn find(
+    client: &mut Client,
+    id: &JobId,
+    is_conclusive: fn(&Fields) -> bool,
+) -> Result<Found, Error> {
+    let command = words(&[b"SHOW", &id.text(), b"WORKER", b"HISTORY"]);
+    let shown = Fields::from_reply(&client.run(&command, Resend::Safe, Duration::ZERO)?);
+    let mut found = Found { shown, has_all_answers: true };
+    let own = client.current.as_ref().expect("it has just answered").peer();
+    let timeouts = (client.config.connect_timeout, client.config.reply_timeout);
+    (client.config.connect_timeout, client.config.reply_timeout) = (OTHER_NODE_TIMEOUT, OTHER_NODE_TIMEOUT);
+    for node in client.config.topology.nodes_from(&own).iter().filter(|node| node.id != own.id) {
+        // The nodes that have failed come last, and are only worth their timeout if no other one knows the job.
+        let has_failed = client.config.topology.has_failed(&node.address);
+        if found.shown.as_ref().is_some_and(|shown| has_failed || is_conclusive(shown)) {
+            break;
+        }
+        match client.run_at(node, &command) {
+            Ok(reply) => found.shown = Fields::from_reply(&reply).or(found.shown),
+            Err(_) => found.has_all_answers = false,
+        }
+    }
+    (client.config.connect_timeout, client.config.reply_timeout) = timeouts;
+    Ok(found)
+}
+
+pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
+    // Only one node knows that a job is queued or running. To the others it is `active`.
+    let is_conclusive = |shown: &Fields| has_ended(shown) || is_in(shown, "queued") || is_running(shown);
+    let shown = find(client, id, is_conclusive)?.shown;
+    if let Some(shown) = shown.as_ref().filter(|shown| !has_ended(shown)) {
+        return Ok(open_status(shown));
+    }
+    Ok(match shown.and_then(|shown| shown.text("ended")).as_deref() {
+        Some("acknowledged" | "distributed") => Status::of_state(State::Succeeded),
+        Some("cancelled" | "replaced") => Status::of_state(State::Cancelled),
+        Some("expired") => Status::of_state(State::Expired),
+        Some("dead") => await_dead_letter(client, id).unwrap_or(Status::of_state(State::Failed)),
+        Some(_) => Status::of_state(State::Failed),
+        None => dead_letter(client, id).unwrap_or(Status::of_state(State::Unknown)),
+    })
+}
+
+/// Returns the status of a job that has just been dead-lettered.
+pub(super) fn await_dead_letter(client: &mut Client, id: &JobId) -> Option<Status> {
+    dead_letter(client, id).or_else(|| {
+        DEAD_LETTER_PAUSES.into_iter().find_map(|pause| {
+            std::thread::sleep(pause);
+            dead_letter(client, id)
+        })
+    })
+}
+
+/// Returns the status of a job from its dead letter, if there is one that this user may read.
+pub(super) fn dead_letter(client: &mut Client, id: &JobId) -> Option<Status> {
+    let letter = find(client, &id.later_ids().next()?, |_| true).ok()?.shown?;
+    let origin = letter.get("dead-letter").and_then(Fields::from_reply);
+    let attempt = origin.and_then(|origin| origin.number("deliveries")).map_or(0, i64::unsigned_abs);
+    Some(Status { attempt, error: last_error(&letter), ..Status::of_state(State::Failed) })
+}
+
+/// Returns why the last attempt has failed, also if its worker could not say so.
+pub(super) fn last_error(shown: &Fields) -> Option<String> {
+    match last_failure(shown).and_then(|failure| failure.text("cause")).as_deref() {
+        Some("timeout") => Some("ProcessDied: the lease of the last attempt expired".to_owned()),
+        _ => shown.text("last-error"),
+    }
+}
+
+fn open_status(shown: &Fields) -> Status {
+    let is_positive = |name| shown.number(name) > Some(0);
+    let failures = history(shown).len();
+    let state = if is_running(shown) {
+        State::Running
+    } else if shown.get("prepared").is_some() {
+        State::Prepared
+    } else if is_in(shown, "active") && (is_positive("nacks") || failures > 0) {
+        State::Retrying
+    } else if is_in(shown, "active") && (is_positive("delay") || is_positive("additional-deliveries")) {
+        State::Delayed
+    } else {
+        State::Waiting
+    };
+    // The numbers in a history include snoozes, so they are used only once it may have dropped entries.
+    let numbered =
+        last_failure(shown).filter(|_| failures >= HISTORY_MAX).and_then(|last| last.number("attempt"));
+    let attempt = numbered.map_or(failures as u64, i64::unsigned_abs) + u64::from(is_running(shown));
+    Status { state, attempt, progress: shown.text("progress"), error: shown.text("last-error") }
+}
+
+fn history(shown: &Fields) -> &[Reply] {
+    shown.get("history").and_then(Reply::elements).unwrap_or_default()
+}
+
+fn last_failure(shown: &Fields) -> Option<Fields> {
+    Fields::from_reply(history(shown).last()?)
+}
+
+fn is_in(shown: &Fields, state: &str) -> bool {
+    shown.get("state").and_then(Reply::bytes) == Some(state.as_bytes())
+}
+
+fn has_ended(shown: &Fields) -> bool {
+    is_in(shown, "done") || is_in(shown, "acked")
+}
+
+fn is_running(shown: &Fields) -> bool {
+    shown.number("in-flight") == Some(1)
+}

@@ -1,0 +1,211 @@
+//! [`Task`]: the declaration of a task, and the calls that enqueue it.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::callbacks::{self, Member};
+use super::options::Declared;
+use super::{Disque, Error, Handle, State, adding, json};
+use crate::client::options::duration;
+use crate::client::{self, AddOptions, JobId};
+
+/// A queue whose jobs have data of the type `A`, and a result of the type `R`. Declare it as a constant that producers
+/// and workers share.
+///
+/// For a task that Python runs or enqueues, `A` is a struct with the function's arguments as its fields, or `()`.
+///
+/// An option that is set here wins over the queue's policy, and the policy over the default.
+pub struct Task<A = (), R = ()> {
+    pub(super) name: &'static str,
+    pub(super) declared: Declared,
+    types: PhantomData<fn(A) -> R>,
+}
+
+impl<A, R> Task<A, R> {
+    /// Declares the task of this queue.
+    pub const fn new(queue: &'static str) -> Task<A, R> {
+        Task { name: queue, declared: Declared::NOTHING, types: PhantomData }
+    }
+
+    /// Dead-letters a job after this many failed attempts. The default is 5, and zero means no limit.
+    #[must_use]
+    pub const fn max_attempts(mut self, attempts: u32) -> Task<A, R> {
+        self.declared.max_attempts = Some(attempts);
+        self
+    }
+
+    /// Sets the delay after a failed attempt, which doubles from `first` to `longest`.
+    #[must_use]
+    pub const fn backoff(mut self, first: Duration, longest: Duration) -> Task<A, R> {
+        self.declared.backoff = Some((first, longest));
+        self
+    }
+
+    /// Aborts an attempt after this time, which counts as a failure. There is no limit by default.
+    ///
+    /// # Panics
+    /// If the limit is zero.
+    #[must_use]
+    pub const fn time_limit(mut self, limit: Duration) -> Task<A, R> {
+        assert!(!limit.is_zero(), "a time limit must be longer than zero");
+        self.declared.time_limit = Some(limit);
+        self
+    }
+
+    /// Limits how many jobs of this task each worker runs at once, so that they leave room for other tasks.
+    ///
+    /// # Panics
+    /// If the limit is zero.
+    #[must_use]
+    pub const fn concurrency(mut self, jobs: usize) -> Task<A, R> {
+        assert!(jobs > 0, "the concurrency must be at least 1");
+        self.declared.concurrency = Some(jobs);
+        self
+    }
+
+    /// Sets how long the job of a dead worker waits for another. A live worker renews the lease. The default is a
+    /// minute. With zero, a job runs at most once.
+    #[must_use]
+    pub const fn lease(mut self, lease: Duration) -> Task<A, R> {
+        self.declared.lease = Some(lease);
+        self
+    }
+
+    /// Sets when an unfinished job is deleted. The default is 30 days after it is due.
+    #[must_use]
+    pub const fn ttl(mut self, ttl: Duration) -> Task<A, R> {
+        self.declared.ttl = Some(ttl);
+        self
+    }
+
+    /// Sets how long a job's status and result are stored after its end. The default is an hour.
+    #[must_use]
+    pub const fn keep(mut self, keep: Duration) -> Task<A, R> {
+        self.declared.keep = Some(keep);
+        self
+    }
+
+    /// Sets the deadline of enqueueing, and of a handle's `status` and `cancel`. It covers connecting, failing over
+    /// and the reply. The default is 5 s, and zero leaves only the timeouts of the [`Config`](super::Config).
+    #[must_use]
+    pub const fn enqueue_timeout(mut self, timeout: Duration) -> Task<A, R> {
+        self.declared.enqueue_timeout = timeout;
+        self
+    }
+
+    /// Returns the handle of a job of this task.
+    pub fn handle(self, disque: &Disque, id: JobId) -> Handle<R> {
+        Handle::new(disque, Member { queue: disque.queue_of(self.name), id }, self.declared.enqueue_timeout)
+    }
+}
+
+impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
+    /// Adds a job. If the reply is lost, the job is sent again in a way that cannot add it twice.
+    ///
+    /// Data that JSON cannot carry, such as `f64::NAN`, is refused with [`Error::Json`]. If the future is dropped, the
+    /// job may or may not be added.
+    pub async fn enqueue(self, disque: &Disque, data: &A) -> Result<Handle<R>, Error> {
+        self.add(disque, self.encode(data)?, &AddOptions::new(), &[]).await
+    }
+
+    /// Adds a job with options of its own, such as a delay, a key or the attribute `traceparent`. They win over those
+    /// of the task.
+    pub async fn enqueue_with(
+        self,
+        disque: &Disque,
+        data: &A,
+        options: &AddOptions,
+    ) -> Result<Handle<R>, Error> {
+        self.add(disque, self.encode(data)?, options, &[]).await
+    }
+
+    /// Adds a callback: a job that runs once all jobs of `batch` have ended, in whatever way. It finds their handles in
+    /// [`Job::batch`](super::Job::batch).
+    pub async fn enqueue_after<Other>(
+        self,
+        disque: &Disque,
+        data: &A,
+        batch: &[Handle<Other>],
+    ) -> Result<Handle<R>, Error> {
+        let batch: Vec<_> = batch.iter().map(|handle| handle.job.clone()).collect();
+        self.add(disque, self.encode(data)?, &AddOptions::new(), &batch).await
+    }
+
+    /// Adds a job that waits for [`Handle::commit`] or [`Handle::cancel`], to follow a database transaction. If neither
+    /// comes within `check_after`, a status check appears in `QUEUE.check`.
+    pub async fn prepare(self, disque: &Disque, data: &A, check_after: Duration) -> Result<Handle<R>, Error> {
+        let options = AddOptions::new().option("PREPARED", duration(check_after));
+        self.add(disque, self.encode(data)?, &options, &[]).await
+    }
+
+    /// Returns the data of this task's jobs that [`Disque::capture`] has recorded, oldest first. Cancelled and
+    /// uncommitted jobs are left out.
+    ///
+    /// # Panics
+    /// If `disque` is no capture, or if a job of this queue has data of another type.
+    pub fn captured(self, disque: &Disque) -> Vec<A> {
+        let capture = disque.shared.capture.as_ref().expect("`captured` needs a `Disque::capture()`");
+        let decode = |json: String| match json::decode_data(json.as_bytes()) {
+            Ok(decoded) => decoded.value,
+            Err(error) => panic!("{json} does not fit the task {}: {error}", self.name),
+        };
+        capture.waiting_in(&disque.queue_of(self.name)).into_iter().map(decode).collect()
+    }
+
+    pub(super) fn encode(self, data: &A) -> Result<String, Error> {
+        let refuse = |why| Error::Json(format!("the data of the task {} cannot be sent: {why}", self.name));
+        json::encode_data(data).map_err(refuse)
+    }
+
+    async fn add(
+        self,
+        disque: &Disque,
+        json: String,
+        options: &AddOptions,
+        batch: &[Member],
+    ) -> Result<Handle<R>, Error> {
+        let id = add(disque, self.name, &self.declared, (json, batch), options).await?;
+        Ok(self.handle(disque, id))
+    }
+}
+
+/// The part of enqueueing that is the same for all types.
+async fn add(
+    disque: &Disque,
+    task: &str,
+    declared: &Declared,
+    (json, batch): (String, &[Member]),
+    options: &AddOptions,
+) -> Result<JobId, client::Error> {
+    let queue = disque.queue_of(task);
+    if let Some(capture) = &disque.shared.capture {
+        let state = if options.value("PREPARED").is_some() { State::Prepared } else { State::Waiting };
+        return Ok(capture.add(&queue, json, state));
+    }
+    let (body, stated) = (callbacks::wrap(json, batch), declared.merge(options));
+    let policies = Arc::clone(&disque.shared.policies);
+    let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
+        let policy = policies.of(client, &queue)?;
+        adding::add(client, caller, (&queue, &body), (stated, &policy))
+    });
+    adding.await
+}
+
+impl<A, R> Clone for Task<A, R> {
+    fn clone(&self) -> Task<A, R> {
+        *self
+    }
+}
+
+impl<A, R> Copy for Task<A, R> {}
+
+impl<A, R> fmt::Debug for Task<A, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Task").field(&self.name).field(&self.declared).finish()
+    }
+}

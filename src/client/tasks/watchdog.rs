@@ -1,0 +1,140 @@
+//! The thread that aborts jobs, and leads the worker through its shutdown.
+//!
+//! It uses no timer of the runtime, so it also acts while handlers block the runtime's threads.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::run::{Ending, Run, Running};
+use super::{Job, lock, settling};
+use crate::client::Aborted;
+
+/// How often the running jobs are checked, which is the precision of a time limit.
+const TICK: Duration = Duration::from_millis(50);
+/// A future that still exists this long after its abort is hung. Its job is settled without it.
+const HUNG_AFTER: Duration = Duration::from_secs(1);
+/// A runtime that runs nothing for this long gets no more jobs.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+/// After this time, a job without a time limit causes a warning, and a blocked runtime loses the jobs that wait for it.
+const LONG_TIME: Duration = Duration::from_secs(300);
+/// How long after the grace period the worker keeps trying to settle its jobs.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+
+struct Watchdog<'a> {
+    run: &'a Arc<Run>,
+    grace: Duration,
+    last_tick: Instant,
+    /// An empty future, and when it was spawned. As long as it has not run, the runtime is blocked.
+    heartbeat: Option<(JoinHandle<()>, Instant)>,
+    is_blocked: bool,
+    /// The tasks of which a job has run for a long time without a limit.
+    warned: HashSet<usize>,
+}
+
+/// Watches the worker until it has stopped, and then closes `ended`. If its receiver is dropped, the worker stops
+/// without a grace period.
+pub(super) fn watch(run: &Arc<Run>, grace: Duration, ended: oneshot::Sender<()>) {
+    let (last_tick, warned) = (Instant::now(), HashSet::new());
+    let mut watchdog = Watchdog { run, grace, last_tick, heartbeat: None, is_blocked: false, warned };
+    loop {
+        std::thread::sleep(TICK);
+        if ended.is_closed() && !run.stop.is_stopped() {
+            run.begin_stop();
+        }
+        let stopped_for = run.stop.stopped_at().map(|at| at.elapsed());
+        if let Some(stopped_for) = stopped_for.filter(|_| ended.is_closed()) {
+            watchdog.grace = watchdog.grace.min(stopped_for);
+        }
+        watchdog.tick(stopped_for.is_some_and(|time| time >= watchdog.grace));
+        if stopped_for.is_some() && run.capacity.is_unused() {
+            break;
+        }
+        if stopped_for.is_some_and(|time| time >= watchdog.grace.saturating_add(SETTLING_TIME)) {
+            tracing::warn!("the worker ends although no node answers; its jobs return when their leases end");
+            break;
+        }
+    }
+    run.has_ended.store(true, Ordering::Relaxed);
+}
+
+impl Watchdog<'_> {
+    fn tick(&mut self, is_grace_over: bool) {
+        let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
+        let blocked_for = self.check_runtime();
+        let mut aborted = Vec::new();
+        for running in lock(&self.run.running).values_mut() {
+            let is_bystander = !running.leased.job.0.execution.is_polled.load(Ordering::Relaxed);
+            let has_started = running.leased.job.0.execution.started.get().is_some();
+            if is_bystander && has_started && !blocked_for.is_zero() {
+                running.excused += elapsed;
+            }
+            let must_return = is_grace_over || (is_bystander && blocked_for >= LONG_TIME);
+            if running.aborted_at.is_none()
+                && let Some(reason) = self.check(running).or(must_return.then_some(Aborted::Shutdown))
+            {
+                *lock(&running.leased.job.0.execution.aborted) = Some(reason);
+                running.aborted_at = Some(Instant::now());
+            }
+            aborted.extend(running.aborted_at.map(|at| (running.leased.job.clone(), at)));
+        }
+        aborted.iter().for_each(|(job, at)| self.abort(job, *at));
+    }
+
+    /// Returns for how long the runtime has been blocked, and keeps jobs away from it meanwhile.
+    fn check_runtime(&mut self) -> Duration {
+        self.heartbeat.take_if(|(future, _)| future.is_finished());
+        let blocked_for = self.heartbeat.as_ref().map_or(Duration::ZERO, |(_, since)| since.elapsed());
+        // The heartbeat also wakes an idle thread of the runtime, which takes over the timers from a blocked one.
+        if self.heartbeat.is_none() && !lock(&self.run.running).is_empty() {
+            self.heartbeat = Some((self.run.runtime.spawn(async {}), Instant::now()));
+        }
+        if self.is_blocked != (blocked_for >= BLOCKED_AFTER) {
+            self.is_blocked = !self.is_blocked;
+            self.run.capacity.set_paused(self.is_blocked);
+            if self.is_blocked {
+                tracing::warn!(
+                    "the runtime is blocked, so no jobs are fetched; move blocking code to spawn_blocking"
+                );
+            }
+        }
+        blocked_for
+    }
+
+    /// Returns why a job must be aborted. A lost lease is only reported.
+    fn check(&mut self, Running { leased, excused, .. }: &Running) -> Option<Aborted> {
+        let (execution, span) = (&leased.job.0.execution, &leased.job.0.span);
+        match leased.lease.signal.reason() {
+            Some(Aborted::Cancelled) => return Some(Aborted::Cancelled),
+            Some(lost) if lock(&execution.aborted).replace(lost).is_none() => {
+                tracing::warn!(parent: span, "{lost}")
+            }
+            Some(_) => {}
+            // A late renewal has saved the lease.
+            None => *lock(&execution.aborted) = None,
+        }
+        let ran_for = execution.started.get()?.elapsed().saturating_sub(*excused);
+        let limit = self.run.tasks[leased.task].declared.time_limit;
+        if limit.is_none() && ran_for >= LONG_TIME && self.warned.insert(leased.task) {
+            tracing::warn!(parent: span, "the job has run for {LONG_TIME:?}; without a time_limit, one that hangs keeps its slot");
+        }
+        limit.is_some_and(|limit| ran_for >= limit).then_some(Aborted::TimeLimit)
+    }
+
+    /// Aborts a job's future, which then settles the job.
+    fn abort(&self, job: &Job, aborted_at: Instant) {
+        job.0.execution.future.get().inspect(|future| future.abort());
+        if let Err(reason) = job.check()
+            && aborted_at.elapsed() >= HUNG_AFTER
+        {
+            if job.0.execution.is_polled.load(Ordering::Relaxed) {
+                tracing::error!(parent: &job.0.span, "the handler blocks its thread, so it cannot be aborted: {reason}");
+            }
+            settling::finish(self.run, job, Ending::Aborted(reason));
+        }
+    }
+}

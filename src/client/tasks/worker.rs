@@ -1,0 +1,231 @@
+//! [`Worker`]: its declarations, and the start of its threads.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
+
+use super::capacity::Capacity;
+use super::json::{self, Decoded};
+use super::periodic::{self, Declaration};
+use super::run::{Decoder, Run, Served, Work};
+use super::threads::{self, Threads};
+use super::{Disque, Error, Job, Periodic, Task, fetching, lock, settling, watchdog};
+use crate::client::context::MAX_RESULT_BYTES;
+use crate::client::renewal::Renewal;
+use crate::client::worker::{DEFAULT_GRACE, FIRST_RENEWAL};
+use crate::client::{self, Config, Failure, Stop};
+
+/// How many jobs are given back or looked up at once.
+const CALL_THREADS_MAX: usize = 8;
+/// A worker needs one open GETJOB, and one more for each task with a `concurrency`, up to this limit.
+const FETCH_THREADS_MAX: usize = 8;
+
+/// Runs the jobs of tasks, each as a future that is spawned on the current runtime.
+///
+/// * `Ok` acknowledges the job with its result, of up to 64 KiB. `Err` and a panic fail the attempt; [`Failure`] gives
+///   more control.
+/// * A time limit, a cancellation and the end of the grace period abort the future at its next `await`. Code that
+///   blocks its thread cannot be aborted: its job is given back a second later, and the code runs on.
+/// * A job whose data serde rejects, or has a field that the task lacks, waits for a newer worker. Inside flattened
+///   structs and enums that are untagged or have a `tag`, only `deny_unknown_fields` finds such a field.
+/// * The worker fails over to other nodes, and keeps trying through an outage.
+#[must_use = "a worker does nothing until `run_until` is awaited"]
+pub struct Worker {
+    disque: Disque,
+    tasks: Vec<Served>,
+    schedules: Vec<Declaration>,
+    concurrency: usize,
+    grace: Duration,
+    deploy_window: Duration,
+    /// The first mistake in the declarations.
+    mistake: Option<Error>,
+}
+
+impl Worker {
+    /// Creates a worker without tasks.
+    pub fn new(disque: Disque) -> Worker {
+        Worker {
+            disque,
+            tasks: Vec::new(),
+            schedules: Vec::new(),
+            concurrency: 10,
+            grace: DEFAULT_GRACE,
+            deploy_window: Duration::from_secs(3600),
+            mistake: None,
+        }
+    }
+
+    /// Sets how many jobs run at once. The default is 10.
+    pub fn concurrency(self, concurrency: usize) -> Worker {
+        Worker { concurrency, ..self }
+    }
+
+    /// Sets how long running jobs may go on after the shutdown has begun. They are then aborted, and return to their
+    /// queues without using up an attempt. The default is 30 s.
+    pub fn grace(self, grace: Duration) -> Worker {
+        Worker { grace, ..self }
+    }
+
+    /// Sets how long a job waits for a worker that understands its data, before it is dead-lettered. The default is an
+    /// hour.
+    pub fn deploy_window(self, deploy_window: Duration) -> Worker {
+        Worker { deploy_window, ..self }
+    }
+
+    /// Serves a task with this handler. The tasks of a worker take turns.
+    pub fn task<A, R, Fault, Outcome>(
+        mut self,
+        task: Task<A, R>,
+        handler: impl Fn(A, Job) -> Outcome + Send + Sync + 'static,
+    ) -> Worker
+    where
+        A: DeserializeOwned + Send + 'static,
+        R: Serialize + DeserializeOwned,
+        Fault: Into<Failure>,
+        Outcome: Future<Output = Result<R, Fault>> + Send + 'static,
+    {
+        let handler = Arc::new(handler);
+        let decoder: Decoder = Box::new(move |data, job| {
+            let (Decoded { value, unknown_field }, handler) =
+                (json::decode_data(data)?, Arc::clone(&handler));
+            let work: Work = Box::pin(async move {
+                let result = handler(value, job).await.map_err(Into::into)?;
+                Ok(storable(json::encode(&result)))
+            });
+            Ok(Decoded { value: work, unknown_field })
+        });
+        let queue = self.disque.queue_of(task.name);
+        if self.serves(&queue) {
+            self.mistake.get_or_insert(Error::Declaration(format!("the task {queue} has two handlers")));
+        }
+        self.tasks.push(Served { queue, declared: task.declared, decoder });
+        self
+    }
+
+    /// Declares that one of this worker's tasks runs periodically, with this data.
+    ///
+    /// While the worker runs, it keeps the cluster's schedules of its tasks in line with these declarations. If workers
+    /// of several versions run, the newest has its way.
+    pub fn schedule<A: Serialize + DeserializeOwned, R>(
+        mut self,
+        task: Task<A, R>,
+        periodic: Periodic,
+        data: &A,
+    ) -> Worker {
+        match task.encode(data) {
+            Ok(json) => {
+                self.schedules.push(periodic.declare(self.disque.queue_of(task.name), &task.declared, json))
+            }
+            Err(error) => _ = self.mistake.get_or_insert(error),
+        }
+        self
+    }
+
+    /// Runs jobs until `shutdown` completes, and then for up to the grace period.
+    ///
+    /// Fails for a mistake in the declarations, and for an error that would recur, such as a wrong password. Dropping
+    /// the future stops the worker without a grace period.
+    pub async fn run_until(mut self, shutdown: impl Future) -> Result<(), Error> {
+        self.check()?;
+        let (sender, mut ended) = oneshot::channel();
+        let run = self.start(sender)?;
+        let mut shutdown = pin!(shutdown);
+        poll_fn(|context| {
+            if !run.stop.is_stopped() && shutdown.as_mut().poll(context).is_ready() {
+                tracing::info!("the worker stops after its running jobs");
+                run.begin_stop();
+            }
+            Pin::new(&mut ended).poll(context).map(drop)
+        })
+        .await;
+        let error = lock(&run.error).take();
+        // The last owner waits for the renewal thread, which may be waiting for a node.
+        drop(threads::spawn("disque-end", move || drop(run)));
+        error.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    fn serves(&self, queue: &str) -> bool {
+        self.tasks.iter().any(|task| task.queue == queue)
+    }
+
+    fn check(&mut self) -> Result<(), Error> {
+        let refuse = |text: &str| Err(Error::Declaration(text.to_owned()));
+        self.mistake.take().map_or(Ok(()), Err)?;
+        if self.disque.shared.capture.is_some() {
+            return refuse("a worker needs a cluster; in a test, call the handler with Job::for_test");
+        }
+        if self.tasks.is_empty() {
+            return refuse("the worker has no task");
+        }
+        if self.concurrency == 0 {
+            return refuse("the concurrency must be at least 1");
+        }
+        for (at, Declaration { name, queue, .. }) in self.schedules.iter().enumerate() {
+            if !self.serves(queue) {
+                return refuse(&format!("the task {queue} has a schedule, but no handler in this worker"));
+            }
+            if self.schedules[..at].iter().any(|earlier| earlier.name == *name) {
+                return refuse(&format!("two schedules of the task {queue} need different names"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the threads. `ended` is closed when the worker has stopped, and stops the worker when it is closed.
+    fn start(self, ended: oneshot::Sender<()>) -> Result<Arc<Run>, client::Error> {
+        let Worker { disque, tasks, schedules, concurrency, grace, deploy_window, .. } = self;
+        let config = with_unique_name(disque.shared.config.clone());
+        let limits = tasks.iter().map(|task| task.declared.concurrency);
+        let fetchers = FETCH_THREADS_MAX.min(1 + limits.clone().flatten().count());
+        let run = Arc::new(Run {
+            capacity: Capacity::new(concurrency, limits),
+            disque,
+            tasks,
+            deploy_window,
+            runtime: tokio::runtime::Handle::current(),
+            running: Default::default(),
+            renewal: Renewal::start(config.clone(), FIRST_RENEWAL)?,
+            calls: Threads::for_calls(&config, CALL_THREADS_MAX),
+            acks: settling::ack_thread(&config),
+            stop: Stop::default(),
+            has_ended: Default::default(),
+            error: Default::default(),
+        });
+        let shared = Arc::clone(&run);
+        threads::spawn("disque-watchdog", move || watchdog::watch(&shared, grace, ended))?;
+        for _ in 0..fetchers {
+            let (run, config) = (Arc::clone(&run), config.clone());
+            threads::spawn("disque-fetch", move || fetching::serve(&run, config))?;
+        }
+        let shared = Arc::clone(&run);
+        threads::spawn("disque-schedule", move || periodic::reconcile(&shared, config, &schedules))?;
+        let queues: Vec<_> = run.tasks.iter().map(|task| task.queue.as_str()).collect();
+        tracing::info!(?queues, concurrency, "the worker has started");
+        Ok(run)
+    }
+}
+
+/// Drops a result that cannot be stored. The handler has done its work, so the job must not run again.
+fn storable(result: Result<String, String>) -> Option<String> {
+    let why = match result {
+        Ok(json) if json.len() <= MAX_RESULT_BYTES => return Some(json),
+        Ok(json) => format!("it has {} bytes, and the limit is {MAX_RESULT_BYTES}", json.len()),
+        Err(why) => why,
+    };
+    tracing::error!("the job is acknowledged without its result: {why}");
+    None
+}
+
+/// Names the connections `HOST-RANDOM:PID`, because containers can share a host name and a process ID.
+fn with_unique_name(config: Config) -> Config {
+    let (mut config, random) = (config.named_after_process(), getrandom::u32().unwrap_or_default());
+    if let Some((host, pid)) = config.name.as_deref().and_then(|name| name.rsplit_once(':')) {
+        config.name = Some(format!("{host}-{random:08x}:{pid}"));
+    }
+    config
+}
