@@ -177,6 +177,8 @@ class Task(Generic[P, R_co]):
     def _named_arguments(self, job: Job) -> dict[str, Any]:
         try:
             named = json.loads(_batches.unwrap(job.body)[1])
+            if named is None:  # Node.js sends this for a task without data.
+                named = {}
             if not isinstance(named, dict):
                 raise ValueError("it is not a JSON object")
         except ValueError as error:
