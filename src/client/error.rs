@@ -60,7 +60,7 @@ pub enum Error {
         /// How long the caller waited.
         waited: Duration,
     },
-    /// The thread that renews leases could not be started.
+    /// A thread, such as the one that renews leases, could not be started.
     NoThread(std::io::Error),
     /// The job of [`Client::call`](super::Client::call) ended without being acknowledged.
     JobFailed {
@@ -142,7 +142,7 @@ impl fmt::Display for Error {
             Error::PoolBusy { size, waited } => {
                 write!(f, "all {size} connections were in use for {waited:?}; make the pool larger")
             }
-            Error::NoThread(error) => write!(f, "no thread for WORKING could be started: {error}"),
+            Error::NoThread(error) => write!(f, "no thread could be started: {error}"),
             Error::JobFailed { id, reason } => write!(f, "job {id} ended without success: {reason}"),
             Error::CommitUnconfirmed { id, cause } => {
                 write!(f, "the transaction committed, but job {id} could not be enqueued: {cause}")

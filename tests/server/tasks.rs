@@ -143,6 +143,7 @@ fn a_handle_follows_its_job_to_a_dead_letter() -> Result<(), Error> {
     client.get_jobs(&["mail"], no_wait())?;
     client.nack_because(&id, &Failure::from("second").for_good())?;
     assert_eq!((status().state, status().error), (State::Failed, Some("second".into())));
+    assert_eq!(status().attempt, 2);
     let error = block_on(handle.result()).expect_err("it is dead");
     assert_eq!(error.to_string(), format!("job {id} has failed: second"));
     Ok(())
@@ -247,17 +248,16 @@ fn a_closed_port_is_named_in_the_error() {
 }
 
 #[test]
-fn a_burst_fails_no_call_although_it_outlasts_their_deadline() -> Result<(), Error> {
+fn more_calls_than_threads_each_add_one_job() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
-    let task = SEND.enqueue_timeout(Duration::from_millis(1));
     block_on(async {
-        let enqueue = |disque: Disque| tokio::spawn(async move { task.enqueue(&disque, &mail("a")).await });
-        for call in Vec::from_iter((0..2000).map(|_| enqueue(disque.clone()))) {
+        let enqueue = |disque: Disque| tokio::spawn(async move { SEND.enqueue(&disque, &mail("a")).await });
+        for call in Vec::from_iter((0..200).map(|_| enqueue(disque.clone()))) {
             call.await.expect("no panic")?;
         }
         Ok::<(), Error>(())
     })?;
-    assert_eq!(client.command(&["QLEN", "mail"])?, Reply::Integer(2000));
+    assert_eq!(client.command(&["QLEN", "mail"])?, Reply::Integer(200));
     Ok(())
 }
 

@@ -149,7 +149,7 @@ pub(super) fn await_dead_letter(client: &mut Client, id: &JobId) -> Option<Statu
 pub(super) fn dead_letter(client: &mut Client, id: &JobId) -> Option<Status> {
     let letter = find(client, &id.later_ids().next()?, |_| true).ok()?.shown?;
     let origin = letter.get("dead-letter").and_then(Fields::from_reply);
-    let attempt = origin.and_then(|origin| origin.number("deliveries")).map_or(0, i64::unsigned_abs);
+    let attempt = origin.and_then(|origin| origin.text("deliveries")?.parse().ok()).unwrap_or(0);
     Some(Status { attempt, error: last_error(&letter), ..Status::of_state(State::Failed) })
 }
 

@@ -190,7 +190,13 @@ async fn add(
     let (body, stated) = (callbacks::wrap(json, batch), declared.merge(options));
     let policies = Arc::clone(&disque.shared.policies);
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let policy = policies.of(client, &queue)?;
+        let policy = policies.of(client, &queue).map_err(|error| match error {
+            // `Lost` would say that the job may exist.
+            client::Error::Lost { node, reason, .. } => {
+                client::Error::Unreachable { tried: vec![(node, reason)] }
+            }
+            error => error,
+        })?;
         adding::add(client, caller, (&queue, &body), (stated, &policy))
     });
     adding.await
