@@ -146,6 +146,12 @@ node_clients() {
     npm ci --silent && cp package-lock.json node_modules/installed.json
 }
 
+# The server's lock file gives the versions. One of their own would name the version of disque, and be outdated by each release.
+rust_task_programs() {
+    cp ../../Cargo.lock rust-tasks
+    cargo build --quiet --manifest-path rust-tasks/Cargo.toml --target-dir rust-tasks/target
+}
+
 install_our_packages() {
     local node
     node="$(checksum ../../clients/node node-application) $REDIS_CLIENT $(node --version 2>&1 || true)"
@@ -168,6 +174,7 @@ install_extended() {
     # After `cargo test` there is nothing to compile.
     provide faults-worker "cargo cannot build the example faults-worker" \
         env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
+    provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
 }
 
 install_third_party() {

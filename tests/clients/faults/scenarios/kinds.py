@@ -2,6 +2,8 @@
 
 import os
 import pathlib
+from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -11,6 +13,7 @@ INSTALLED = HERE.parents[1] / ".venv"
 PYTHON = os.environ.get("DISQUE_PYTHON", INSTALLED / "disque-client/bin/python")
 DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "newest/bin/python")
 NODE_PACKAGE = pathlib.Path(os.environ.get("DISQUE_NODE_PACKAGE", INSTALLED / "kept/node")).resolve()
+RUST_PROGRAMS = pathlib.Path(os.environ.get("DISQUE_RUST_PROGRAMS", HERE.parents[1] / "rust-tasks/target/debug"))
 
 
 class Kind(NamedTuple):
@@ -20,6 +23,8 @@ class Kind(NamedTuple):
     worker: list
     features: set
     environment: dict
+    #: Why the kind lacks a feature, where the table should say so.
+    reasons: Mapping = MappingProxyType({})
 
 
 def python(worker_class, *features):
@@ -42,5 +47,15 @@ KINDS = {
         ["node", NODE_PACKAGE / "src/processes/cli.js", "node_app.mjs"],
         {*SUPERVISED, "prepared"},
         {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)},
+    ),
+    "rust": Kind(
+        [RUST_PROGRAMS / "scenarios", "produce"],
+        [RUST_PROGRAMS / "scenarios"],
+        {"schedules", "prepared"},
+        {},
+        {
+            "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",
+            "gil": "Rust has no global interpreter lock",
+        },
     ),
 }

@@ -98,31 +98,31 @@ def block_beyond_lease(stage, step):
     stage.finish_once(computation, report)
 
 
-@scenario("supervisor")
+@scenario()
 def blocking_beside_short_limit(stage):
     """A computation blocks its process within its own limit, but beyond that of a mail. Both succeed."""
     block_beside_mail(stage, "block")
 
 
-@scenario("supervisor", "gil")
+@scenario("gil")
 def gil_beside_short_limit(stage):
     """The same with the GIL, where the step `block` holds only the event loop."""
     block_beside_mail(stage, "hold-gil")
 
 
-@scenario("supervisor")
+@scenario()
 def blocking_beyond_lease(stage):
     """A computation blocks its process for longer than a lease. No other worker gets it, or the job beside it."""
     block_beyond_lease(stage, "block")
 
 
-@scenario("supervisor", "gil")
+@scenario("gil")
 def gil_beyond_lease(stage):
     """The same with the GIL."""
     block_beyond_lease(stage, "hold-gil")
 
 
-@scenario("supervisor")
+@scenario()
 def blocking_beyond_own_limit(stage):
     """A task that blocks beyond its own limit fails. The job beside it does not use up its only attempt."""
     stage.start({"loop": {"time_limit": 1, "max_attempts": 1}, "report": {"time_limit": FOREVER, "max_attempts": 1}})
