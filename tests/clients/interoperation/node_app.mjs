@@ -1,0 +1,36 @@
+// The Node.js program of `run`, which describes it.
+
+const { Worker } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mjs`);
+const [role, url] = process.argv.slice(2);
+const worker = new Worker(url);
+
+function quotient({ dividend, divisor }) {
+  if (divisor === 0) throw new Error('the divisor is zero');
+  return dividend / divisor;
+}
+
+const divide = worker.task('divide', quotient, { maxAttempts: 2 });
+const ping = worker.task('ping', () => 'pong');
+const nothing = worker.task('nothing', () => {});
+const report = worker.task('report', async ({ title }, { batch }) => {
+  const statuses = await Promise.all(batch.map((member) => member.status()));
+  return [title, ...statuses.map(({ state }) => state), String(await batch[0].result())];
+});
+
+if (role === 'work') {
+  await worker.run();
+} else {
+  const good = await divide.enqueue({ dividend: 1, divisor: 10 });
+  const bad = await divide.enqueue({ dividend: 1, divisor: 0 });
+  const callback = await report.enqueue({ title: 'größe ✓' }, { after: [good, bad] });
+  const seen = {
+    result: await good.result(),
+    error: await bad.result().catch(({ error }) => error),
+    attempts: (await bad.status()).attempt,
+    callback: await callback.result(),
+    'without arguments': await (await ping.enqueue()).result(),
+    'without result': await (await nothing.enqueue()).result(),
+  };
+  console.log(JSON.stringify(seen));
+  worker.disque.close();
+}

@@ -1,0 +1,59 @@
+"""The Python program of `run`, which describes it."""
+
+import json
+import sys
+
+from disque import JobFailed, Worker, current_batch
+
+role, url = sys.argv[1:]
+worker = Worker(url)
+
+
+@worker.task(max_attempts=2)
+def divide(dividend: float, divisor: float) -> float:
+    if not divisor:
+        raise ValueError("the divisor is zero")
+    return dividend / divisor
+
+
+@worker.task
+def ping() -> str:
+    return "pong"
+
+
+@worker.task
+def nothing() -> None:
+    pass
+
+
+@worker.task
+def report(title: str) -> list[str]:
+    batch = current_batch()
+    return [title, *(member.status().state for member in batch), str(batch[0].result())]
+
+
+def error_of(handle):
+    try:
+        handle.result()
+    except JobFailed as failure:
+        return failure.error
+    raise AssertionError("the job has not failed")
+
+
+def produce():
+    good, bad = divide.enqueue(1, 10), divide.enqueue(1, 0)
+    callback = report.after([good, bad]).enqueue("größe ✓")
+    return {
+        "result": good.result(),
+        "error": error_of(bad),
+        "attempts": bad.status().attempt,
+        "callback": callback.result(),
+        "without arguments": ping.enqueue().result(),
+        "without result": nothing.enqueue().result(),
+    }
+
+
+if role == "work":
+    worker.run()
+else:
+    print(json.dumps(produce()))

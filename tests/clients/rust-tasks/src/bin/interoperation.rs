@@ -1,0 +1,64 @@
+//! The Rust program of ../interoperation/run, which describes it.
+
+use disque::tasks::{Disque, Error, Failure, Job, Task, Worker};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+#[derive(Serialize, Deserialize)]
+struct Division {
+    dividend: f64,
+    divisor: f64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    title: String,
+}
+
+const DIVIDE: Task<Division, f64> = Task::new("divide").max_attempts(2);
+const PING: Task<(), String> = Task::new("ping");
+const NOTHING: Task = Task::new("nothing");
+const REPORT: Task<Report, Vec<String>> = Task::new("report");
+
+async fn divide(Division { dividend, divisor }: Division, _: Job) -> Result<f64, &'static str> {
+    if divisor == 0.0 { Err("the divisor is zero") } else { Ok(dividend / divisor) }
+}
+
+async fn report(Report { title }: Report, job: Job) -> Result<Vec<String>, Error> {
+    let mut lines = vec![title];
+    for member in job.batch::<f64>() {
+        lines.push(member.status().await?.state.to_string());
+    }
+    lines.push(job.batch::<f64>()[0].result().await?.to_string());
+    Ok(lines)
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Error> {
+    let [_, role, url] = &Vec::from_iter(std::env::args())[..] else { panic!("give a role and a URL") };
+    let disque = Disque::new(url)?;
+    if role == "work" {
+        let worker = Worker::new(disque).task(DIVIDE, divide).task(REPORT, report);
+        let worker = worker.task(PING, async |(), _| Ok::<_, Failure>("pong".to_owned()));
+        return worker
+            .task(NOTHING, async |(), _| Ok::<_, Failure>(()))
+            .run_until(std::future::pending::<()>())
+            .await;
+    }
+    let good = DIVIDE.enqueue(&disque, &Division { dividend: 1.0, divisor: 10.0 }).await?;
+    let bad = DIVIDE.enqueue(&disque, &Division { dividend: 1.0, divisor: 0.0 }).await?;
+    let callback = REPORT
+        .enqueue_after(&disque, &Report { title: "größe ✓".into() }, &[good.clone(), bad.clone()])
+        .await?;
+    let Err(Error::Failed { error, .. }) = bad.result().await else { panic!("the division has not failed") };
+    let seen = json!({
+        "result": good.result().await?,
+        "error": error,
+        "attempts": bad.status().await?.attempt,
+        "callback": callback.result().await?,
+        "without arguments": PING.enqueue(&disque, &()).await?.result().await?,
+        "without result": NOTHING.enqueue(&disque, &()).await?.result().await?,
+    });
+    println!("{seen}");
+    Ok(())
+}
