@@ -49,7 +49,7 @@ async fn ping((): (), _: Job) -> Result<(), Failure> {
 }
 
 /// Returns a handler that reports each start, and then hangs. The reported channel closes when the future is dropped.
-fn hanging() -> (impl Fn((), Job) -> Hang, mpsc::Receiver<(Job, mpsc::Receiver<()>)>) {
+fn hanging() -> (impl Fn((), Job) -> Hang, mpsc::Receiver<Start>) {
     let (sender, starts) = mpsc::channel();
     let handler = move |(), job| -> Hang {
         let (alive, dropped) = mpsc::channel();
@@ -62,6 +62,7 @@ fn hanging() -> (impl Fn((), Job) -> Hang, mpsc::Receiver<(Job, mpsc::Receiver<(
     (handler, starts)
 }
 
+type Start = (Job, mpsc::Receiver<()>);
 type Hang = std::pin::Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
 
 fn is_dropped(future: &mpsc::Receiver<()>) -> bool {
