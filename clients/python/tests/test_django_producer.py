@@ -1,6 +1,7 @@
 """Django: transactions, lost results and decorated tasks. Needs Python 3.12."""
 
 import contextlib
+import datetime
 import functools
 import os
 import signal
@@ -18,6 +19,7 @@ from django.tasks import TaskResult, task, task_backends
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.test import override_settings
+from django.utils import timezone
 from servers import PATIENCE, eventually
 from workers import WorkerTest
 
@@ -98,10 +100,35 @@ class Transactions(BackendTest):
             results.append(disque.django.after(results, summarize).enqueue())
             self.assertRaises(TypeError, echo.enqueue, object())
             self.assertEqual((self.disque.queue("default"), announced), (None, []))
-        self.assertEqual((self.disque.length("default"), announced), (3, [each.id for each in results]))
+        self.assertEqual((self.disque.length("default"), announced), (2, [each.id for each in results]))
+        self.assertEqual((self.backend.status(results[2].id).state, results[2].status), ("delayed", "READY"))
         self.assertIs(type(results[0]), TaskResult)
         self.start()
         self.assertEqual(finished(results[2]).return_value, [[1], 2])
+
+    def test_a_prepared_callback_is_checked_by_its_worker(self):
+        member = echo.using(run_after=timezone.now() + datetime.timedelta(hours=1)).enqueue(1)
+        with transaction.atomic():
+            id = disque.django.after([member], summarize, only_if_succeeded=True).enqueue().id
+        self.start()
+        eventually(lambda: self.disque.show(id)["additional-deliveries"] > 0, "it is put off")
+        self.disque.enqueue(member.id)
+        result = finished(summarize.get_result(id))
+        self.assertEqual((result.return_value, result.attempts, result.errors), ([1], 1, []))
+
+    def test_only_if_succeeded_fails_after_a_failure_or_a_rollback(self):
+        with rolled_back():
+            unsent = echo.enqueue(1)
+        good, bad = echo.enqueue(1), fail.enqueue()
+        failing = disque.django.after([good, bad], summarize, only_if_succeeded=True).enqueue()
+        dependent = disque.django.after([failing], summarize, only_if_succeeded=True).enqueue()
+        incomplete = disque.django.after([good, unsent], summarize, only_if_succeeded=True).enqueue()
+        self.start()
+        for result, text in ((failing, bad.id), (dependent, failing.id), (incomplete, "is not known")):
+            self.assertEqual((finished(result).status, result.attempts), ("FAILED", 0))
+            self.assertIn(text, result.errors[0].traceback)
+        with capture(eager=True):
+            self.assertRaises(disque.GiveUp, disque.django.after([unsent], summarize, only_if_succeeded=True).enqueue)
 
     def test_a_task_waits_for_every_database(self):
         for outer, length in ((rolled_back("other"), 0), (transaction.atomic("other"), 1)):

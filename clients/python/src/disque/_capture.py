@@ -102,16 +102,21 @@ class Capture:
     def _waiting(self) -> Iterator[EnqueuedTask]:
         # The list grows while tasks run.
         for entry in self.enqueued:
-            members = (self._find(member.id) for member in _batches.unwrap(entry._job.body)[0] or ())
-            is_due = not any(member and member._snapshot.state == "running" for member in members)
-            if entry._snapshot.state == "waiting" and is_due:
+            if entry._snapshot.state == "waiting" and self._have_members_ended(entry):
                 yield entry
+
+    def _have_members_ended(self, entry: EnqueuedTask) -> bool:
+        ids = [*(member.id for member in _batches.unwrap(entry._job.body)[0].members), *entry.options.get("after", ())]
+        return not any(self._look(id).state in ("prepared", "waiting", "running") for id in ids)
 
     @contextmanager
     def _running(self, entry: EnqueuedTask) -> Iterator[None]:
         entry._snapshot = replace(entry._snapshot, state="running", attempt=1)
         previous = _current_job.set(entry._job)
         try:
+            batch = _batches.unwrap(entry._job.body)[0]
+            if failure := _batches.failure(batch, {id: self._look(id).reason for _, id in batch.members}):
+                raise failure
             yield
         except BaseException as error:
             text = f"{type(error).__name__}: {error}\n{traceback.format_exc()}"

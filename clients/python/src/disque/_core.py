@@ -7,13 +7,14 @@ client's `Wire` and its arguments, and gets the outcome back.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from . import _deadline, _reach, _resending, _tracing
+from ._after import AfterSupport
 from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
 from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -57,6 +58,7 @@ class Core:
         #: Options that the servers turned out not to know.
         self.lacking: set[str] = set()
         self.policies = QueuePolicies(self.command)
+        self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:
         """A pickled or deep-copied client has the same settings and nodes, and opens its own connections."""
@@ -140,17 +142,19 @@ class Core:
         with self.deadline_of_add(timeout := add_timeout(timeout)):
             others = (yield from self.policies.apply(queue, options)).copy()
             attributes = others.pop("attributes", None)
-            words = option_words(**others)
             window = None
             if _resending.label.get() is not None:
                 asks_policy = others.get("retry") is None or ("keep" in options and "keep" not in others)
                 window = _resending.window_for(others, (yield from self.policies.of(queue)) if asks_policy else {})
             send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None, window=window)
             with _tracing.tracer.send(queue, attributes) as sending:
-                id = sending.id = yield from self._add(send, words, sending.attributes)
+                id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, partial(self._add, send))
         return id
 
-    def _add(self, send: Callable[[list[Word]], Call[str]], words: list[Word], attributes: Mapping[str, str] | None) -> Call[str]:
+    def _add(self, send: Callable[[list[Word]], Call[str]], options: AddOptions) -> Call[str]:
+        others = options.copy()
+        attributes = others.pop("attributes", None)
+        words = option_words(**others)
         if attributes and "ATTR" not in self.lacking:
             try:
                 return (yield from send([*words, *option_words(attributes=attributes)]))
@@ -208,11 +212,14 @@ class Core:
         """ACKJOB THEN. The server adds one successor however often it is sent."""
         if then._prepare:
             then.body, then._prepare = (yield from then._prepare(self)), None
-        words = ack_words([id], token, result)
+        words = [*ack_words([id], token, result), "THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout)]
+
+        def send(options: AddOptions) -> Call[Any]:
+            return self.command([*words, *option_words(**options)], patience=then.timeout, repeatable=True)
+
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
             options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
-            words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
-            successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
+            successor = _text((yield from self.after.add(then.queue, [then.body], options, send)))
             sending.id = successor
         return successor
 

@@ -125,14 +125,14 @@ class Delivery:
             return Outcome(is_elsewhere=True)
         if self._rules and _batches.is_barrier(job.body):
             return Outcome("null")
-        members = _batches.unwrap(job.body)[0] if self._rules else None
+        batch = _batches.unwrap(job.body)[0] if self._rules else None
         try:
-            if members and not (yield from _batches.have_ended(core, members)):
-                return Outcome(error=Snooze(delay=_batches.pause(job._turn)))
+            if batch and batch.members and (obstacle := (yield from _batches.check(core, job, batch))):
+                return Outcome(error=obstacle)
             if job.additional_deliveries:
                 return (yield from self._inspect_redelivery(core))
         except DisqueError as error:
-            if members:
+            if batch and batch.members:
                 return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if isinstance(error, OUTAGES) else error)
         return None
 

@@ -29,11 +29,15 @@ def add_many(
     if not (bodies := list(bodies)):
         return []
     timeout = add_timeout(timeout)
+
+    def send(options: AddOptions) -> Call[Any]:
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
+        return core.command(words, patience=timeout)
+
     span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
     with core.deadline_of_add(timeout), span as sending:
         options = {**(yield from core.policies.apply(queue, options)), "attributes": sending.attributes}
-        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
-        return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
+        return [to_text(id) for id in (yield from core.after.add(queue, bodies, options, send))]
 
 
 def prepare(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import datetime, timedelta
 from typing import Any, TypedDict
 
@@ -39,6 +39,7 @@ class AddOptions(TypedDict, total=False):
     max_deliveries: int | None
     backoff: tuple[Duration, Duration] | Duration | str | None
     prepared: Duration | None
+    after: Collection[str] | None
 
 
 class JobOptions(AddOptions, total=False):
@@ -68,6 +69,7 @@ def option_words(
     max_deliveries: int | None = None,
     backoff: tuple[Duration, Duration] | Duration | str | None = None,
     prepared: Duration | None = None,
+    after: Collection[str] | None = None,
     **unknown: object,
 ) -> list[Word]:
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
@@ -93,11 +95,19 @@ def option_words(
     if backoff is not None:
         spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
         words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
+    words += _after_words(after) if after is not None else []
     words += ["ASYNC"] if asynchronous else []
     words += ["SYNC"] if sync else []
     for name, text in (attributes or {}).items():
         words += ["ATTR", name, text] if text is not None else []
     return words
+
+
+def _after_words(ids: Collection[str]) -> list[Word]:
+    """An iterator is refused, because the options are read more than once."""
+    if isinstance(ids, str) or not isinstance(ids, Collection) or not all(isinstance(id, str) for id in ids):
+        raise TypeError("after must be a list of job IDs; for the handles of tasks, use task.after(handles)")
+    return ["AFTER", len(ids), *ids] if ids else []
 
 
 def seconds(span: Duration) -> float:

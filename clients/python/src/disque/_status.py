@@ -9,7 +9,7 @@ from typing import Any, Literal
 from . import _ids
 from ._core import Core
 from ._nodes import Address
-from ._protocol import Call, to_fields, to_text
+from ._protocol import Call, Request, to_fields, to_text
 from .errors import OUTAGES, Refused
 from .jobs import End
 
@@ -55,7 +55,7 @@ def look(core: Core, id: str, *, any_replica: bool = False) -> Call[Snapshot]:
     if not _ids.is_id(id):
         return Snapshot("unknown")
     fields, have_all_answered = yield from find(core, id, any_replica=any_replica)
-    if fields and fields["state"] not in (b"done", b"acked"):
+    if is_unfinished(fields):
         return _of_unfinished(fields)
     if reason := fields.get("ended"):
         end = End(id, "done", to_text(reason), fields.get("result"))
@@ -105,6 +105,24 @@ def find(core: Core, id: str, *, any_replica: bool = False) -> Call[tuple[dict[s
     return best, have_all_answered
 
 
+def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
+    """Return the jobs that some node shows as unfinished, or all of them if a node that has not failed is silent."""
+    topology, unfinished = core.pool.topology, set()
+    priorities: dict[Address | None, int] = {node.address: node.priority for node in topology.nodes}
+    for node in topology.holders():
+        requests = [Request(["SHOW", id], core.pool.reply_timeout, is_repeatable=True) for id in ids]
+        if not (node and topology.is_avoided(node)):
+            yield from core.pool.exchange(requests, node)
+        if priorities.get(node, 1) < 100 and any(each.error or not each.is_finished for each in requests):
+            return ids
+        unfinished |= {id for id, each in zip(ids, requests, strict=True) if is_unfinished(to_fields(each.reply))}
+    return [id for id in ids if id in unfinished]
+
+
+def is_unfinished(fields: Mapping[str, Any]) -> bool:
+    return bool(fields) and fields["state"] not in (b"done", b"acked")
+
+
 def _nodes(core: Core) -> Iterator[Address | None]:
     yield None
     # The first command has connected, and so learned of the others.
@@ -121,6 +139,8 @@ def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
         state = "running"
     elif "prepared" in fields:
         state = "prepared"
+    elif "after" in fields:
+        state = "delayed"
     elif fields["nacks"]:
         state = "retrying"
     elif fields["state"] == b"active" and fields["delay"] and not earlier:

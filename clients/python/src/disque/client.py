@@ -68,6 +68,8 @@ class Disque:
         `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
         `barrier`: the job waits until all earlier jobs of its group have ended, even where the queue runs them in parallel.
 
+        `after`: a list of job IDs, of any queues. The job waits until they have ended, however they end. Servers before 0.7.0 refuse it.
+
         `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
         waits between them for a delay that doubles within `(first, longest)`.
 

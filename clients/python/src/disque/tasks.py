@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 from weakref import WeakKeyDictionary
 
 from . import _batches, _task_options
-from ._batches import Member
+from ._batches import Batch, Member
 from ._conversion import Conversion, signature
 from ._core import Core
 from ._options import ADD_TIMEOUT, AddOptions, JobOptions
@@ -56,7 +56,7 @@ class Task(Generic[P, R_co]):
         kinds = {parameter.kind for parameter in self._signature.parameters.values()}
         self._is_variadic = bool(kinds & {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD})
         self._needs_thread = not inspect.iscoroutinefunction(function)
-        self._batch: list[Member] | None = None
+        self._batch: Batch | None = None
         #: All tasks of its worker, by queue.
         self._siblings: Mapping[str, Task[..., Any]] = {}
 
@@ -70,16 +70,18 @@ class Task(Generic[P, R_co]):
         task.options = _task_options.merge(self.options, _task_options.normalize(self.queue, options))
         return task
 
-    def after(self, batch: Iterable[TaskHandle[Any]]) -> Task[P, R_co]:
+    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = False) -> Task[P, R_co]:
         """The same task as the callback of a batch: it runs once all these jobs have ended, however they end.
 
-        `current_batch` gives it their handles.
+        `current_batch` gives it their handles. With `only_if_succeeded`, it is dead-lettered instead if one of them
+        has not succeeded, or has ended longer ago than its `keep`.
         """
         handles = list(batch)
         if not all(isinstance(handle, TaskHandle) for handle in handles):
             raise TypeError("a batch is a list of the handles that enqueue returns")
         task = copy.copy(self)
-        task._batch = [*(self._batch or ()), *(Member(handle.queue, handle.id) for handle in handles)]
+        members = [Member(handle.queue, handle.id) for handle in handles]
+        task._batch = _batches.extend(self._batch, members, only_if_succeeded=only_if_succeeded)
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
@@ -149,7 +151,7 @@ class Task(Generic[P, R_co]):
         return bodies
 
     def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
-        return _batches.wrap([*(self._batch or ()), *barriers] if barriers else self._batch, body)
+        return _batches.wrap(_batches.extend(self._batch, barriers) if barriers else self._batch, body)
 
     def _add_barriers(self, options: Mapping[str, Any]) -> list[Member]:
         return [
@@ -265,7 +267,7 @@ def current_batch() -> list[TaskHandle[Any]]:
     job = current_job()
     if (task := _running_tasks.get(job.cancellation)) is None:
         raise LookupError("this is no typed task; in a Django task, use disque.django.current_batch")
-    return [task._member(member) for member in _batches.unwrap(job.body)[0] or ()]
+    return [task._member(member) for member in _batches.unwrap(job.body)[0].members]
 
 
 class TaskDecorator(Protocol):

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from datetime import timezone as datetime_timezone
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.conf import settings as django_settings
 from django.core.exceptions import ImproperlyConfigured
@@ -19,7 +19,7 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .. import _batches, _capture, _ids, _resending, _status
-from .._batches import Member
+from .._batches import Batch, Member
 from .._defaults import Default
 from .._nodes import Tls
 from .._options import seconds
@@ -40,6 +40,9 @@ IN_TRANSACTION = (
     "Set enqueue_on_commit to True in the backend's OPTIONS, or to False to keep this behaviour"
 )
 
+#: An ID that no job has.
+NEVER_ADDED = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-0001"
+
 #: The periodic tasks that the application has declared, by the alias of their backend.
 schedules: dict[str, dict[str, Periodic]] = {}
 
@@ -48,6 +51,18 @@ schedules: dict[str, dict[str, Periodic]] = {}
 def _client(url: str, tls: Tls | None) -> Disque:
     """Django makes a backend for each thread."""
     return Disque(url, tls=tls)
+
+
+class ResultBatch(NamedTuple):
+    """What a callback waits for. In a transaction, the results may have no IDs yet."""
+
+    results: Sequence[TaskResult]
+    only_if_succeeded: bool
+
+    def of_jobs(self) -> Batch:
+        """A member that was rolled back has no ID. There is nothing to wait for, but it has not succeeded either."""
+        results = [each for each in self.results if each.id or self.only_if_succeeded]
+        return Batch([Member(each.task.queue_name, each.id or NEVER_ADDED) for each in results], self.only_if_succeeded)
 
 
 class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
@@ -126,7 +141,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker
 
-    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Sequence[TaskResult] | None) -> TaskResult:
+    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: ResultBatch | None) -> TaskResult:
         result = self._new_result(task, args, kwargs, timezone.now())
         outbox = _Outbox(self, result, batch)
         if self._settings.enqueue_on_commit is not False and _transactions.open_transactions():
@@ -184,7 +199,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 class _Outbox:
     """Sends one task, at once or when its transaction commits."""
 
-    def __init__(self, backend: DisqueBackend, result: TaskResult, batch: Sequence[TaskResult] | None) -> None:
+    def __init__(self, backend: DisqueBackend, result: TaskResult, batch: ResultBatch | None) -> None:
         self._backend = backend
         self._result = result
         self._batch = batch
@@ -193,13 +208,12 @@ class _Outbox:
 
     def send(self, prepared: float | None = None) -> str:
         backend, task = self._backend, self._result.task
-        # A member that was rolled back has no ID.
-        members = [Member(each.task.queue_name, each.id) for each in self._batch or () if each.id]
+        batch = self._batch.of_jobs() if self._batch else None
         with deadline(self._timeout):
             self._is_legacy = backend._records.may_have_legacy_readers()
             body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
             label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
-            body = body if self._batch is None else _batches.wrap(members, body)
+            body = _batches.wrap(batch, body)
             return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
 
     def commit(self, id: str) -> None:

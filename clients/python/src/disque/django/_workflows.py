@@ -13,7 +13,7 @@ from .. import _batches, _periodic
 from .._periodic import Periodic, Timing
 from .._work import current_job
 from . import _records
-from ._backend import DisqueBackend, schedules
+from ._backend import DisqueBackend, ResultBatch, schedules
 from ._runner import backend_of
 
 if TYPE_CHECKING:
@@ -41,9 +41,9 @@ def schedule(
 class Callback:
     """A task that runs after a batch. Enqueue it as any other."""
 
-    def __init__(self, task: Task, batch: list[TaskResult]) -> None:
+    def __init__(self, task: Task, batch: list[TaskResult], *, only_if_succeeded: bool = False) -> None:
         self._task = task
-        self._batch = batch
+        self._batch = ResultBatch(batch, only_if_succeeded)
 
     def enqueue(self, /, *args: Any, **kwargs: Any) -> TaskResult:
         return self._task.get_backend()._enqueue(self._task, args, kwargs, self._batch)
@@ -52,18 +52,21 @@ class Callback:
         return await sync_to_async(self.enqueue)(*args, **kwargs)
 
 
-def after(batch: Iterable[TaskResult], task: Task) -> Callback:
-    """Make `task` the callback of a batch: it runs once all these tasks have ended, however they end."""
+def after(batch: Iterable[TaskResult], task: Task, *, only_if_succeeded: bool = False) -> Callback:
+    """Make `task` the callback of a batch: it runs once all these tasks have ended, however they end.
+
+    With `only_if_succeeded`, it fails instead if one of them has not succeeded, or its `result_ttl` has passed.
+    """
     results = list(batch)
     if not isinstance(task, Task) or not all(isinstance(result, TaskResult) for result in results):
         raise TypeError("after takes a list of the results that enqueue returns, and a task")
     if not isinstance(task.get_backend(), DisqueBackend) or any(each.backend != task.backend for each in results):
         raise ValueError("a batch and its callback must use one backend, which is disque.django.DisqueBackend")
-    return Callback(task, results)
+    return Callback(task, results, only_if_succeeded=only_if_succeeded)
 
 
 def current_batch() -> list[TaskResult]:
     """In a task that was enqueued with `after`, the results of its batch, in order. In any other task, none."""
     job = current_job()
     backend = task_backends[backend_of(job)]
-    return [backend.get_result(member.id) for member in _batches.unwrap(job.body)[0] or ()]
+    return [backend.get_result(member.id) for member in _batches.unwrap(job.body)[0].members]
