@@ -5,6 +5,7 @@
 const { StringDecoder } = require('node:string_decoder');
 
 const { addJob } = require('./adding.js');
+const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
@@ -14,7 +15,7 @@ const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
 const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
-const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
 const { end, fields, isUnknownForm, schedule } = require('./replies.js');
 const { Task } = require('./tasks/task.js');
@@ -134,6 +135,7 @@ class Disque {
   #policies;
   /** Options that the servers turned out not to know. */
   #lacking = new Set();
+  #after = new AfterSupport();
 
   constructor(nodes, options) {
     this.#cluster = new Cluster(nodes ?? 'localhost:7711', checked(options, CLIENT_OPTIONS));
@@ -163,7 +165,8 @@ class Disque {
     const generated = call?.window ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
     const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: jobOptions(options), key, ...call, deadline: this.#deadline(timeout, call) };
-    return tracing.tracer.send({ queue, attributes }, async (attributes) => this.#add(adding, attributeOptions({ attributes })));
+    const send = (after, attributes) => this.#add({ ...adding, options: [...adding.options, ...after] }, attributeOptions({ attributes }));
+    return tracing.tracer.send({ queue, attributes }, (attributes) => this.#after.add({ queue, options, attributes }, send));
   }
 
   /** An add has no deadline if it may wait for replicas indefinitely, or for more rounds than usual. */
@@ -193,10 +196,12 @@ class Disque {
     if (encoded.length === 0) return [];
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const deadline = this.#deadline(timeout, call);
-    return tracing.tracer.send({ queue, attributes, count: encoded.length }, async (attributes) => {
-      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...attributeOptions({ attributes }), 'BODIES', ...encoded];
+    const send = async (after, attributes) => {
+      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...after, ...attributeOptions({ attributes }), 'BODIES', ...encoded];
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, deadline })).map(String);
-    });
+    };
+    const count = encoded.length;
+    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#after.add({ queue, count, options, attributes }, send));
   }
 
   task(queue, options) {
@@ -289,12 +294,13 @@ class Disque {
     const prepared = await successor[PREPARE]?.();
     const [body, adding] = [prepared?.bodies[0] ?? successor.body, given((prepared ?? successor).options)];
     const { timeout = DEFAULT_TIMEOUT, attributes } = adding;
-    return tracing.tracer.send({ queue, attributes, parent }, async (attributes) => {
-      const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
+    const send = async (after, attributes) => {
+      const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...after, ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
       return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
-    });
+    };
+    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => this.#after.add({ queue, options: adding, attributes }, send));
   }
 
   async wait(ids, options) {
@@ -383,7 +389,7 @@ class Disque {
   }
 
   async setSchedule(name, all) {
-    const { cron, every, tz, missed, queue, ...options } = checked(all, [...ADD_OPTIONS, 'cron', 'every', 'tz', 'missed', 'queue', 'body']);
+    const { cron, every, tz, missed, queue, ...options } = checked(all, [...JOB_OPTIONS, 'cron', 'every', 'tz', 'missed', 'queue', 'body']);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (queue === undefined) throw new TypeError('a schedule needs a queue');
     const words = ['CRON', 'SET', name, ...(cron === undefined ? ['EVERY', duration(every)] : [cron])];

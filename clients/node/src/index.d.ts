@@ -82,6 +82,11 @@ export interface AddOptions {
   prepared?: number;
 }
 
+export interface AfterOption {
+  /** The IDs of jobs in any queues. The job waits until they have ended, however they end. Servers before 0.7.0 refuse it. */
+  after?: readonly string[];
+}
+
 /** Give either `cron` or `every`. */
 export interface ScheduleOptions extends Omit<AddOptions, 'at' | 'timeout'> {
   /** Five fields, such as `0 9 * * mon-fri`. */
@@ -257,9 +262,9 @@ export interface RunningJob<T = any> extends Job<T> {
 export class Disque {
   constructor(nodes?: string | string[], options?: DisqueOptions);
   /** Adds a job and resolves to its ID. Objects become JSON. It never adds a job twice, so after `ReplyLost` the job may exist or not. */
-  add(queue: string, body: Body, options?: AddOptions): Promise<string>;
+  add(queue: string, body: Body, options?: AddOptions & AfterOption): Promise<string>;
   /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. */
-  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'window' | 'replace'>): Promise<string[]>;
+  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'window' | 'replace'> & AfterOption): Promise<string[]>;
   /**
    * Adds a job that is delivered only if `transaction` resolves, and cancels it if that rejects. If the process dies in between, a status
    * check appears in `QUEUE.check` after `prepared` (30 seconds by default), so the transaction must be shorter than that.
@@ -295,9 +300,9 @@ export class Disque {
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
-  call<Result = any>(queue: string, body: Body, options: AddOptions & { signal?: AbortSignal; json: true }): Promise<Result | undefined>;
+  call<Result = any>(queue: string, body: Body, options: AddOptions & AfterOption & { signal?: AbortSignal; json: true }): Promise<Result | undefined>;
   /** Adds a job and waits for what its worker returns; undefined if nothing came in time. Rejects with `JobFailed` if the job fails for good. */
-  call(queue: string, body: Body, options?: AddOptions & { signal?: AbortSignal }): Promise<Buffer | undefined>;
+  call(queue: string, body: Body, options?: AddOptions & AfterOption & { signal?: AbortSignal }): Promise<Buffer | undefined>;
   /** Ends jobs wherever they are; their workers learn of it when they ask for more time. */
   cancel(...ids: (string | string[])[]): Promise<number>;
   /** Gives jobs back that could not be done. */
@@ -356,7 +361,7 @@ export type Hook = ((job: RunningJob, next: () => Promise<unknown>) => unknown) 
 /** Returned by a handler: acknowledge the job and add this successor, in one atomic step. */
 export class Then<Result = null> {
   /** `result` is the result of the job that ends. */
-  constructor(queue: string, body: Body, options?: AddOptions & { result?: Result });
+  constructor(queue: string, body: Body, options?: AddOptions & AfterOption & { result?: Result });
   readonly queue: string;
   readonly result: Result;
   private readonly options;

@@ -10,7 +10,7 @@ const POLICIES = Symbol('policies');
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
 const ROUTE = Symbol('route');
-/** In the options of a call that a task makes: its `deadline`, and for `add` the `window` of a generated key. */
+/** In the options of a call that a task makes: its `deadline`, and for `add` the `window` of a generated key and a callback's `memberIds`. */
 const CALL = Symbol('call');
 /** The options and the schema of a task. */
 const DECLARATION = Symbol('declaration');

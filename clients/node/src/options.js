@@ -22,13 +22,15 @@ function given(options) {
  *
  * @template {object} T
  * @param {T | null | undefined} options
- * @param {{ deadline?: import('./deadline.js').Deadline, window?: number }} call
+ * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[] }} call
  */
 const withCall = (options, call) => Object.defineProperty({ ...options }, CALL, { value: call });
 
-const ADD_OPTIONS =
+/** The options of every job, also of a task or a schedule. */
+const JOB_OPTIONS =
   `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
   keep priority group barrier prepared`.split(/\s+/);
+const ADD_OPTIONS = [...JOB_OPTIONS, 'after'];
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 
 /** @type {Record<string, string>} Ours for the options of BullMQ and the Python package, in lower case without underscores. */
@@ -81,4 +83,4 @@ function warnOnce(code, text, key = text) {
   if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
 }
 
-module.exports = { ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOnce };
+module.exports = { JOB_OPTIONS, ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOnce };

@@ -41,7 +41,7 @@ const isAuthenticationError = (error) =>
 class Router {
   /** @type {Address[]} */
   #seeds;
-  /** @type {Address[]} The members according to the last HELLO, best first. */
+  /** @type {import('./views.js').View['listed']} The members according to the last HELLO, best first. */
   #members = [];
   /** @type {Address[]} The last list with several members. A node that was removed lists only itself. */
   #formerMembers = [];

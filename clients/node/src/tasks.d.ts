@@ -13,6 +13,8 @@ export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null
 export type EnqueueOptions = TaskOptions & {
   /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
+  /** With `after`: the job is dead-lettered instead if one of those has not succeeded, or has ended longer ago than its `keep`. */
+  onlyIfSucceeded?: boolean;
 };
 
 export interface CallOptions {

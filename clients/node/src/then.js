@@ -2,6 +2,7 @@
 
 'use strict';
 
+const { afterOption } = require('./after.js');
 const { ADD_OPTIONS, given, refuseUnknown } = require('./options.js');
 const { tracing } = require('./tracing.js');
 const { encodeBody, jobOptions, queueName } = require('./words.js');
@@ -13,13 +14,14 @@ class Then {
   /**
    * @param {string} queue
    * @param {unknown} body
-   * @param {import('./index.d.ts').AddOptions & { result?: unknown }} [all]
+   * @param {import('./index.d.ts').AddOptions & import('./index.d.ts').AfterOption & { result?: unknown }} [all]
    */
   constructor(queue, body, all) {
     refuseUnknown(all, [...ADD_OPTIONS, 'result']);
     const { result, ...options } = given(all);
     // A mistake is thrown in the handler, where it has a stack trace.
     jobOptions(given(options));
+    afterOption(options.after);
     this.queue = queueName(queue);
     this.body = encodeBody(body);
     this.result = result;

@@ -31,7 +31,11 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
       await disque.task('broken').enqueue(),
     ];
     const callback = await disque.task('sum').enqueue('total', { after: members, maxAttempts: 1 });
-    await wasOfferedTwice(disque, callback);
+    await members
+      .at(-1)
+      .result()
+      .catch(() => {});
+    assert.equal((await callback.status()).state, 'delayed');
     release.resolve();
     assert.deepEqual([await callback.result(), hooked], [['total', 601, [0, 2, 4], 'JobFailed'], ['total']]);
   });

@@ -58,6 +58,9 @@ await remind.enqueue({ at: new Date() }, { concurrency: 2 });
 
 const report = worker.task('report', (_: void, job) => job.batch.length);
 await report.enqueue(undefined, { after: await remind.enqueueMany([{ at: new Date() }]) });
+await report.enqueue(undefined, { after: [], onlyIfSucceeded: true });
+// @ts-expect-error A task waits for handles, and a plain job for IDs.
+await report.enqueue(undefined, { after: [await worker.disque.add('q', 'x', { after: ['an ID'] })] });
 export const progress: string | null = (await remind.handle('id').status()).progress;
 
 worker.schedule(report, { cron: '@daily' }).schedule(remind, { every: 1000, data: { at: new Date() } });

@@ -1,10 +1,21 @@
-// Callbacks, which run when a batch of other jobs has ended. The callback's own job waits, so a batch needs no other state.
+// Callbacks, which run when a batch of other jobs has ended. The server has usually held the callback until then
+// (see after.js). Otherwise its worker snoozes it.
 
 'use strict';
 
+const { HELD_BY_SERVER } = require('../after.js');
 const { deliveryNumber } = require('../attempts.js');
-const { Snooze } = require('../errors.js');
+const { GiveUp, Snooze } = require('../errors.js');
+const { CLUSTER } = require('../internal.js');
 const { isOutage } = require('../replies.js');
+const { hasEnded, possiblyUnfinished } = require('./handle.js');
+
+/**
+ * @typedef {import('../client.js').Disque} Disque
+ * @typedef {import('../client.js').Job} Job
+ * @typedef {import('./body.js').Batch} Batch
+ * @typedef {Map<string, string | undefined>} Reasons How each member has ended, by its ID. That of an unknown job is missing.
+ */
 
 /** How many members one WAITJOB names. */
 const CHUNK = 500;
@@ -18,33 +29,79 @@ const LONGEST_PAUSE = 5000;
 const REMEMBERED_GROUPS = 1000;
 
 /**
- * Throws `Snooze` if a member of the callback's batch has not ended. A member that no node remembers has ended.
+ * Throws `Snooze` if a member of the callback's batch has not ended, and `GiveUp` if the callback must never run. A member that
+ * no node remembers has ended.
  *
- * @param {import('../client.js').Disque} disque
- * @param {import('../attempts.js').Counters} job
- * @param {string[]} ids
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Batch} batch
  */
-async function snoozeUntilEnded(disque, job, ids) {
-  /** @type {(some: string[], timeout: number) => Promise<string[]>} */
-  const stillOpen = async (some, timeout) =>
-    (await disque.wait(some, { timeout })).filter(({ state }) => state === 'open').map(({ id }) => id);
+async function checkBatch(disque, job, batch) {
+  const ids = batch.members.map(([, id]) => id);
+  /** @type {Reasons} */
+  const reasons = new Map();
   let why = 'the callback waits for its batch';
   try {
-    let open = /** @type {string[]} */ ([]);
+    let end = ids.length;
     // The last members are the most likely to be unfinished.
-    for (let end = ids.length; end > 0 && open.length === 0; end -= CHUNK) {
-      open = await stillOpen(ids.slice(Math.max(0, end - CHUNK), end), SHORT_WAIT);
-      if (open.length === 0) continue;
-      const shown = await disque.show(open[open.length - 1]).catch(() => null);
-      if (!shown) open = await stillOpen(open, LONG_WAIT);
-    }
-    if (open.length === 0) return;
+    while (end > 0 && (await haveEnded(disque, job, batch, ids.slice(Math.max(0, end - CHUNK), end), reasons)))
+      end -= CHUNK;
+    if (end <= 0) return requireSuccess(batch, reasons);
   } catch (error) {
     if (!isOutage(error)) throw error;
     // An outage is no failure of the callback.
     why += `, and cannot check it: ${error}`;
   }
   throw new Snooze(why, { delay: Math.min(LONGEST_PAUSE, PAUSE_STEP * deliveryNumber(job)) });
+}
+
+/**
+ * Records in `reasons` how these jobs have ended. In a cluster, WAITJOB needs most of a second to tell a forgotten job from an
+ * open one. SHOW is quicker.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Batch} batch
+ * @param {string[]} ids
+ * @param {Reasons} reasons
+ */
+async function haveEnded(disque, job, { onlyIfSucceeded }, ids, reasons) {
+  /** @type {(some: string[], timeout: number) => Promise<string[]>} */
+  const stillOpen = async (some, timeout) => {
+    const ends = await disque.wait(some, { timeout });
+    for (const { id, reason } of ends) reasons.set(id, reason);
+    return ends.filter(({ state }) => state === 'open').map(({ id }) => id);
+  };
+  let open = await stillOpen(ids, SHORT_WAIT);
+  if (open.length === 0) return true;
+  const wasHeld = HELD_BY_SERVER in job.attributes;
+  // When the server releases a callback, the end of the last member may still be on its way to this node.
+  if (!wasHeld || deliveryNumber(job) > 1) {
+    const shown = await disque.show(open[open.length - 1]).catch(() => null);
+    if (shown && !hasEnded(shown)) return false;
+  }
+  // SHOW can miss a job that moves between nodes, so it only confirms what the server has concluded.
+  if (wasHeld && !onlyIfSucceeded) open = await possiblyUnfinished(disque[CLUSTER], open);
+  return (await stillOpen(open, LONG_WAIT)).length === 0;
+}
+
+/**
+ * Throws `GiveUp` if the callback needs all members to have succeeded, and one has not or is not known.
+ *
+ * @param {Batch} batch
+ * @param {Reasons} reasons
+ */
+function requireSuccess({ members, onlyIfSucceeded }, reasons) {
+  if (!onlyIfSucceeded) return;
+  for (const [queue, id] of members) {
+    const reason = reasons.get(id);
+    if (reason && reason !== 'acknowledged' && reason !== 'distributed')
+      throw new GiveUp(`the member ${id} of ${queue} has not succeeded: ${reason}`);
+  }
+  for (const [queue, id] of members) {
+    if (!reasons.get(id))
+      throw new GiveUp(`the outcome of the member ${id} of ${queue} is not known; its keep time may have passed`);
+  }
 }
 
 /** The queues in which a producer has used its latest groups. The server's barrier waits only within its own queue. */
@@ -70,4 +127,4 @@ class GroupQueues {
   }
 }
 
-module.exports = { snoozeUntilEnded, GroupQueues };
+module.exports = { checkBatch, requireSuccess, GroupQueues };

@@ -2,6 +2,8 @@
 //
 //   {"$after": [[queue, id], …], "$body": data}   a callback, which runs when those jobs have ended
 //   {"$barrier": true}                            marks the end of a group in its queue, and runs no function
+//
+// A callback with `onlyIfSucceeded` has a suffix. Its body is then no JSON, so a worker that lacks the option fails instead of running it.
 
 'use strict';
 
@@ -10,32 +12,36 @@ const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
 
 /** @typedef {[queue: string, id: string]} Member */
+/** @typedef {{ members: Member[], onlyIfSucceeded?: boolean }} Batch What a callback waits for. */
 
 const BARRIER_BODY = '{"$barrier":true}';
+const ONLY_IF_SUCCEEDED = ' only-if-succeeded';
 
 /**
  * @param {string} json The data.
- * @param {Member[]} [members]
+ * @param {Batch} [batch]
  */
-function encodeBody(json, members) {
+function encodeBody(json, batch) {
   // Data that has a reserved shape is wrapped too, so that it arrives as data.
   const isReserved = /^\{"\$(after|body|barrier)"/.test(json);
-  return members || isReserved ? `{"$after":${exactJson(members ?? [])},"$body":${json}}` : json;
+  if (!batch && !isReserved) return json;
+  return `{"$after":${exactJson(batch?.members ?? [])},"$body":${json}}${batch?.onlyIfSucceeded ? ONLY_IF_SUCCEEDED : ''}`;
 }
 
 /**
  * Throws a `SyntaxError` if the body is not JSON.
  *
  * @param {string} text
- * @returns {{ data?: unknown, members?: Member[], isBarrier?: boolean }}
+ * @returns {{ data?: unknown, batch?: Batch, isBarrier?: boolean }}
  */
 function decodeBody(text) {
-  const data = JSON.parse(text);
+  const onlyIfSucceeded = text.startsWith('{"$after":') && text.endsWith(ONLY_IF_SUCCEEDED);
+  const data = JSON.parse(onlyIfSucceeded ? text.slice(0, -ONLY_IF_SUCCEEDED.length) : text);
   warnOfRoundedInteger(text);
   if (data?.$barrier === true && Object.keys(data).length === 1) return { isBarrier: true };
   const isEnvelope =
     Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
-  return isEnvelope ? { data: data.$body, members: data.$after } : { data };
+  return isEnvelope ? { data: data.$body, batch: { members: data.$after, onlyIfSucceeded } } : { data };
 }
 
 /**
@@ -55,15 +61,19 @@ function warnOfRoundedInteger(json) {
 const isMember = (value) => Array.isArray(value) && typeof value[0] === 'string' && isJobId(value[1]);
 
 /**
- * @param {Iterable<{ queue: string, id: string }>} handles
- * @returns {Member[]}
+ * @param {import('../index.d.ts').EnqueueOptions} options
+ * @returns {Batch | undefined}
  */
-function membersOf(handles) {
+function batchOf({ after: handles, onlyIfSucceeded }) {
+  if (handles === undefined || handles === null) {
+    if (onlyIfSucceeded) throw new TypeError('onlyIfSucceeded needs the option after');
+    return undefined;
+  }
   const members =
     Symbol.iterator in Object(handles) ? Array.from(handles, (handle) => [handle?.queue, handle?.id]) : [undefined];
   if (!members.every(isMember))
     throw new TypeError('after must be a list of the handles that enqueue resolves to; is an await missing?');
-  return /** @type {Member[]} */ (members);
+  return { members: /** @type {Member[]} */ (members), onlyIfSucceeded };
 }
 
-module.exports = { BARRIER_BODY, encodeBody, decodeBody, membersOf };
+module.exports = { BARRIER_BODY, encodeBody, decodeBody, batchOf };

@@ -10,6 +10,7 @@ const { failureText } = require('../failure-text.js');
 const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { Then } = require('../then.js');
+const { requireSuccess } = require('./batch.js');
 const { decodeBody } = require('./body.js');
 const { unwrap } = require('./runner.js');
 
@@ -19,9 +20,16 @@ const { unwrap } = require('./runner.js');
  * @typedef {object} Entry
  * @property {import('../testing.d.ts').CapturedJob} job
  * @property {string} body
+ * @property {string[]} memberIds The jobs that it waits for.
  * @property {TaskStatus} status
  * @property {unknown} [result]
  */
+
+/** @type {Record<string, string>} The reasons that the server would give. */
+const REASONS = { succeeded: 'acknowledged', failed: 'dead', cancelled: 'cancelled' };
+
+/** @param {Entry | undefined} entry */
+const isUnfinished = (entry) => entry?.status.state === 'waiting' || entry?.status.state === 'running';
 
 class Capture {
   #workers;
@@ -56,7 +64,7 @@ class Capture {
 
   async run() {
     // Iteration also reaches the jobs that these jobs enqueue. A callback is always newer than the members of its batch.
-    for (const entry of this.#entries.values()) if (entry.status.state === 'waiting') await this.#run(entry);
+    for (const entry of this.#entries.values()) if (this.#isDue(entry)) await this.#run(entry);
   }
 
   restore() {
@@ -73,7 +81,6 @@ class Capture {
    * @param {Options} options
    */
   async #add(queue, bodies, options) {
-    const isUnfinished = (/** @type {Entry} */ { status }) => status.state === 'waiting' || status.state === 'running';
     const holdsKey = (/** @type {Entry} */ entry) =>
       entry.job.queue === queue && entry.job.options.key === options.key && isUnfinished(entry);
     const duplicate = options.key == null ? undefined : [...this.#entries.values()].find(holdsKey);
@@ -81,14 +88,28 @@ class Capture {
     if (duplicate) this.#entries.delete(duplicate.job.id);
     const entries = bodies.map((body) => {
       const id = `D-00000000-${randomBytes(12).toString('hex')}-ffff`;
-      const job = { id, queue, data: decodeBody(body).data, options: Object.fromEntries(Object.entries(options)) };
+      const { data, batch } = decodeBody(body);
+      const memberIds = batch?.members.map(([, member]) => member) ?? options.after ?? [];
+      const job = { id, queue, data, options: Object.fromEntries(Object.entries(options)) };
       /** @type {Entry} */
-      const entry = { job, body, status: { state: 'waiting', progress: null, attempt: 0, error: null } };
+      const entry = { job, body, memberIds, status: { state: 'waiting', progress: null, attempt: 0, error: null } };
       this.#entries.set(id, entry);
       return entry;
     });
-    if (this.#isEager) for (const entry of entries) await this.#run(entry);
+    if (this.#isEager) await this.#runEagerly(entries);
     return entries.map(({ job }) => job.id);
+  }
+
+  /** A callback whose member is still running is left for the end of that member. @param {Entry[]} entries */
+  async #runEagerly(entries) {
+    for (const entry of entries) if (this.#isDue(entry)) await this.#run(entry);
+    for (const entry of this.#entries.values())
+      if (entry.memberIds.length > 0 && this.#isDue(entry)) await this.#run(entry);
+  }
+
+  /** @param {Entry} entry */
+  #isDue({ status, memberIds }) {
+    return status.state === 'waiting' && !memberIds.some((id) => isUnfinished(this.#entries.get(id)));
   }
 
   /** @param {Entry} entry */
@@ -101,11 +122,16 @@ class Capture {
       [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()],
       undefined,
     );
-    Object.assign(job, { batch: unwrap(job).members.map((member) => CAPTURE.current?.handle(...member)) });
+    const { batch } = unwrap(job);
+    Object.assign(job, { batch: batch.members.map((member) => CAPTURE.current?.handle(...member)) });
     Object.assign(job[STATE], { onProgress: (/** @type {string} */ text) => (entry.status.progress = text) });
     Object.assign(entry.status, { state: 'running', attempt: 1 });
     let returned;
     try {
+      requireSuccess(
+        batch,
+        new Map(entry.memberIds.map((member) => [member, REASONS[this.#entries.get(member)?.status.state ?? '']])),
+      );
       returned = await run(job);
     } catch (error) {
       Object.assign(entry.status, { state: 'failed', error: failureText(error) });

@@ -22,6 +22,8 @@ const MAX_HISTORY = 5;
 const DEFAULT_WAIT = 30_000;
 /** How long the other nodes get to answer, once the usual one has. */
 const OTHER_NODES = 1000;
+/** The priority in HELLO of a node that has failed or is leaving. */
+const FAILED = 100;
 /** A dead letter is added just after its job has ended, so a look for it may have to be repeated after these pauses. */
 const DEAD_LETTER_PAUSES = [20, 200];
 
@@ -157,6 +159,7 @@ function openStatus(shown) {
   let state = 'waiting';
   if (isRunning) state = 'running';
   else if (shown.prepared !== undefined) state = 'prepared';
+  else if (shown.after !== undefined) state = 'delayed';
   else if (shown.state === 'active' && (shown.nacks > 0 || shown.history.length > 0)) state = 'retrying';
   else if (shown.state === 'active' && (shown.delay > 0 || shown['additional-deliveries'] > 0)) state = 'delayed';
   // The numbers in a history include snoozes, so they are used only once it may have dropped entries.
@@ -199,4 +202,23 @@ async function showAnywhere(cluster, id, deadline, isConclusive = () => true) {
   return { shown, hasAllAnswers: missing === 0 };
 }
 
-module.exports = { TaskHandle, showAnywhere };
+/**
+ * Resolves to the jobs that some node shows as unfinished, or to all of them if a node that has not failed is silent.
+ *
+ * @param {import('../cluster.js').Cluster} cluster
+ * @param {string[]} ids
+ */
+async function possiblyUnfinished(cluster, ids) {
+  const failed = new Set(cluster.members.filter(({ priority }) => priority >= FAILED).map(({ id }) => id));
+  const unfinished = new Set();
+  const silent = new Set(cluster.nodes());
+  const ask = async (/** @type {import('../connection.js').Address} */ node) => {
+    const replies = await Promise.all(ids.map((id) => cluster.sendTo(node, ['SHOW', id])));
+    for (const [at, shown] of replies.map(fields).entries()) if (shown && !hasEnded(shown)) unfinished.add(ids[at]);
+    silent.delete(node);
+  };
+  await atMost(Promise.allSettled([...silent].map(ask)), OTHER_NODES);
+  return [...silent].every(({ id }) => failed.has(id)) ? ids.filter((id) => unfinished.has(id)) : ids;
+}
+
+module.exports = { TaskHandle, hasEnded, possiblyUnfinished, showAnywhere };

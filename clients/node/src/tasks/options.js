@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { ADD_OPTIONS, given, refuseUnknown, warnOnce } = require('../options.js');
+const { JOB_OPTIONS, given, refuseUnknown, warnOnce } = require('../options.js');
 const { jobOptions, milliseconds } = require('../words.js');
 
 /** @typedef {Record<string, any>} Options With the names of `add`. Null leaves an option to the queue's policy. */
@@ -31,7 +31,7 @@ const OWN_OPTIONS = 'disque-options';
  * @returns {Options}
  */
 function readOptions(queue, options, others) {
-  refuseUnknown(options, [...ADD_OPTIONS, ...Object.keys(ALIASES), ...others]);
+  refuseUnknown(options, [...JOB_OPTIONS, ...Object.keys(ALIASES), ...others]);
   /** @type {Options} */
   const read = {};
   for (const [name, value] of Object.entries(options ?? {})) {

@@ -11,7 +11,7 @@ const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
-const { snoozeUntilEnded } = require('./batch.js');
+const { checkBatch } = require('./batch.js');
 const { decodeBody } = require('./body.js');
 const { TaskHandle } = require('./handle.js');
 const { hasOwnOptions, showJob } = require('./limits.js');
@@ -56,19 +56,14 @@ class TaskRunner {
 
   /**
    * Unwraps the body of a job, and sets `job.batch`. It runs before the hooks and the time limit, which are for the function.
-   * Throws `Snooze` for a callback whose batch has not ended.
+   * Throws `Snooze` for a callback whose batch has not ended, and `GiveUp` for one that must never run.
    *
    * @param {Job} job
    * @returns {Promise<boolean>} Whether there is a function to run.
    */
   async open(job) {
-    const { members, isBarrier } = this.unpack(job);
-    if (members.length > 0)
-      await snoozeUntilEnded(
-        this.#context.disque,
-        job,
-        members.map(([, id]) => id),
-      );
+    const { batch, isBarrier } = this.unpack(job);
+    if (batch.members.length > 0) await checkBatch(this.#context.disque, job, batch);
     return !isBarrier;
   }
 
@@ -76,7 +71,7 @@ class TaskRunner {
   unpack(job) {
     const content = unwrap(job);
     Object.assign(job, {
-      batch: content.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)),
+      batch: content.batch.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)),
     });
     return content;
   }
@@ -220,12 +215,12 @@ const signsOfTask = (shown) =>
  */
 function unwrap(job) {
   try {
-    const { data, members, isBarrier } = job.body.includes('"$') ? decodeBody(String(job.body)) : {};
-    if (members) job.body = Buffer.from(JSON.stringify(data));
-    return { members: members ?? [], isBarrier };
+    const { data, batch, isBarrier } = job.body.includes('"$') ? decodeBody(String(job.body)) : {};
+    if (batch) job.body = Buffer.from(JSON.stringify(data));
+    return { batch: batch ?? { members: [] }, isBarrier };
   } catch {
     // The handler reports a body that is not JSON.
-    return { members: [] };
+    return { batch: { members: [] } };
   }
 }
 

@@ -12,7 +12,7 @@ const { warnOnce, withCall } = require('../options.js');
 const { Then } = require('../then.js');
 const { queueName, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
-const { BARRIER_BODY, encodeBody, membersOf } = require('./body.js');
+const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
 const { describePath, findChanges, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
@@ -22,13 +22,16 @@ const { applySchema, checkSchema } = require('./schema.js');
  * @typedef {import('../client.js').Disque} Disque
  * @typedef {import('./options.js').Options} Options
  * @typedef {import('./body.js').Member} Member
+ * @typedef {import('./body.js').Batch} Batch
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
  * @typedef {import('./data.js').Change} Change
- * @typedef {{ jsons: string[], changes: Change[][], options: Options, members?: Member[], deadline?: Deadline }} Request What a caller asks to enqueue.
+ * @typedef {{ jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline }} Request What a caller asks to enqueue.
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
 const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn'];
+/** The options that make a job a callback. */
+const BATCH_OPTIONS = ['after', 'onlyIfSucceeded'];
 
 /** @type {WeakMap<Disque, GroupQueues>} */
 const groupsByClient = new WeakMap();
@@ -89,12 +92,8 @@ class Task {
    * @param {Options} [options]
    */
   successor(data, options) {
-    const request = this.#request([data], options, ['after']);
-    const then = new Then(
-      this.queue,
-      encodeBody(request.jsons[0], request.members),
-      withPlainDefaults(request.options),
-    );
+    const request = this.#request([data], options);
+    const then = new Then(this.queue, encodeBody(request.jsons[0], request.batch), withPlainDefaults(request.options));
     return Object.assign(then, {
       [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) =>
         this.#prepare(request, predecessorQueue),
@@ -116,7 +115,7 @@ class Task {
    * @returns {Request}
    */
   #call(items, options) {
-    const request = this.#request(items, options, ['after', 'signal']);
+    const request = this.#request(items, options, ['signal']);
     return { ...request, deadline: Deadline.ofTask(request.options.timeout, options?.signal) };
   }
 
@@ -125,15 +124,19 @@ class Task {
    *
    * @param {unknown[]} items
    * @param {Options | undefined} options
-   * @param {string[]} others The options that are not the job's.
+   * @param {string[]} [others] Further options that are not the job's.
    * @returns {Request}
    */
-  #request(items, options, others) {
+  #request(items, options, others = []) {
     return {
       jsons: items.map((data) => exactJson(data)),
       changes: items.map((data) => findChanges(data)),
-      options: mergeOptions(this.#options, readOptions(this.queue, options, others), this.#declared),
-      members: options?.after == null ? undefined : membersOf(options.after),
+      options: mergeOptions(
+        this.#options,
+        readOptions(this.queue, options, [...BATCH_OPTIONS, ...others]),
+        this.#declared,
+      ),
+      batch: batchOf(options ?? {}),
     };
   }
 
@@ -143,16 +146,16 @@ class Task {
    * @param {Request} request
    * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
    */
-  async #prepare({ jsons, changes, options, members, deadline }, predecessorQueue) {
+  async #prepare({ jsons, changes, options, batch, deadline }, predecessorQueue) {
     for (const [at, json] of jsons.entries())
       if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
     if (CAPTURE.current)
-      return { bodies: jsons.map((json) => encodeBody(json, members)), options: withPlainDefaults(options) };
+      return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
     const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
-    const awaited = barriers.length > 0 ? [...(members ?? []), ...barriers] : members;
+    const awaited = barriers.length > 0 ? { ...batch, members: [...(batch?.members ?? []), ...barriers] } : batch;
     return {
       bodies: jsons.map((json) => encodeBody(json, awaited)),
-      options: await this.#addOptions(this.queue, options, deadline),
+      options: await this.#addOptions(this.queue, options, deadline, awaited),
     };
   }
 
@@ -160,11 +163,13 @@ class Task {
    * @param {string} queue
    * @param {Options} stated
    * @param {Deadline | undefined} deadline
+   * @param {Batch} [batch]
    * @returns {Promise<Options>}
    */
-  async #addOptions(queue, stated, deadline) {
+  async #addOptions(queue, stated, deadline, batch) {
     const policy = await this.#disque[POLICIES].of(queue, deadline);
-    return withCall(withDefaults(stated, policy), { deadline, window: resendWindow(stated, policy) });
+    const memberIds = batch?.members.map(([, id]) => id);
+    return withCall(withDefaults(stated, policy), { deadline, window: resendWindow(stated, policy), memberIds });
   }
 
   /**

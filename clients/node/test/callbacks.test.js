@@ -1,0 +1,179 @@
+// Jobs that wait for jobs: the option `after`, callbacks that the server holds, and those that workers must check.
+
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+
+import { Then, Worker } from '../src/index.js';
+import { capture } from '../src/testing.js';
+import { cluster, eventually } from './servers.js';
+import { client, single } from './setup.js';
+import { serve } from './workers.js';
+
+const forgotten = (count) =>
+  Array.from({ length: count }, (_, n) => ({ queue: 'member', id: `D-00000000-${String(n).padStart(24, '0')}-0001` }));
+
+const statesOf = (handles) => Promise.all(handles.map(async (handle) => (await handle.status()).state));
+const report = async (_, job) => [job.attempt, ...(await statesOf(job.batch.slice(0, 2)))];
+const isHeld = async (disque, { id }) => 'after' in (await disque.show(id));
+const wasPutOff = (disque, { id }) =>
+  eventually(async () => (await disque.show(id))['additional-deliveries'] > 0, 'the callback is put off');
+
+/** How often the server has received a command, whether it has accepted it or not. */
+async function commands(disque, name) {
+  const [line = ''] = new RegExp(`^cmdstat_${name}:.*`, 'm').exec(await disque.command('INFO', 'commandstats')) ?? [];
+  return [...line.matchAll(/(?:\bcalls|rejected_calls)=(\d+)/g)].reduce((sum, [, count]) => sum + Number(count), 0);
+}
+
+/** No worker serves the members, so each test ends them itself. */
+function setUp(t, address) {
+  const worker = new Worker(address);
+  worker.on('error', () => {});
+  const task = worker.task('report', report);
+  serve(t, worker);
+  return { task, member: client(t, address).task('member') };
+}
+
+describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
+  test('every way to add a plain job takes after', async (t) => {
+    const { disque } = await single(t);
+    const [member, parent] = await disque.addMany('members', ['a', 'b']);
+    const after = [member];
+    const ids = [
+      await disque.add('q', 'x', { after, attributes: { a: 'b' } }),
+      ...(await disque.addMany('q', ['x'], { after })),
+      await disque.chain(parent, new Then('q', 'x', { after })),
+    ];
+    for (const id of ids) assert.deepEqual((await disque.show(id)).after, after);
+    assert.deepEqual((await disque.show(ids[0])).attributes, ['a', 'b']);
+    await disque.add('q', 'x', { after: [] });
+    assert.equal(await disque.length('q'), 1);
+    await disque.ack(member);
+    await eventually(async () => (await disque.length('q')) === 4, 'they are queued');
+    await assert.rejects(disque.add('q', 'x', { after: member }), /array of job IDs/);
+    await assert.rejects(disque.add('q', 'x', { after: ['seven'] }), { code: 'BADID' });
+    await assert.rejects(disque.add('q', 'x', { after, group: 'g' }), /GROUP/);
+    assert.throws(() => new Then('q', 'x', { after: [{ id: member }] }), /array of job IDs/);
+  });
+
+  test('the server holds a callback however it is enqueued', async (t) => {
+    const { address, disque } = await single(t);
+    const { task, member } = setUp(t, address);
+    const after = await member.enqueueMany([1, 2]);
+    const callbacks = [
+      await task.enqueue(null, { after }),
+      await task.enqueue(null, { after, lease: 0 }),
+      ...(await task.enqueueMany([1, 2], { after })),
+      task.handle(await disque.chain(await disque.add('first', 'x'), task.successor(null, { after }))),
+    ];
+    await disque.ack(after[0].id);
+    for (const callback of callbacks)
+      assert.deepEqual(await callback.status(), { state: 'delayed', progress: null, attempt: 0, error: null });
+    await after[1].cancel();
+    for (const callback of callbacks) assert.deepEqual(await callback.result(), [1, 'succeeded', 'cancelled']);
+  });
+
+  test('a worker waits where the server cannot', async (t) => {
+    const { address, disque } = await single(t);
+    const { task, member } = setUp(t, address);
+    const after = [await member.enqueue()];
+    const attributes = Object.fromEntries(Array.from({ length: 16 }, (_, n) => [`a${n}`, 'b']));
+    const callbacks = [
+      await task.enqueue(null, { after, group: 'g', attributes: { 'disque-after': 'server' } }),
+      await task.enqueue(null, { after, attributes }),
+      await task.enqueue(null, { after, prepared: 60_000 }),
+    ];
+    assert.equal((await disque.show(callbacks[0].id)).attributes, undefined);
+    await disque.enqueue(callbacks[2].id);
+    for (const callback of callbacks) await wasPutOff(disque, callback);
+    const unserved = disque.task('unserved');
+    const large = [...after, ...forgotten(9999)];
+    assert.equal(await isHeld(disque, await unserved.enqueue(null, { after: forgotten(10_001) })), false);
+    assert.equal(await isHeld(disque, (await unserved.enqueueMany(Array(11).keys(), { after: large }))[0]), false);
+    assert.equal(await isHeld(disque, await unserved.enqueue(null, { after: large })), true);
+    await disque.ack(after[0].id);
+    for (const callback of callbacks) assert.equal((await callback.result())[1], 'succeeded');
+  });
+
+  test('a producer that may only write is refused once', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('ACL', 'SETUSER', 'web', 'on', '>secret', '%W~*', '+@all');
+    const { task, member } = setUp(t, address);
+    const [producer, after] = [client(t, `disque://web:secret@${address}`), [await member.enqueue()]];
+    const before = await commands(disque, 'addjob');
+    const callbacks = [];
+    while (callbacks.length < 3) callbacks.push(await producer.task('report').enqueue(null, { after }));
+    assert.equal((await commands(disque, 'addjob')) - before, 4);
+    await assert.rejects(producer.add('q', 'x', { after: [after[0].id] }), { code: 'NOPERM' });
+    await wasPutOff(disque, callbacks[0]);
+    await disque.ack(after[0].id);
+    assert.equal((await task.handle(callbacks[0].id).result())[1], 'succeeded');
+  });
+
+  test('with onlyIfSucceeded a callback gives up, and so do its dependents', async (t) => {
+    const { address, disque } = await single(t);
+    const { task, member } = setUp(t, address);
+    const [[good, cancelled, dead], [unknown]] = [await member.enqueueMany([1, 2, 3]), forgotten(1)];
+    const enqueue = (...after) => task.enqueue(null, { after, onlyIfSucceeded: true });
+    const [passing, failing] = [await enqueue(good), await enqueue(good, unknown, cancelled, dead)];
+    const [unsure, dependent] = [await enqueue(good, unknown), await enqueue(passing, failing)];
+    const cleanup = await task.enqueue(null, { after: [failing] });
+    await disque.nack(dead.id, { dead: true });
+    await disque.ack(good.id);
+    await cancelled.cancel();
+    assert.deepEqual(await passing.result(), [1, 'succeeded']);
+    assert.deepEqual(await cleanup.result(), [1, 'failed']);
+    for (const [callback, text] of [
+      [failing, `the member ${cancelled.id} of member has not succeeded: cancelled`],
+      [dependent, `the member ${failing.id} of report has not succeeded: dead`],
+      [unsure, `the outcome of the member ${unknown.id} of member is not known; its keep time may have passed`],
+    ]) {
+      await assert.rejects(callback.result(), { name: 'JobFailed' });
+      const { attempt, error } = await callback.status();
+      assert.deepEqual([attempt, error.split('\n')[0]], [1, `Error: ${text}`]);
+    }
+    await assert.rejects(task.enqueue(null, { onlyIfSucceeded: true }), /needs the option after/);
+  });
+
+  test('in a cluster, forgotten members need no long wait, and one on another node is found', async (t) => {
+    const nodes = await cluster(t, 3);
+    const [disque, elsewhere] = nodes.map(({ address }) => client(t, address));
+    const { task } = setUp(t, nodes[0].address);
+    const quick = await task.enqueue(null, { after: forgotten(3) });
+    await eventually(async () => (await quick.status()).state === 'succeeded', 'the callback has run');
+    assert.equal(await commands(disque, 'waitjob'), 1);
+    const member = { queue: 'member', id: await elsewhere.add('member', 'x', { replicate: 1, keep: 60_000 }) };
+    const early = await task.enqueue(null, { after: [member, ...forgotten(1)] });
+    await disque.enqueue(early.id);
+    await eventually(async () => (await commands(disque, 'waitjob')) > 2, 'the worker waits for the member');
+    await elsewhere.ack(member.id);
+    assert.equal((await early.result())[1], 'succeeded');
+  });
+});
+
+describe('captured callbacks', () => {
+  const worker = new Worker('nowhere.invalid:7711');
+  const task = worker.task('report', report);
+
+  test('with onlyIfSucceeded a callback gives up', async (t) => {
+    const tasks = capture({ worker });
+    t.after(() => tasks.restore());
+    const [good, bad] = await worker.task('check', (isFine) => assert.ok(isFine)).enqueueMany([true, false]);
+    const failing = await task.enqueue('data', { after: [good, bad], onlyIfSucceeded: true });
+    const passing = await task.enqueue('data', { after: [good], onlyIfSucceeded: true });
+    assert.deepEqual(tasks.dataOf(task), ['data', 'data']);
+    await assert.rejects(tasks.run(), { name: 'AssertionError' });
+    await assert.rejects(tasks.run(), { message: `the member ${bad.id} of check has not succeeded: dead` });
+    await tasks.run();
+    assert.deepEqual(await statesOf([failing, passing]), ['failed', 'succeeded']);
+  });
+
+  test('eager callbacks wait for the task that enqueues them', async (t) => {
+    const tasks = capture({ worker, eager: true });
+    t.after(() => tasks.restore());
+    const first = worker.task('first', async (_, job) => {
+      const second = await task.enqueue(null, { after: [job], onlyIfSucceeded: true });
+      return (await task.enqueue(null, { after: [second], onlyIfSucceeded: true })).id;
+    });
+    assert.deepEqual(await task.handle(await (await first.enqueue()).result()).result(), [1, 'succeeded']);
+  });
+});
