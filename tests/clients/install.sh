@@ -141,6 +141,12 @@ newer_node() {
     [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
 }
 
+# The server of that release is compiled once, and then kept in the user's cache.
+released_server() {
+    local folder
+    folder=$(../../utils/check-upgrade --build-only --commit "$RELEASE_WITHOUT_AFTER") && ln -s "$folder" "$work/released"
+}
+
 node_clients() {
     cmp --silent package-lock.json node_modules/installed.json && return
     npm ci --silent && cp package-lock.json node_modules/installed.json
@@ -165,6 +171,7 @@ install_extended() {
     ! "$only_installs" || return 0
     provide kombu-tests "pip cannot download the source of Kombu" kombu_tests
     provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
+    provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" released_server
     # After `cargo test` there is nothing to compile.
     provide faults-worker "cargo cannot build the example faults-worker" \
         env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker

@@ -18,6 +18,7 @@ from pathlib import Path
 
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
 KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
+CALLBACK_IS_HELD = "it expects a callback to be delivered before its members have ended"
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
@@ -28,6 +29,13 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "a Date needs a schema, and earlier uses of tasks compile": (
             "it expects an error for a Date that is sent to a task elsewhere, which may have a schema or be Python's"
         ),
+    },
+    ("2d50b9f3", "test_task_features.py"): {
+        "test_task_features.Threads.test_a_callback_runs_after_its_batch": CALLBACK_IS_HELD,
+        "test_task_features.Asyncio.test_a_callback_runs_after_its_batch": CALLBACK_IS_HELD,
+    },
+    ("2d50b9f3", "batches.test.js"): {
+        "a callback runs once, when its members of any task have ended in any way": CALLBACK_IS_HELD,
     },
     ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
 }
