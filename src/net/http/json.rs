@@ -24,7 +24,9 @@ use crate::types::extras::{
     ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR, ORIGINAL_RETRY, Pairs,
 };
 use crate::types::failure::{self, LastFailure};
-use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, RetainedJob, UnixMillis, after, error_text};
+use crate::types::{
+    FoundJob, JobId, NodeId, Place, QueueFigures, RetainedJob, UnixMillis, after, error_text,
+};
 
 /// The most bytes of a job's body that a response includes.
 const BODY_SHOWN: usize = 64 * 1024;

@@ -97,6 +97,13 @@ impl Security {
         Some(Input::Request { client, request: Request::Queue(QueueRequest::FindQueues(unknown)) })
     }
 
+    /// Whether the client's command waits for a lookup.
+    #[inline]
+    pub(in crate::net) fn holds_command_of(&self, client: &Client) -> bool {
+        !self.lookups.held.is_empty()
+            && client.pending_requests().any(|id| self.lookups.held.contains_key(&id))
+    }
+
     /// Queues the engine's reply to a lookup.
     #[cold]
     pub(in crate::net) fn queues_found(&mut self, client: ClientId, found: &FoundQueues) {

@@ -118,7 +118,13 @@ impl Server {
             Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::Allowed),
             Ok(None) => {}
             Err(NotAdmitted::Refused(error)) => self.connections.reject(slot, &error.text()),
-            Err(NotAdmitted::Restricted(spec)) => self.execute_within_limits(slot, spec, args),
+            Err(NotAdmitted::Restricted(spec)) => {
+                self.execute_within_limits(slot, spec, args);
+                // An ADDJOB that waits for a lookup has not run yet, so the next one must not overtake it.
+                if self.security.holds_command_of(self.connections.client_mut(slot)) {
+                    return;
+                }
+            }
         }
         self.connections.end_command(slot);
     }
