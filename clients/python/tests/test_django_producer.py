@@ -189,7 +189,7 @@ class Results(BackendTest):
         id = echo.enqueue(1).id
         eventually(lambda: self.disque.show(id)["ctime"] < time.time_ns() - 10**7, "the window has passed")
         self.backend.cancel(id)
-        self.assertNotIn("key", self.disque.show(id))
+        self.assertNotIn("window", self.disque.show(id))
         self.assertEqual((echo.get_result(id).status, self.backend.get_result(id).status), ("FAILED", "FAILED"))
         self.assertIn("cancelled", echo.get_result(id).errors[0].traceback)
 
