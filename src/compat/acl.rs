@@ -6,7 +6,9 @@
 
 use super::command::{CommandSpec, ShellCommand};
 use super::engine::Request;
-use crate::acl::needs::{need_of_move_target, needs_of_cron, needs_of_policy_change, needs_of_topic};
+use crate::acl::needs::{
+    need_of_move_target, needs_of_cron, needs_of_job, needs_of_policy_change, needs_of_topic,
+};
 use crate::acl::{Denied, Need, Right, User, internal};
 use crate::engine::{Global, KeyRequest, OnceAdded, QConf, ReplayJobs};
 use crate::types::{Args, JobId};
@@ -36,10 +38,10 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
     };
     match request {
-        Request::AddJob(add) => see(Need::Queue(add.queue, Right::Write)),
-        Request::AddJobs(add) => see(Need::Queue(add.model.queue, Right::Write)),
+        Request::AddJob(add) => needs_of_job(add, see),
+        Request::AddJobs(add) => needs_of_job(&add.model, see),
         Request::AddUnique(add) => {
-            see(Need::Queue(add.job.queue, Right::Write));
+            needs_of_job(&add.job, see);
             if let Some(OnceAdded::EndJob { id, .. }) = &add.unique.once_added {
                 see(Need::Job(*id, Right::Read));
             }
