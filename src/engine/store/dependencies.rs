@@ -98,7 +98,7 @@ impl Store {
     /// Reports a waiting job that this node has come to own. Does nothing for any other job.
     pub(super) fn begin_awaiting(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if is_awaited_here(job) && self.dependencies.owned.insert(index) {
+        if is_awaited_here(job) && self.outcomes.dependencies.owned.insert(index) {
             self.statistics.delayed.add(job.queue);
             self.emit(Event::Dependency(Dependency::Waits(job.id)));
         }
@@ -108,7 +108,7 @@ impl Store {
     #[inline]
     pub(super) fn stop_awaiting(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if job.phase == Phase::AwaitingMembers && self.dependencies.owned.remove(&index) {
+        if job.phase == Phase::AwaitingMembers && self.outcomes.dependencies.owned.remove(&index) {
             self.statistics.delayed.remove(job.queue);
             self.emit(Event::Dependency(Dependency::NoLongerWaits(job.id)));
         }
@@ -130,11 +130,12 @@ impl Store {
     /// Reports a watched job that ends for the reason `why`, or whose record is removed if there is none.
     #[inline(never)]
     pub(super) fn report_to_watchers(&mut self, id: JobId, why: Option<EndReason>) {
-        let Some(Watchers { is_watched_here, subscribers }) = self.dependencies.watched.remove(&id) else {
+        let Some(Watchers { is_watched_here, subscribers }) = self.outcomes.dependencies.watched.remove(&id)
+        else {
             return;
         };
         if is_watched_here {
-            self.dependencies.watch(id);
+            self.outcomes.dependencies.watch(id);
         }
         let has_ended = why.is_some_and(is_end_everywhere);
         self.emit(Event::Dependency(Dependency::MemberGone { id, has_ended, subscribers }));
@@ -144,10 +145,14 @@ impl Store {
     pub(super) fn audit_dependencies(&self) -> Result<(), String> {
         let exist: BTreeSet<JobIndex> =
             self.jobs.iter().filter(|(_, job)| is_awaited_here(job)).map(|(index, _)| index).collect();
-        if exist != self.dependencies.owned {
-            return Err(format!("waiting jobs: {:?} listed, {exist:?} exist", self.dependencies.owned));
+        if exist != self.outcomes.dependencies.owned {
+            return Err(format!(
+                "waiting jobs: {:?} listed, {exist:?} exist",
+                self.outcomes.dependencies.owned
+            ));
         }
-        let mut subscribed = self.dependencies.watched.iter().filter(|(_, by)| !by.subscribers.is_empty());
+        let mut subscribed =
+            self.outcomes.dependencies.watched.iter().filter(|(_, by)| !by.subscribers.is_empty());
         match subscribed.find(|(id, _)| self.member_state(id) != MemberState::Unfinished) {
             Some((id, _)) => Err(format!("job {id} has subscribers, but is not unfinished")),
             None => Ok(()),

@@ -55,7 +55,6 @@ use crate::engine::api::EngineSettings;
 use crate::types::{Ended, UnixMillis};
 use agenda::Agenda;
 use creation_clock::CreationClock;
-use dependencies::Dependencies;
 use disk::{Disk, DiskBudget};
 use journal::Journal;
 use lifecycle::losses::Losses;
@@ -98,10 +97,8 @@ pub(crate) struct Store {
     pub(crate) queues: QueueTable,
     /// The timers of the jobs.
     pub(crate) wheel: TimerWheel,
-    /// How jobs ended, and their results.
+    /// How jobs ended, their results, and who waits for their ends.
     pub(crate) outcomes: Outcomes,
-    /// The jobs that wait for other jobs, and those that they watch.
-    pub(crate) dependencies: Dependencies,
     /// The IDs of recently removed jobs.
     pub(crate) tombstones: Tombstones,
     pub(crate) memory: Memory,
@@ -147,7 +144,6 @@ impl Store {
             queues: QueueTable::new(seed),
             wheel: TimerWheel::new(now),
             outcomes: Outcomes::default(),
-            dependencies: Dependencies::default(),
             tombstones: Tombstones::new(seed),
             memory: Memory::new(seed, settings),
             tenants: Tenants::default(),

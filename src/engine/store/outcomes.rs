@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::Store;
+use super::dependencies::Dependencies;
 use super::derived::is_resend_key;
 use super::heap::{block_bytes, tree_bytes, tree_entry_bytes};
 use super::job_table::JobTable;
@@ -103,6 +104,8 @@ pub(crate) struct Outcomes {
     pub(crate) retained: RetainedIndex,
     /// The jobs whose end clients wait for. They get an outcome even without KEEP.
     watchers: BTreeSet<(JobId, ClientId)>,
+    /// The jobs that wait for the end of other jobs, and those that they watch.
+    pub(crate) dependencies: Dependencies,
 }
 
 /// Returns the size of a queue's entry in `queue_bytes`.
@@ -334,14 +337,16 @@ impl Store {
     /// A fast check that is false for most jobs, which need no outcome.
     #[inline]
     pub(super) fn may_record_outcome(&self, index: JobIndex) -> bool {
-        self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty() || self.dependencies.watches_any()
+        self.jobs[index].has_extras()
+            || !self.outcomes.watchers.is_empty()
+            || self.outcomes.dependencies.watches_any()
     }
 
     /// Records the outcome if the job's options, its result or a waiting client call for one. Reports the end to the
     /// jobs that wait for this one.
     #[inline(never)]
     fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
-        if self.dependencies.watches_any() {
+        if self.outcomes.dependencies.watches_any() {
             self.report_to_watchers(self.jobs[index].id, Some(why));
         }
         let job = &self.jobs[index];

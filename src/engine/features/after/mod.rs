@@ -152,7 +152,8 @@ impl WaitingJobs {
     fn settle(&mut self, store: &mut Store) {
         self.next_deadline().into_iter().for_each(|at| store.agenda.work_by(at.max(store.now)));
         store.memory.shrink(&mut self.reservation, self.reserved_bytes);
-        self.reserved_bytes = self.waiters.bytes() + self.inquiries.bytes() + store.dependencies.bytes();
+        self.reserved_bytes =
+            self.waiters.bytes() + self.inquiries.bytes() + store.outcomes.dependencies.bytes();
         store.memory.extend(&mut self.reservation, self.reserved_bytes);
     }
 }
@@ -181,7 +182,7 @@ fn answer(local: &mut Local, sender: NodeIndex, round: u64, jobs: Vec<JobId>, ou
         match local.store.member_state(&id) {
             MemberState::Ended => ended.push(id),
             MemberState::Unfinished => {
-                local.store.dependencies.subscribe(id, sender);
+                local.store.outcomes.dependencies.subscribe(id, sender);
                 unfinished.push(id);
             }
             MemberState::Unknown => {}

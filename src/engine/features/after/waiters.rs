@@ -62,7 +62,7 @@ impl Waiters {
     pub(super) fn remove(&mut self, store: &mut Store, inquiries: &mut Inquiries, job: &JobId) {
         for member in self.by_job.remove(job).map_or(Vec::new(), |waiter| waiter.window) {
             if self.watches.remove(&(member, *job)) && !self.is_awaited(&member) {
-                store.dependencies.unwatch(&member);
+                store.outcomes.dependencies.unwatch(&member);
                 inquiries.forget(&member);
             }
         }
@@ -117,7 +117,7 @@ impl Waiters {
                 // Members take turns, so that one with thousands of waiting jobs delays no other.
                 self.ended.push_back(member);
             } else {
-                store.dependencies.unwatch(&member);
+                store.outcomes.dependencies.unwatch(&member);
                 inquiries.forget(&member);
             }
             let waiter = self.by_job.get_mut(&job).expect("a job's watches are removed with it");
@@ -151,7 +151,7 @@ impl Waiters {
             }
         }
         window.shrink_to_fit();
-        window.iter().for_each(|member| store.dependencies.watch(*member));
+        window.iter().for_each(|member| store.outcomes.dependencies.watch(*member));
         if window.is_empty() {
             self.ready.push_back(job);
         }

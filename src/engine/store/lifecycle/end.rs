@@ -152,7 +152,7 @@ impl Store {
         let job = self.jobs.remove(index);
         self.jobs.in_phase[job.phase as usize] -= 1;
         self.memory.sub_job(&job);
-        if self.dependencies.watches_any() && job.phase != Phase::Ended {
+        if self.outcomes.dependencies.watches_any() && job.phase != Phase::Ended {
             self.report_to_watchers(job.id, None);
         }
         self.outcomes.topic_successors.remove(&job.id);
@@ -181,7 +181,6 @@ impl Store {
         self.agenda.events.clear();
         self.tombstones.each(RecentlyRemoved::clear);
         self.outcomes.clear();
-        self.dependencies = Default::default();
         self.wheel.clear();
         self.jobs.clear();
         self.queues.clear();
