@@ -116,9 +116,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let (kind, number, extras) = split(row)?;
     let span = Millis(number.min(MAX_SPAN_MS));
     let node = || Some(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?));
-    let digests =
-        || Some(extras.get(DIGEST)?.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect());
-    let ids = |tag| Some(extras.get(tag)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect());
+    let queue = || Some(extras.get(ENDED_IN)?.to_vec().into());
     Some(match u16::from(kind) {
         extensions::FAILURES => Message::Failures { job, extras },
         extensions::LEASE => Message::Lease { job, left: span },
@@ -130,21 +128,17 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::OUTCOMESTORED => Message::OutcomeStored { job, is_new: number != 0 },
         extensions::FORWARD => Message::Forward { job, request: number, command: extras },
         extensions::FORWARDED => Message::Forwarded { job, request: number, result: extras },
-        extensions::PERMITSEXHAUSTED => {
-            Message::PermitsExhausted { queue: extras.get(ENDED_IN)?.to_vec().into() }
-        }
+        extensions::PERMITSEXHAUSTED => Message::PermitsExhausted { queue: queue()? },
         extensions::INTRANSIT => Message::InTransit { job },
-        extensions::PERMITUNUSED => Message::PermitUnused { queue: extras.get(ENDED_IN)?.to_vec().into() },
+        extensions::PERMITUNUSED => Message::PermitUnused { queue: queue()? },
         extensions::PROBE => Message::Probe { follows_policies: number != 0 },
         extensions::PROBEREPLY => {
             Message::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 }
         }
         extensions::RELEASE => Message::Release { job, delay: span },
         extensions::RELEASED => Message::Released { job },
-        extensions::WITHDRAWN => Message::Withdrawn { job, others: ids(BATCH_PART)? },
-        extensions::SHIPPED => {
-            Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 }
-        }
+        extensions::WITHDRAWN => Message::Withdrawn { job, others: job_ids(&extras, BATCH_PART)? },
+        extensions::SHIPPED => Message::Shipped { queue: queue()?, is_partial: number != 0 },
         extensions::ORDERINCOMPLETE => {
             Message::OrderIncomplete { request: number, cause: extras.number(CAUSE)? }
         }
@@ -165,25 +159,33 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::DELETIONSSTORED => {
             Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? }
         }
-        extensions::POLLMANY => {
-            Message::PollMany { queue: extras.get(ENDED_IN)?.to_vec().into(), jobs: number.try_into().ok()? }
-        }
+        extensions::POLLMANY => Message::PollMany { queue: queue()?, jobs: number.try_into().ok()? },
         extensions::ASKREPAIRED => Message::AskRepaired,
         extensions::REPAIRED => Message::Repaired { reached: number.try_into().ok()? },
-        extensions::ASKPURGED => Message::AskPurged { digests: digests()? },
-        extensions::PURGED => Message::Purged { digests: digests()? },
+        extensions::ASKPURGED => Message::AskPurged { digests: digests(&extras)? },
+        extensions::PURGED => Message::Purged { digests: digests(&extras)? },
         extensions::ABOUT => {
             Message::About { zone: extras.get(ZONE)?.to_vec(), wall_time: UnixMillis(span.0) }
         }
         extensions::ASKHEARD => Message::AskHeard { node: node()? },
         extensions::HEARD => Message::Heard { node: node()? },
-        extensions::ASKJOBS => Message::AskJobs { round: number, jobs: ids(BATCH_PART)? },
-        extensions::JOBSTATES => {
-            Message::JobStates { round: number, unfinished: ids(BATCH_PART)?, ended: ids(ENDED_JOBS)? }
-        }
+        extensions::ASKJOBS => Message::AskJobs { round: number, jobs: job_ids(&extras, BATCH_PART)? },
+        extensions::JOBSTATES => Message::JobStates {
+            round: number,
+            unfinished: job_ids(&extras, BATCH_PART)?,
+            ended: job_ids(&extras, ENDED_JOBS)?,
+        },
         extensions::JOBLEFT => Message::JobLeft { job },
         _ => return None,
     })
+}
+
+fn digests(extras: &Extras<'_>) -> Option<Vec<u64>> {
+    Some(extras.get(DIGEST)?.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect())
+}
+
+fn job_ids(extras: &Extras<'_>, tag: Tag) -> Option<Vec<JobId>> {
+    Some(extras.get(tag)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect())
 }
 
 #[cfg(test)]

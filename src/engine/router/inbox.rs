@@ -236,13 +236,10 @@ impl Engine {
                 outcome_transfer::outcome_offered(local, sender, job, left, &extras, out)
             }
             Message::OutcomeStored { job, is_new } => replicator.outcome_stored(sender, job, is_new),
-            Message::Forward { job, request, command } => features.commands.forward_message(
-                &mut Context { local, replicator, searches, out },
-                sender,
-                job,
-                request,
-                &command,
-            ),
+            Message::Forward { job, request, command } => {
+                let cx = &mut Context { local, replicator, searches, out };
+                features.commands.forward_message(cx, sender, job, request, &command)
+            }
             Message::Forwarded { request, result, .. } => {
                 features.forwards.forwarded_message(local, sender, request, &result, out);
                 features.continue_chains(local, replicator, searches, out);
