@@ -11,8 +11,8 @@ use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
 use self::Phase::{
-    AwaitingFanOut, BackingOff, Delayed, Ended, HandingOff, Leased, LeasedAtMostOnce, Prepared, Queued,
-    Replicating, Reserved, Standby, Suspended,
+    AwaitingFanOut, AwaitingMembers, BackingOff, Delayed, Ended, HandingOff, Leased, LeasedAtMostOnce,
+    Prepared, Queued, Replicating, Reserved, Standby, Suspended,
 };
 use super::support::{HOUR, cluster, each, pairs, values};
 use crate::net::{Net, Place};
@@ -31,10 +31,11 @@ enum Phase {
     HandingOff,
     Prepared,
     AwaitingFanOut,
+    AwaitingMembers,
     Reserved,
 }
 
-const PHASES: [Phase; 13] = [
+const PHASES: [Phase; 14] = [
     Replicating,
     Queued,
     Ended,
@@ -47,6 +48,7 @@ const PHASES: [Phase; 13] = [
     HandingOff,
     Prepared,
     AwaitingFanOut,
+    AwaitingMembers,
     Reserved,
 ];
 
@@ -59,6 +61,8 @@ struct Case {
     /// The node at which the job is in the phase.
     place: Place,
     job: String,
+    /// The job that it waits for.
+    member: Option<String>,
     /// The producer at node 0, if it still waits.
     producer: Option<ClientId>,
     /// The end of the job's delay, lease or backoff.
@@ -79,12 +83,16 @@ impl Case {
         match phase {
             Replicating => lose(&mut net, |message| message.name() == "REPLJOB"),
             AwaitingFanOut => _ = net.must(0, "QBIND q next"),
+            // The job leaves a dead letter if it expires.
+            AwaitingMembers => _ = net.must(0, "QCONF SET q dead-ttl 1s"),
             Reserved => {
                 net.set_short_of_memory(0, true);
                 lose(&mut net, |message| matches!(message, Message::Notice { notice: Notice::GotJob, .. }));
             }
             _ => {}
         }
+        let member = (phase == AwaitingMembers).then(|| net.add_job(0, "ADDJOB member x 1000 TTL 1h"));
+        let after = member.as_ref().map_or(String::new(), |member| format!(" AFTER 1 {member}"));
         let options = match phase {
             LeasedAtMostOnce | Reserved => "REPLICATE 1 RETRY 0",
             Delayed | AwaitingFanOut => "REPLICATE 2 RETRY 3 DELAY 6",
@@ -94,7 +102,7 @@ impl Case {
         };
         let is_timed = matches!(phase, Leased | Delayed | BackingOff | AwaitingFanOut);
         let not_before = net.now + Millis(if is_timed { 6000 } else { 0 });
-        let producer = net.tell(0, &format!("ADDJOB q x 0 TTL 1h {options}"));
+        let producer = net.tell(0, &format!("ADDJOB q x 0 TTL 1h {options}{after}"));
         net.run(Millis(10));
         let producer = net.answer(0, producer).is_none().then_some(producer);
         assert_eq!(producer.is_some(), matches!(phase, Replicating | Reserved));
@@ -118,7 +126,8 @@ impl Case {
             Leased | LeasedAtMostOnce => &["GETJOB LEASE 6 FROM q"],
             BackingOff => &["GETJOB FROM q", "NACK % DELAY 6"],
             Suspended => &["PAUSE q in bcast"],
-            Replicating | Queued | Standby | Delayed | Prepared | AwaitingFanOut | Reserved => &[],
+            Replicating | Queued | Standby | Delayed | Prepared | AwaitingFanOut | AwaitingMembers
+            | Reserved => &[],
         };
         commands.iter().for_each(|command| _ = net.must(0, &command.replace('%', &job)));
         net.run(Millis(if phase == Suspended { 200 } else { 10 }));
@@ -129,17 +138,20 @@ impl Case {
             _ => "active",
         };
         assert_eq!(net.show(place, &job, "state").as_deref(), Some(state));
-        Case { net, phase, place, job, producer, not_before }
+        Case { net, phase, place, job, member, producer, not_before }
     }
 
     /// Removes what keeps the job in its phase.
     fn release(&mut self) {
         let net = &mut self.net;
-        if matches!(self.phase, Suspended | Prepared) {
+        if matches!(self.phase, Suspended | Prepared | AwaitingMembers) {
             assert_eq!(QUEUES.map(|queue| net.waiting(queue).len()), [0, 0], "queued too early");
         }
         net.lose = None;
         let place = *net.living().last().expect("a node");
+        if let Some(member) = self.member.as_ref().filter(|member| net.holders(member) > 0) {
+            net.must(place, &format!("ACKJOB {member}"));
+        }
         match self.phase {
             Suspended => _ = net.must(place, "PAUSE q none bcast"),
             Prepared => _ = net.must(place, &format!("ENQUEUE {}", self.job)),
@@ -184,7 +196,7 @@ impl Case {
         match self.phase {
             Ended | LeasedAtMostOnce => 0..=0,
             Replicating | Queued | Leased | Standby | Delayed | BackingOff | Suspended | HandingOff
-            | Prepared | AwaitingFanOut | Reserved => 1..=1,
+            | Prepared | AwaitingFanOut | AwaitingMembers | Reserved => 1..=1,
         }
     }
 

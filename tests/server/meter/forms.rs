@@ -57,6 +57,7 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("acl", "CAT", "argument") => &["read"],
         ("acl", "GENPASS", "argument") => &["4096"],
         (_, _, "field") => &["retry"],
+        (_, _, "count id...") => &["3;$;$;$"],
         (_, _, "filter") => &["x = \"#\"", "(x = 1 OR y = \"#\")", "BODY(x.0) != \"#\""],
         (_, _, "queue STATE state") => &["#;STATE;delayed", "a.q;STATE;waiting;FIND;#"],
         (_, _, "username password") => &["a;secret"],
