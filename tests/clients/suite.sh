@@ -72,7 +72,7 @@ run_command() {
     wait $! || status=$?
     if [ "$status" -ne 0 ] && ! grep --quiet '^not ok' "$report"; then
         echo "not ok $name: ended with status $status"
-    elif ! grep --quiet '^ok\|^not ok' "$report"; then
+    elif ! grep --quiet '^ok\|^not ok\|^excluded' "$report"; then
         echo "not ok $name: reported nothing"
     fi
 }
