@@ -79,7 +79,10 @@ fn a_remote_node_joins_a_default_server_only_after_that_was_told_to_meet_it() {
     remote.await_peer();
     assert!(matches!(remote.operator.run("GETJOB TIMEOUT 15000 FROM q"), Value::Array(_)));
 
-    // After a restart, it accepts its member without being told.
+    // After a restart, it accepts its member without being told. Its own handshake may end later than the other
+    // node's, and the node table is saved in the background.
+    protected.await_peer();
+    assert_eq!(protected.operator.run("CLUSTER SAVECONFIG"), Value::ok());
     let Node { server, dir, .. } = protected;
     let port = server.port;
     drop(server);
