@@ -90,6 +90,8 @@ pub struct Node {
     /// The pending work on the files that hold spilled bodies.
     pub segments: Segments,
     pub spills: bool,
+    /// The number of its `cluster-zone`.
+    pub zone: Option<usize>,
     /// The jobs that the node had when its process ended, for comparison after the restart.
     pub remembers: Option<Known>,
     /// When the pending `Part::Timer` and `Part::Look` events fire.
@@ -143,6 +145,7 @@ impl Node {
             log: None,
             segments: Segments::default(),
             spills: false,
+            zone: None,
             remembers: None,
             disk_timers: [0; 2],
             paused: 0,
@@ -185,6 +188,10 @@ impl Node {
         let mut engine = Engine::new(self.settings.clone(), &conf, seed, axis);
         if let Some(policy) = self.policy {
             self.open_log(&mut engine, policy, now)?;
+        }
+        if let Some(zone) = self.zone {
+            let name = format!("zone-{zone}").into_bytes().into();
+            engine.step(axis, Input::Control(Control::Zone(name)), &mut Effects::new());
         }
         let previous_start =
             std::mem::replace(&mut self.disk.started_at, (!engine.is_alone()).then_some(now));

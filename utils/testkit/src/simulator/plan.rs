@@ -211,6 +211,8 @@ pub struct Plan {
     pub seed: u64,
     /// Whether nodes with an AOF spill every body to a segment.
     pub spills: bool,
+    /// Over how many zones the nodes are spread, in turn. With 0, they have none.
+    pub zones: usize,
     /// The number of initial nodes. `joiners` more may join later.
     pub nodes: usize,
     pub joiners: usize,
@@ -263,6 +265,7 @@ impl Plan {
         let mut plan = Plan {
             seed,
             spills: false,
+            zones: 0,
             nodes,
             joiners: if many && !calm && rng.permille(300) { rng.between(1, 2) as usize } else { 0 },
             second_cluster,

@@ -216,6 +216,7 @@ impl World {
             let clock = NodeClock::new(drift, skew);
             let mut node = Node::new(index, clock, settings, seed.split(100 + index as u64));
             (node.policy, node.spills) = (self.plan.logs[index], self.plan.spills);
+            node.zone = index.checked_rem(self.plan.zones);
             self.nodes.push(node);
         }
         if self.plan.loss_permille > 0 {

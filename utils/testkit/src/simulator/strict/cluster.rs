@@ -64,6 +64,7 @@ impl Cluster {
             second_cluster: 0,
             rc1: 0,
             spills: scenario.spills,
+            zones: scenario.zones,
             node_timeout_ms: scenario.node_timeout_ms,
             addresses: Addresses::One,
             latency: (scenario.latency / 4, scenario.latency),

@@ -145,7 +145,12 @@ impl Driver {
         }));
         violations.extend(operator.violations);
         let (jobs, timeline, aof) = (census.jobs, operator.timeline, world.plan.logs[0]);
-        History { calls, jobs, timeline, aof, end: world.now, violations }
+        let in_zone = |zone| {
+            let members = world.nodes.iter().filter(|node| node.zone == Some(zone));
+            members.fold(0, |nodes, node| nodes | 1 << node.index)
+        };
+        let zones = (0..world.plan.zones).map(in_zone).collect();
+        History { calls, jobs, timeline, aof, zones, end: world.now, violations }
     }
 
     /// Runs the cluster's events and the agenda in order of time. `condition` is checked once per `TICK`.

@@ -79,6 +79,7 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
             .pick(&[None, always, always, Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)])
             .or(always.filter(|_| selection.spill)),
         spills: selection.spill,
+        zones: Rng::new(seed).split(31).pick(&[0, 0, 0, 0, 2, 3]),
         node_timeout_ms: rng.pick(&[1000, 2000, 2000, 5000, 15_000]),
         latency: rng.pick(&[200, 2000, 2000, 20_000]),
         skew: rng.pick(&[0, 0, 10_000]),

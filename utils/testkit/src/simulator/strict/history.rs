@@ -20,6 +20,8 @@ pub struct History {
     pub jobs: Vec<Job>,
     pub timeline: Timeline,
     pub aof: Option<SyncPolicy>,
+    /// The nodes of each zone, including those that join later.
+    pub zones: Vec<Nodes>,
     /// When the run ended.
     pub end: u64,
     /// Violations that were found without the model: panics, failed audits, or a drain that does not finish.

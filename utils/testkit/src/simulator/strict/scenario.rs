@@ -39,6 +39,8 @@ pub struct Scenario {
     pub aof: Option<SyncPolicy>,
     /// Every body moves to a segment. It needs an AOF.
     pub spills: bool,
+    /// Over how many zones the nodes are spread, in turn. With 0, they have none.
+    pub zones: usize,
     pub node_timeout_ms: u64,
     /// The longest one-way latency.
     pub latency: u64,
@@ -141,6 +143,7 @@ impl Scenario {
             nodes: 3,
             aof: None,
             spills: false,
+            zones: 0,
             node_timeout_ms: 2000,
             latency: 2000,
             skew: 0,
@@ -163,6 +166,7 @@ impl Scenario {
             ("node-timeout", value) => self.node_timeout_ms = value.parse().ok()?,
             ("latency", value) => self.latency = value.parse().ok().filter(|latency| *latency >= 100)?,
             ("spill", value) => self.spills = value.parse().ok()?,
+            ("zones", value) => self.zones = value.parse().ok()?,
             ("skew", value) => self.skew = value.parse().ok()?,
             _ => return None,
         }
@@ -227,9 +231,10 @@ impl fmt::Display for Scenario {
         let Scenario { seed, nodes, node_timeout_ms, latency, skew, .. } = self;
         let aof = AOF_WORDS.iter().find(|(policy, _)| *policy == self.aof).map_or("", |(_, word)| word);
         let spill = if self.spills { " spill=true" } else { "" };
+        let zones = if self.zones > 0 { format!(" zones={}", self.zones) } else { String::new() };
         writeln!(
             f,
-            "cluster seed={seed} nodes={nodes} aof={aof} node-timeout={node_timeout_ms} latency={latency} skew={skew}{spill}"
+            "cluster seed={seed} nodes={nodes} aof={aof} node-timeout={node_timeout_ms} latency={latency} skew={skew}{spill}{zones}"
         )?;
         for Step { at_ms, node, action } in &self.steps {
             let action = match action {

@@ -45,6 +45,7 @@ fn simplifications(scenario: &Scenario) -> Vec<Scenario> {
         // Spilling needs an AOF too.
         Scenario { aof: scenario.aof.filter(|_| crashes || scenario.spills), ..scenario.clone() },
         Scenario { spills: false, ..scenario.clone() },
+        Scenario { zones: 0, ..scenario.clone() },
         Scenario { skew: 0, ..scenario.clone() },
     ];
     for (index, step) in scenario.steps.iter().enumerate() {

@@ -50,6 +50,7 @@ impl Symptom {
             | "too-many-deliveries" => Symptom::Duplicate,
             "replicas-lowered"
             | "replicas-not-repaired"
+            | "replicas-in-one-zone"
             | "repair-blocked-by-pause"
             | "confirmed-without-replicas" => Symptom::MissingReplicas,
             _ => Symptom::Other,

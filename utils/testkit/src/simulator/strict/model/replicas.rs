@@ -97,7 +97,18 @@ impl<'a> Model<'a> {
                 let text =
                     format!("[{}] have a copy of {}; {needed} nodes must", show_nodes(holders), job.id);
                 self.report("replicas-not-repaired", at, &job.body, text);
+            } else if needed > 1 && self.timeline.is_quiet(at, at + SECOND) {
+                self.check_zones(holders, at, &job.body);
             }
+        }
+    }
+
+    /// "The replicas of each job then span at least two zones", if a member outside the holders' zone can take one.
+    fn check_zones(&self, holders: Nodes, at: u64, body: &str) {
+        let staying = self.timeline.fewest_staying(at, at + SECOND);
+        if self.history.zones.iter().any(|zone| holders & !zone == 0 && staying > zone.count_ones()) {
+            let text = format!("[{}] have all replicas, and are in one zone", show_nodes(holders));
+            self.report("replicas-in-one-zone", at, body, text);
         }
     }
 
@@ -165,6 +176,13 @@ impl<'a> Model<'a> {
                 show_nodes(holders)
             );
             self.report("confirmed-without-replicas", family.finished, family.body, text);
+        }
+        // "If the other zones are down or lag, new jobs are accepted anyway".
+        let is_calm = self.timeline.is_quiet(family.sent, family.finished)
+            && !self.may_avoid_a_node(family.sent)
+            && !self.may_refuse_copies(index, family.sent, family.finished);
+        if goes_on && is_calm && promise.confirmed > 1 {
+            self.check_zones(holders | 1 << family.call().node, family.finished, family.body);
         }
     }
 
