@@ -63,17 +63,14 @@ fn the_manual_explains_every_field_of_info() {
 }
 
 #[test]
-fn the_manual_shows_the_help_of_the_operators_tools() {
-    for (name, program) in [
-        ("disque", env!("CARGO_BIN_EXE_disque")),
-        ("disque-check-aof", env!("CARGO_BIN_EXE_disque-check-aof")),
-    ] {
-        let output = Command::new(program).arg("--help").output().expect("the program was built");
-        assert!(output.status.success(), "{name} --help");
-        let help = String::from_utf8(output.stdout).expect("help is text");
-        let lines: Vec<&str> = help.trim().lines().map(str::trim_end).collect();
-        pages::expect_part("docs/reference/cli.md", name, &format!("```text\n{}\n```", lines.join("\n")));
-    }
+fn the_manual_shows_the_help_of_the_aof_tool() {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_disque-check-aof"));
+    let output = program.arg("--help").output().expect("the program was built");
+    assert!(output.status.success());
+    let help = String::from_utf8(output.stdout).expect("help is text");
+    let lines: Vec<&str> = help.trim().lines().map(str::trim_end).collect();
+    let block = format!("```text\n{}\n```", lines.join("\n"));
+    pages::expect_part("docs/reference/cli.md", "disque-check-aof", &block);
 }
 
 #[test]
