@@ -8,7 +8,8 @@ The costs are per task and for the three nodes together: the median of the round
 voluntary context switch.
 
 With --instructions, it instead counts the instructions of a pipelined task with valgrind, and leaves a profile of each
-node for callgrind_annotate.
+node for callgrind_annotate. With --sparse, it counts the bus messages of a plain job whose Node.js worker waits for 20
+tasks at another node.
 
 Needs Linux, a release build, nats-server (NATS_SERVER chooses another program), and what `utils/measure incidents`
 needs to install the packages. Counting system calls needs perf and the right to use tracepoints, as root has.
@@ -41,7 +42,7 @@ from incidents.run import Run, Settings
 from incidents.runner import PORTS_PER_DRILL, exit_on_signals
 from servers import RELEASE, ROOT, cpu, free_port
 
-from . import instructions
+from . import instructions, sparse
 
 NATS_SERVER = os.environ.get("NATS_SERVER", "nats-server")
 SERVERS = {"disque": "disque, AOF", "disque-memory": "disque, no AOF", "nats": "NATS, files"}
@@ -183,12 +184,17 @@ def main() -> int:
         help="the folder with disque-server and disque [DISQUE_BIN, or the release build]",
     )
     add("--instructions", type=Path, metavar="DIR", help="count instructions, and write the profiles to this folder")
+    add("--sparse", action="store_true", help="count the bus messages of a rare job; try it with --rate 5")
     options = parser.parse_args()
     if min(options.rate, options.seconds, options.rounds) < 1:
         parser.error("--rate, --seconds and --rounds must be at least 1")
     programs = options.bin.resolve()
     if options.instructions:
         return print_instructions(programs, options.instructions.resolve())
+    if options.sparse:
+        messages = sparse.count(programs, packages.install(Path(ROOT, "clients")), options.rate, options.seconds)
+        print(f"{messages:.1f} bus messages per job")
+        return 0
     needed = [NATS_SERVER if server == "nats" else programs / "disque-server" for server in options.servers]
     for program in dict.fromkeys(needed):
         if not shutil.which(program):
