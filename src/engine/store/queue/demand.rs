@@ -6,7 +6,7 @@
 //! imported, the node prefetches as many as its workers take during one fetch.
 //!
 //! In a busier cluster, fetches take longer and workers stay away longer between two jobs. The demand of a worker that
-//! has just left is therefore kept for a few fetch times.
+//! has just left is therefore kept for a few fetch times, and longer in a queue whose jobs are rare.
 //!
 //! The *coordinator* is the node that matches the queue's offers with its demand. It then *calls* on the
 //! offering node to send jobs. A *fetch* lasts from a request for jobs to their arrival, and a *poll* is a
@@ -183,13 +183,19 @@ impl Demand {
     }
 
     /// Returns how long a worker that got a job is expected back.
-    fn worker_grace_period(&self) -> Millis {
+    ///
+    /// If no job is likely to come meanwhile, outdated demand costs nothing, so the period is as long as possible. A
+    /// worker of many queues would otherwise withdraw and seek again in all of them for each job.
+    fn worker_grace_period(&self, now: UnixMillis) -> Millis {
+        if self.taken.within(MAX_FETCH_TIME, now) == 0 {
+            return MAX_FETCH_TIME;
+        }
         Millis(FETCHES_AWAY * self.fetch_time.0).clamp(LOCAL_DELIVERY_WINDOW, MAX_FETCH_TIME)
     }
 
     /// Notes how many clients wait.
     fn note_workers(&mut self, waiting: u32, now: UnixMillis) {
-        let is_over = self.left_at.is_some_and(|at| now.since(at) >= self.worker_grace_period());
+        let is_over = self.left_at.is_some_and(|at| now.since(at) >= self.worker_grace_period(now));
         if waiting >= self.expected || is_over {
             (self.expected, self.left_at) = (waiting, None);
         } else if self.left_at.is_none() {
@@ -310,7 +316,7 @@ impl Demand {
             (load.jobs > 0 && load.waiting == 0).then(|| now + LOCAL_DELIVERY_WINDOW)
         };
         // A worker that has left may not come back either.
-        let grace_end = self.left_at.map(|at| at + self.worker_grace_period());
+        let grace_end = self.left_at.map(|at| at + self.worker_grace_period(now));
         (message, next.map(|at| grace_end.map_or(at, |grace_end| grace_end.min(at))))
     }
 
@@ -361,9 +367,10 @@ mod tests {
 
     /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
     #[test]
-    fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_jobs_come() {
-        for (fetch_time, worker_grace_period) in [(0, 5), (20, 80), (200, 200)] {
+    fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_or_rarer_jobs_come() {
+        for (fetch_time, taken, worker_grace_period) in [(0, 9, 5), (20, 9, 80), (200, 9, 200), (0, 0, 200)] {
             let mut demand = Demand::new(NOW);
+            (0..taken).for_each(|_| demand.job_taken(NOW));
             demand.fetch_time = Millis(fetch_time);
             assert_eq!(review(&mut demand, 0, 1, 0), Some(DemandUpdate::Seek { jobs: 1, in_all: true }));
             assert_eq!(review(&mut demand, 0, 0, 100), None);
