@@ -34,6 +34,17 @@ fn a_node_that_is_cut_off_refuses_the_task_of_a_package_at_once() {
 }
 
 #[test]
+fn a_task_that_is_under_way_when_its_node_is_cut_off_fails_before_its_timeout() {
+    let mut net = Net::cluster(3);
+    cut_both_ways(&mut net, 0, 1);
+    cut_both_ways(&mut net, 0, 2);
+    let task = net.tell(0, "ADDJOB q x 60000 DEDUP disque-resend:a WINDOW 60");
+    let plain = net.tell(0, "ADDJOB q x 60000");
+    assert!(net.await_answer(0, task, Millis(4200)).is_some_and(|answer| answer.starts_with("-NOREPL")));
+    assert_eq!(net.await_answer(0, plain, Millis(1000)), None);
+}
+
+#[test]
 fn no_job_is_taken_over_across_one_broken_link_until_its_owner_is_lost() {
     let mut net = Net::cluster(3);
     let jobs: Vec<String> = (0..10).map(|_| net.add_job(0, "ADDJOB q x 1000 RETRY 2")).collect();

@@ -335,10 +335,7 @@ fn check_cluster(
         return Err(Refusal::NoMember);
     }
     // A package that can send the job again wants to know at once that it should try another node.
-    if !local.nodes.silent().is_empty()
-        && is_resend_key(&job.extras)
-        && local.nodes.reachable().without(local.nodes.silent()).len() + 1 < terms.replicate_min.into()
-    {
+    if local.nodes.hears_fewer_than(terms.replicate_min.into()) && is_resend_key(&job.extras) {
         return Err(Refusal::NotEnoughNodes);
     }
     check_replicas(local, u64::from(terms.replicate_min), job.replication, !is_stored_locally)

@@ -209,6 +209,12 @@ impl Cluster {
         self.lag.silent
     }
 
+    /// Whether silent members leave fewer than `count` nodes that answer, including this one.
+    #[inline]
+    pub(in crate::engine) fn hears_fewer_than(&self, count: u32) -> bool {
+        !self.lag.silent.is_empty() && self.reachable().without(self.lag.silent).len() + 1 < count
+    }
+
     /// Returns the round trip to a member, including the time that a ping waits behind other messages. It is the
     /// shorter of the last two, since one may have met a stall.
     pub(in crate::engine) fn round_trip(&self, node: NodeIndex) -> Millis {

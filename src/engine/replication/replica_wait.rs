@@ -21,6 +21,7 @@ use super::{Replicator, create, offers, patience, placement};
 use crate::engine::api::{Effects, Hold, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, WaitsFor};
+use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{NextStep, WaitStatus};
@@ -210,7 +211,8 @@ impl Replicator {
         if local.store.jobs.lacks_sequence_number(index) {
             return self.continue_waiting_for_sequence_number(local, index, wait, out);
         }
-        if let Some(until) = self.patient_until(local, index, wait) {
+        let is_hopeless = is_hopeless(local, index, wait);
+        if !is_hopeless && let Some(until) = self.patient_until(local, index, wait) {
             return local.store.set_due(index, Due::Attempt(until));
         }
         if let Requester::Batch(batch) = wait.requester {
@@ -221,7 +223,7 @@ impl Replicator {
 
         let status = WaitStatus {
             requester: wait.requester,
-            is_past_deadline: wait.deadline <= local.store.now,
+            is_past_deadline: wait.deadline <= local.store.now || is_hopeless,
             has_min_replicas: local.store.jobs[index].replicas().confirmed().len() >= wait.min_replicas,
             has_enough_replicas: self.has_enough_replicas(local, index),
         };
@@ -338,6 +340,19 @@ pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> Re
 /// Returns when a producer with this timeout gets NOREPL. A timeout of 0 means never.
 pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
     if timeout == Millis(0) { UnixMillis::NEVER } else { store.now + timeout.max(MIN_PRODUCER_TIMEOUT) }
+}
+
+/// Whether a producer's wait ends before its timeout, because this node would refuse the job by now. The producer
+/// can then try another node.
+fn is_hopeless(local: &Local, index: JobIndex, wait: ReplicaWait) -> bool {
+    let has_producer = match wait.requester {
+        Requester::Client(_) => true,
+        Requester::Batch(_) | Requester::KeyLookup(_) => !wait.deadline.is_never(),
+        Requester::Nobody => false,
+    };
+    let is_resendable = || is_resend_key(local.store.jobs.extras_at(index));
+    has_producer
+        && (local.nodes.is_refused() || local.nodes.hears_fewer_than(wait.min_replicas) && is_resendable())
 }
 
 /// Asks at least one more node for a replica, repeats the unconfirmed requests, and schedules the next attempt.
