@@ -25,6 +25,15 @@ fn hello_soon_shows_which_peers_a_node_has_lost() {
 }
 
 #[test]
+fn a_removed_node_fails_its_waiting_adds_and_shows_that_it_has_no_peers() {
+    let mut net = Net::cluster(3);
+    (1..3).for_each(|place| net.forget(place, id(1)));
+    let client = net.tell(0, "ADDJOB q x 0");
+    assert!(net.await_answer(0, client, Millis(4000)).is_some_and(|answer| answer.starts_with("-NOREPL")));
+    assert_eq!([net.hello(0, id(2)).priority, net.hello(0, id(3)).priority], [5, 5]);
+}
+
+#[test]
 fn a_node_that_is_cut_off_refuses_the_task_of_a_package_at_once() {
     let mut net = Net::cluster(3);
     cut_both_ways(&mut net, 0, 1);

@@ -124,8 +124,9 @@ impl Cluster {
         let priority = if self.leaving { PRIORITY_BAD } else { PRIORITY_GOOD };
         let myself = HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };
         let members = self.table.members();
-        let members =
-            members.iter().map(|node| hello_member(&self.table[node], self.unheard().contains(node)));
+        // Members that refuse this node still answer its pings, but are of no use to its clients.
+        let unheard = if self.is_refused() { members } else { self.unheard() };
+        let members = members.iter().map(|node| hello_member(&self.table[node], unheard.contains(node)));
         let handshakes = self.handshakes.iter().map(|handshake| HelloNode {
             id: handshake.name,
             ip: Some(handshake.address.ip),
