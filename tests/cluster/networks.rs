@@ -108,22 +108,39 @@ fn a_body_that_was_lost_is_sent_again() {
     assert_eq!(net.show(1, &job, "body").map(|body| body.len()), Some(50_000));
 }
 
+/// Adds ten jobs a second for `span`, and returns how many of the adds were slow.
+fn add_for(net: &mut Net, span: Millis) -> usize {
+    let (end, mut slow) = (net.now + span, 0);
+    while net.now < end {
+        let (began, client) = (net.now, net.tell(0, "ADDJOB q x 5000"));
+        let job = net.await_answer(0, client, Millis(2000)).expect("two nodes are well");
+        slow += usize::from(net.now.since(began) > Millis(20));
+        net.tell(0, &format!("ACKJOB {}", &job[1..]));
+        net.run(Millis(100));
+    }
+    slow
+}
+
+#[test]
+fn a_node_that_is_starved_of_processor_time_slows_only_the_first_requests() {
+    let mut net = Net::cluster(3);
+    let mut slow = Vec::new();
+    for _ in 0..20 {
+        net.freeze(1);
+        // A lookup of a key times out sooner than a replica does.
+        net.tell(0, "SHOW KEY q unknown");
+        slow.push(add_for(&mut net, Millis(1500)));
+        net.thaw(1);
+        add_for(&mut net, Millis(300));
+    }
+    assert_eq!(slow[3..], [0; 17], "{slow:?}");
+}
+
 #[test]
 fn a_disk_that_keeps_stalling_slows_one_request_and_is_relied_on_again_once_it_is_well() {
     let mut net = Net::cluster(3);
     net.turn_files_on(&[0, 1, 2]);
     net.nodes[1].syncs_always = true;
-    let add_for = |net: &mut Net, span: Millis| {
-        let (end, mut slow) = (net.now + span, 0);
-        while net.now < end {
-            let (began, client) = (net.now, net.tell(0, "ADDJOB q x 5000"));
-            let job = net.await_answer(0, client, Millis(2000)).expect("two nodes are well");
-            slow += usize::from(net.now.since(began) > Millis(20));
-            net.tell(0, &format!("ACKJOB {}", &job[1..]));
-            net.run(Millis(100));
-        }
-        slow
-    };
     let mut slow = 0;
     for _ in 0..10 {
         net.let_disk_hang(1, true);

@@ -4,7 +4,7 @@
 //! | State | Begins when | Effect |
 //! |---|---|---|
 //! | lagging | a ping or another request to it times out | Requests that can do without its answer do not wait for it. |
-//! | avoided | it lags, is in a crash loop, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
+//! | avoided | it lags, keeps stalling, is in a crash loop, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
 //! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can, or if half of the nodes are unstable. |
 //! | down | it is silent for a majority of the nodes | Its jobs are taken over. |
@@ -37,6 +37,8 @@ const PING_TIMEOUT: Millis = Millis(1000);
 const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
 /// How long a member is avoided after it has failed to confirm a replica. The time doubles if that happens again soon.
 const AVOIDANCE_TIME: ExpBackoff = ExpBackoff::new(Millis(10_000), Millis(40_000));
+/// A member that lags within this time after its recovery is avoided.
+const RELAPSE_WINDOW: Millis = Millis(3000);
 /// For how long the PONGs of a member do not end its lag, after it has let another kind of request time out.
 const PING_IGNORED_FOR: Millis = Millis(4000);
 /// The time between two trial replicas for one member.
@@ -237,6 +239,17 @@ impl Cluster {
     #[inline]
     pub(in crate::engine) fn end_trial(&mut self, node: NodeIndex) {
         self.lag.on_trial.remove(node);
+    }
+
+    /// Avoids the members that lag again soon after they have recovered, although their links are up. Such a member is
+    /// short of processor time, and each of its next stalls would delay producers.
+    fn avoid_relapsed(&mut self, now: UnixMillis) {
+        for node in self.lag.lagging.intersection(self.linked()).iter() {
+            let (_, lag) = self.table.lag_mut(node);
+            if now.since(lag.recovered_at) < RELAPSE_WINDOW {
+                lag.avoided_until = lag.avoided_until.max(now + AVOIDANCE_TIME.delay(lag.relapses));
+            }
+        }
     }
 
     /// Prolongs the avoidance of the members whose trial replicas are overdue.
@@ -472,6 +485,7 @@ impl Cluster {
             }
         }
         self.lag.lagging = members.filter(|node| self.table[node].lag.is_lagging);
+        self.avoid_relapsed(now);
         self.review_trials(now);
         let slow = members.filter(|node| now < self.table[node].lag.avoided_until);
         self.lag.avoided = slow.union(self.lag.lagging).union(self.unstable_members());
