@@ -154,6 +154,17 @@ fn a_disk_that_keeps_stalling_slows_one_request_and_is_relied_on_again_once_it_i
     assert_eq!(add_for(&mut net, Millis(50)), 1, "its replica is waited for again");
 }
 
+#[test]
+fn a_key_is_looked_up_without_a_node_that_is_down_in_its_crash_loop() {
+    let mut net = Net::cluster(3);
+    net.control(1, Control::CrashLoop);
+    net.run(Millis(1500));
+    net.kill(1);
+    net.run(Millis(10));
+    let client = net.tell(0, "ADDJOB q x 5000 DEDUP k");
+    assert!(net.await_answer(0, client, Millis(20)).is_some_and(|answer| answer.starts_with("+D-")));
+}
+
 /// Runs for `span`, and returns how many jobs the queue `ticks` has got.
 fn ticks_in(net: &mut Net, span: Millis) -> usize {
     net.run(span);

@@ -52,8 +52,9 @@ impl Searches {
         // The nodes that can be asked now: they have a link, and have announced that they support keys.
         let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
-            // Wait for missing links, because a node that has just started connects to the others shortly.
-            let missing = rest.without(local.nodes.lagging());
+            // Wait for missing links, because a node that has just started connects to the others shortly. One in
+            // a crash loop would cost this wait at every crash.
+            let missing = rest.without(local.nodes.lagging()).without(local.nodes.unstable_members());
             if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIMEOUT {
                 return self.schedule_search(local, key, local.store.now + LINK_CHECK_INTERVAL);
             }
