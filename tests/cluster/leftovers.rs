@@ -298,3 +298,16 @@ fn keys_that_fill_a_cluster_can_be_released_without_losing_a_job() {
     assert_eq!(net.add_job(1, "ADDJOB t.q x 1000 DEDUP pending"), pending);
     assert_eq!(net.add_job(1, "ADDJOB other x 1000 DEDUP k"), other);
 }
+
+#[test]
+fn expired_results_leave_no_dead_letters() {
+    let mut net = small(3);
+    run(&mut net, "QCONF SET * dead-expired yes");
+    for queue in ["celery.results", "shop.django.results", "my.results"] {
+        run(&mut net, &format!("ADDJOB {queue} x 1000 DEDUP k TTL 2"));
+    }
+    net.run(Millis(10_000));
+    let letters =
+        ["celery", "shop.django", "my"].map(|name| net.bodies(&format!("{name}.results.dead")).len());
+    assert_eq!(letters, [0, 0, 1]);
+}

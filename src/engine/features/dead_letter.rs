@@ -21,10 +21,11 @@ use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, handoff, replica_sender};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::DEAD_SUFFIX;
+use crate::engine::store::derived::is_result_queue;
 use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
 use crate::types::extras::{
-    self, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, HAD_NO_FAN_OUT, NO_FAN_OUT, ORIGINAL_QUEUE,
-    ORIGINAL_RETRY, ORIGINAL_TTL, PREPARED, Pairs, TARGETS,
+    self, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, HAD_NO_FAN_OUT, KEY, NO_FAN_OUT,
+    ORIGINAL_QUEUE, ORIGINAL_RETRY, ORIGINAL_TTL, PREPARED, Pairs, TARGETS,
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
@@ -141,6 +142,8 @@ pub(super) fn dead_letter_expired(
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
     let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
+        // Expiry is how a stored result normally ends, so `dead-expired` for all queues must not keep it.
+        && !(is_result_queue(local.store.queues.name(job.queue)) && extras.get(KEY).is_some())
         && can_dead_letter(&local.store, job)
         && !local.store.is_purged(job)
         && !handoff::is_replaced(&local.store, &job.id);

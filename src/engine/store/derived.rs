@@ -16,6 +16,7 @@ pub(crate) const CHECK_SUFFIX: &[u8] = b".check";
 pub(crate) const CHECKED_JOB: &[u8] = b"prepared-job";
 /// How the keys begin that the packages make up.
 pub(crate) const RESEND_KEY_PREFIX: &[u8] = b"disque-resend:";
+const CELERY_RESULTS: &[u8] = b"celery.results";
 
 /// Returns the suffix of `queue` if the server may have derived the name from that of another queue.
 pub(crate) fn derived_suffix(queue: &[u8]) -> Option<&'static [u8]> {
@@ -53,12 +54,16 @@ pub(crate) fn is_resend_key(extras: &Extras<'_>) -> bool {
     key_of(extras).is_some_and(|key| key.starts_with(RESEND_KEY_PREFIX))
 }
 
+/// Whether the backend of Celery or Django keeps its results in `queue`. No worker fetches those jobs.
+pub(crate) fn is_result_queue(queue: &[u8]) -> bool {
+    queue == CELERY_RESULTS || queue.ends_with(b"django.results")
+}
+
 /// Whether a job or an outcome in `queue` only stores the result of a Celery or Django task. Celery's queue also has
 /// the state of running chords, under other keys.
 pub(crate) fn is_stored_result(queue: &[u8], extras: &Extras<'_>) -> bool {
-    let is_of_celery = || key_of(extras).is_some_and(|key| key.starts_with(b"celery-task-meta-"));
-    let is_of_django = || key_of(extras).is_some();
-    (queue == b"celery.results" && is_of_celery()) || (queue.ends_with(b"django.results") && is_of_django())
+    let names_result = |key: &[u8]| queue != CELERY_RESULTS || key.starts_with(b"celery-task-meta-");
+    is_result_queue(queue) && key_of(extras).is_some_and(names_result)
 }
 
 /// Whether a user relies on the window of this key, so that it stays reserved even if memory is short. The other keys
