@@ -91,7 +91,7 @@ pub(crate) mod internal {
     pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
     pub use super::replication::shortage_scan::ReplicaShortage;
     pub use super::router::Engine;
-    pub(crate) use super::store::derived::is_derived_queue_hidden_from;
+    pub(crate) use super::store::derived::{is_derived_queue_hidden_from, is_result_queue};
 }
 
 /// The types of policy values, which the facade's `Policy` shares with the core's.

@@ -310,6 +310,7 @@ fn an_autoscaler_gets_the_sum_of_a_pattern_and_no_doubtful_zero() {
     for command in ["ADDJOBS mail.a 0 BODIES a b c", "ADDJOBS mail.b 0 BODIES a b", "ADDJOB mailing x 0"] {
         client.run(command);
     }
+    client.run("ADDJOB mail.django.results x 0 DEDUP k");
     fetch(&mut client, "mail.a");
     fail(&mut client, "mail.b", &["DEAD"], "no");
     let counts = |name: &str| node.get_from_all(&format!("/metrics/queue?name={name}"), "");

@@ -12,7 +12,7 @@ use super::request::Request;
 use super::response::Response;
 use super::session::Session;
 use super::{App, json};
-use crate::engine::internal::is_derived_queue_hidden_from;
+use crate::engine::internal::{is_derived_queue_hidden_from, is_result_queue};
 use crate::resp::Reply;
 use crate::types::counted;
 
@@ -74,7 +74,8 @@ fn check_request_is_unambiguous(request: &Request, name: &[u8]) -> Result<(), Re
     Ok(())
 }
 
-/// Sums the jobs that `GETJOB FROM PATTERN` would deliver. The caller needs the same permissions as for QSTAT.
+/// Sums the jobs that `GETJOB FROM PATTERN` would deliver, except stored results. The caller needs the same
+/// permissions as for QSTAT.
 async fn counts_of_pattern(prefix: &[u8], caller: &Caller, app: &App) -> Result<Counts, Response> {
     caller.check_command("qstat")?;
     caller.check_queue(Some(&[prefix, b"*"].concat()))?;
@@ -83,6 +84,9 @@ async fn counts_of_pattern(prefix: &[u8], caller: &Caller, app: &App) -> Result<
     for queue in
         queues.rows.iter().chain(&queues.dead_letter_queues).filter(|queue| queue.name.starts_with(prefix))
     {
+        if is_result_queue(&queue.name) {
+            continue;
+        }
         // Dead letters wait for an operator, unless the pattern reaches into the suffix of their queue.
         let hidden = if is_derived_queue_hidden_from(prefix, &queue.name) { queue.letters } else { 0 };
         counts.waiting += queue.len.saturating_sub(hidden);
