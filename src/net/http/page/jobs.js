@@ -33,7 +33,7 @@ function when(job, now) {
   const left = Math.max(0, job.at - now);
   const past = Math.max(0, now - job.at);
   switch (job.state) {
-    case 'delayed': return `${job.snoozed ? 'snoozed, due ' : ''}in ${span(left)}`;
+    case 'delayed': return job.is_waiting_for_jobs && left === 0 ? 'waits for other jobs' : `${job.snoozed ? 'snoozed, due ' : ''}in ${span(left)}`;
     case 'retrying': return `retry in ${span(left)}`;
     case 'working': return job.retry === 0 ? `for ${span(past)} at most` : left > 0 ? `${span(left)} left` : 'lease expired';
     case 'done': return `${extra(job, 'ended') === 'dead' ? 'dead-lettered' : extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
