@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl HelloReply {
     /// How many working nodes the node that answered reaches, including itself.
-    fn reach(&self) -> usize {
+    pub(super) fn reach(&self) -> usize {
         self.nodes.iter().filter(|node| node.priority == 1).count()
     }
 

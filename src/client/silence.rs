@@ -1,4 +1,4 @@
-//! Leaves a node that has fallen silent, long before the reply timeout.
+//! Leaves a node that has fallen silent or is cut off from its peers, long before the reply timeout.
 //!
 //! A late reply proves nothing: the node may be waiting for replicas. So the client sends HELLO on another connection,
 //! and leaves only if that stays unanswered too.
@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use super::connection::{Address, Lost};
-use super::{Client, Reply, Resend, open};
+use super::{Client, Config, Node, Reply, Resend, open};
 
 /// How late a reply may be before the node is probed, and how long the probe may take.
 const PROBE_TIME: Duration = Duration::from_millis(750);
+/// How long an add without a timeout waits for its replicas before the client asks whether the node is cut off.
+const CUT_OFF_TIME: Duration = Duration::from_secs(3);
 
 impl Client {
     /// Sends a command on the current connection, where it may block for up to `timeout`.
@@ -21,10 +23,15 @@ impl Client {
     ) -> Result<Reply, Lost> {
         let limit = self.config.reply_timeout.saturating_add(timeout);
         let Client { config, known, current: Some(current), .. } = self else { return Err(Lost::Closed) };
-        if !config.leaves_silent_nodes {
-            return current.session.request_within(words, limit);
-        }
         let (address, id) = (current.session.address().clone(), &current.greeting.id);
+        if !config.leaves_silent_nodes {
+            if !timeout.is_zero() || !words.first().is_some_and(|name| name.starts_with(b"ADDJOB")) {
+                return current.session.request_within(words, limit);
+            }
+            return current.session.request_while(words, (CUT_OFF_TIME, limit), || {
+                (!is_cut_off(config, &address, known)).then_some(PROBE_TIME)
+            });
+        }
         let is_alternative = |other: Address| other != address && !config.topology.has_failed(&other);
         let is_alive = || {
             let config = config.clone().connect_timeout(PROBE_TIME);
@@ -36,4 +43,14 @@ impl Client {
             (!may_leave || is_alive()).then_some(PROBE_TIME)
         })
     }
+}
+
+/// Whether the node at `address` reaches no majority, while one of the `others` reaches more members.
+fn is_cut_off(config: &Config, address: &Address, others: &[Node]) -> bool {
+    let config = config.clone().connect_timeout(PROBE_TIME);
+    let greet = |address| open(&config, address).ok().map(|probe| probe.greeting);
+    greet(address.clone()).is_some_and(|own| {
+        2 * own.reach() <= own.nodes.len()
+            && others.iter().filter_map(|node| greet(node.address())).any(|other| other.reach() > own.reach())
+    })
 }
