@@ -93,6 +93,15 @@ fn a_delay_extends_the_default_ttl_and_a_key_of_the_caller_is_kept() -> Result<(
 }
 
 #[test]
+fn the_options_of_a_call_also_win_beside_the_option_after() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let options = AddOptions::new().max_deliveries(2).after(&[client.add_job("member", "x")?]);
+    let handle = block_on(SEND.enqueue_with(&disque, &mail("a"), &options))?;
+    assert_eq!(options_of(&mut client, &handle), [Some(2), Some(60), Some(3600), Some(30)]);
+    Ok(())
+}
+
+#[test]
 fn data_that_would_arrive_changed_is_refused() {
     fn is_sent<T: Serialize + serde::de::DeserializeOwned>(data: T) -> bool {
         match block_on(Task::<T>::new("q").enqueue(&Disque::capture(), &data)) {

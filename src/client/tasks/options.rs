@@ -141,6 +141,7 @@ impl AddOptions {
             let count = match &option[..] {
                 b"ASYNC" | b"BARRIER" => 0,
                 b"ATTR" => 2,
+                b"AFTER" => 1 + lossy(values.first()?).parse::<usize>().ok()?,
                 _ => 1,
             };
             if option == name.as_bytes() {
