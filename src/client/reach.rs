@@ -28,14 +28,34 @@ impl HelloReply {
 impl Client {
     /// Like [`Client::move_to_better_node`], unless the nodes were compared within the last second.
     pub(super) fn compare_nodes_if_due(&mut self) {
-        let last = self.current.as_ref().map(|current| current.greeted.max(self.compared));
-        if last.is_some_and(|last| last.elapsed() >= INTERVAL) {
+        if self.is_comparison_due() {
             self.move_to_better_node();
+        }
+    }
+
+    /// Like [`Client::compare_nodes_if_due`], but stays with a node that reaches a majority. So the caller never waits
+    /// for one other node that is down.
+    #[cfg(feature = "tasks")]
+    pub(super) fn leave_minority_if_due(&mut self) {
+        if self.is_comparison_due() {
+            self.move_unless(|greeting| {
+                greeting.nodes.len() > 1 && greeting.reach() * 2 > greeting.nodes.len()
+            });
         }
     }
 
     /// Connects to a node that reaches more members than the current one, if there is one. Returns whether it did.
     pub(super) fn move_to_better_node(&mut self) -> bool {
+        self.move_unless(HelloReply::reaches_all)
+    }
+
+    fn is_comparison_due(&self) -> bool {
+        let last = self.current.as_ref().map(|current| current.greeted.max(self.compared));
+        last.is_some_and(|last| last.elapsed() >= INTERVAL)
+    }
+
+    /// Looks for a better node until one `is_enough`, which may be the current one. Returns whether the client moved.
+    fn move_unless(&mut self, is_enough: fn(&HelloReply) -> bool) -> bool {
         let Some(current) = &self.current else { return false };
         // These come first, because a node that was removed lists only itself.
         let known = self.known.iter().map(|node| node.address()).chain(self.config.seeds.iter().cloned());
@@ -48,7 +68,7 @@ impl Client {
                 others.push(address);
             }
         }
-        let better = if others.is_empty() { None } else { self.find_better_node(others) };
+        let better = if others.is_empty() { None } else { self.find_better_node(others, is_enough) };
         self.compared = Instant::now();
         better.is_some_and(|better| {
             self.config.topology.learn(better.session.address(), &better.greeting);
@@ -58,7 +78,11 @@ impl Client {
         })
     }
 
-    fn find_better_node(&mut self, others: Vec<Address>) -> Option<Current> {
+    fn find_better_node(
+        &mut self,
+        others: Vec<Address>,
+        is_enough: fn(&HelloReply) -> bool,
+    ) -> Option<Current> {
         let Ok(own) = greet(&mut self.current.as_mut()?.session, &self.config) else {
             self.current = None;
             return None;
@@ -68,7 +92,7 @@ impl Client {
         let mut best: Option<Current> = None;
         for address in others {
             let greeting = best.as_ref().map_or(&own, |best| &best.greeting);
-            if greeting.reaches_all() {
+            if is_enough(greeting) {
                 break;
             }
             let reach = greeting.reach();

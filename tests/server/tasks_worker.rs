@@ -22,25 +22,25 @@ const MOMENT: Duration = Duration::from_millis(10);
 const PING: Task = Task::new("ping");
 
 /// A worker with a runtime of one thread.
-struct Running(oneshot::Sender<()>, JoinHandle<Result<(), Error>>);
+pub struct Running(oneshot::Sender<()>, JoinHandle<Result<(), Error>>);
 
 impl Running {
-    fn start(worker: Worker) -> Running {
+    pub fn start(worker: Worker) -> Running {
         let (stop, stopped) = oneshot::channel();
         Running(stop, std::thread::spawn(|| block_on(worker.run_until(stopped))))
     }
 
-    fn stop(self) -> Result<(), Error> {
+    pub fn stop(self) -> Result<(), Error> {
         drop(self.0);
         self.1.join().expect("no panic")
     }
 }
 
-fn worker(disque: &Disque) -> Worker {
+pub fn worker(disque: &Disque) -> Worker {
     Worker::new(disque.clone())
 }
 
-async fn send(mail: Mail, _: Job) -> Result<usize, Failure> {
+pub async fn send(mail: Mail, _: Job) -> Result<usize, Failure> {
     Ok(mail.to.len())
 }
 
@@ -69,7 +69,7 @@ fn is_dropped(future: &mpsc::Receiver<()>) -> bool {
     future.recv_timeout(PATIENCE) == Err(mpsc::RecvTimeoutError::Disconnected)
 }
 
-fn enqueue<A: serde::Serialize + serde::de::DeserializeOwned, R>(
+pub fn enqueue<A: serde::Serialize + serde::de::DeserializeOwned, R>(
     task: Task<A, R>,
     disque: &Disque,
     data: A,
@@ -78,14 +78,14 @@ fn enqueue<A: serde::Serialize + serde::de::DeserializeOwned, R>(
 }
 
 /// Waits until the job is dead-lettered, and returns its error.
-fn error_of<R>(handle: &Handle<R>) -> String {
+pub fn error_of<R>(handle: &Handle<R>) -> String {
     match block_on(handle.cast::<Value>().result()) {
         Err(Error::Failed { error: Some(error), .. }) => error,
         outcome => panic!("it has ended with {outcome:?}"),
     }
 }
 
-fn last_error(client: &mut Client, id: JobId) -> String {
+pub fn last_error(client: &mut Client, id: JobId) -> String {
     wait_until("the job is given back", || show(client, id).text("last-error").is_some());
     show(client, id).text("last-error").expect("it has one")
 }

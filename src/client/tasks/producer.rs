@@ -65,12 +65,11 @@ impl Disque {
         Disque { prefix: prefix.into(), ..self }
     }
 
-    fn build(config: Config, capture: Option<Capture>) -> Disque {
-        let mut impatient = config.clone();
-        impatient.leaves_silent_nodes = true;
+    fn build(mut config: Config, capture: Option<Capture>) -> Disque {
+        config.leaves_silent_nodes = true;
         let shared = Shared {
-            calls: Threads::for_calls(&impatient, THREADS_MAX),
-            waiters: Waiters::new(&impatient),
+            calls: Threads::for_calls(&config, THREADS_MAX),
+            waiters: Waiters::new(&config),
             config,
             policies: Arc::default(),
             capture,

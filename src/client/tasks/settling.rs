@@ -61,7 +61,8 @@ fn acknowledge(client: &mut Client, acks: Vec<Ack>) -> Vec<Ack> {
 }
 
 fn pipeline(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>, Error> {
-    let limit = client.config.reply_timeout;
+    // The short timeout leaves a frozen node early. With a node that is only slow, `send_alone` has more patience.
+    let limit = client.config.reply_timeout.min(client.config.connect_timeout);
     let session = client.session()?;
     session.request_many(commands, limit).map_err(|lost| {
         let node = client.current.take().expect("the session was its").session;

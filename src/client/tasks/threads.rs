@@ -81,6 +81,8 @@ impl<Item> Shared<Item> {
         let mut client = Client::new(self.config.clone());
         let mut unfinished = Vec::new();
         while let Some(batch) = self.next_batch(unfinished) {
+            // A node without peers answers every command, but the rest of the cluster never learns of it.
+            client.leave_minority_if_due();
             unfinished = (self.duty.work)(&mut client, batch);
         }
     }
