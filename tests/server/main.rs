@@ -86,6 +86,7 @@ mod spill_loading;
 mod startup;
 mod stored_files;
 mod tasks;
+mod tasks_callbacks;
 mod tasks_failover;
 mod tasks_worker;
 mod tenant_guides;

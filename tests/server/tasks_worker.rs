@@ -350,26 +350,6 @@ fn a_backlog_runs_within_the_concurrency() -> Result<(), Error> {
 }
 
 #[test]
-fn a_callback_runs_after_its_batch_however_that_has_ended() -> Result<(), Error> {
-    let (_server, disque, mut client) = start();
-    let report = Task::<String, Vec<String>>::new("report").max_attempts(1);
-    let batch = ["alice", "bob"].map(|to| enqueue(SEND, &disque, mail(to)));
-    let callback = block_on(report.enqueue_after(&disque, &"sent".to_owned(), &batch))?;
-    let running = Running::start(worker(&disque).task(report, async |title: String, job: Job| {
-        let mut lines = vec![title];
-        for member in job.batch::<usize>() {
-            lines.push(format!("{} {:?}", member.status().await?.state, member.result().await.ok()));
-        }
-        Ok::<_, Error>(lines)
-    }));
-    client.ack_with_result(&batch[0].id(), "5")?;
-    assert_eq!(last_error(&mut client, callback.id()), "the callback waits for its batch");
-    block_on(batch[1].cancel())?;
-    assert_eq!(block_on(callback.result())?, ["sent", "succeeded Some(5)", "cancelled None"]);
-    running.stop()
-}
-
-#[test]
 fn data_that_does_not_fit_waits_for_a_newer_worker() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let newer = Task::<Value, usize>::new("mail").max_attempts(1);

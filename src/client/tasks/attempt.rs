@@ -74,11 +74,8 @@ impl Attempt {
                 move |client: &mut _, run: &_, job: &_| limits::exhaustion(client, run, (job, task), &node);
             self.ask(check).await?.map_or(Ok(()), Err)?;
         }
-        if !job.0.batch.is_empty() {
-            let check = |client: &mut _, _: &_, job: &Job| {
-                callbacks::postponement(client, &job.0.batch, job.0.number)
-            };
-            self.ask(check).await?.map_or(Ok(()), Err)?;
+        if !job.0.batch.members.is_empty() {
+            self.ask(|client, _, job| callbacks::check(client, job)).await??;
         }
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
         let decoded = match (served.decoder)(&data, job.clone()) {

@@ -1,22 +1,26 @@
-//! Callbacks, which run when a batch of other jobs has ended. Only this file knows how they wait.
+//! Callbacks, which run when a batch of other jobs has ended: their bodies, and the check before each attempt.
 //!
-//! A callback's body lists its batch, and its worker snoozes it until those jobs have ended. Two shapes of a body are
-//! therefore reserved, as in the Python and Node.js packages:
+//! A callback's body lists the members of its batch. The server has usually held the callback until they have ended
+//! (`after.rs`). Otherwise its worker snoozes it. These bodies are reserved, as in the Python and Node.js packages:
 //!
 //! | Body | Meaning |
 //! | --- | --- |
-//! | `{"$after": [[queue, id], …], "$body": data}` | a callback |
-//! | `{"$barrier": true}` | marks the end of a group in its queue, and runs no function |
+//! | `{"$after":[[queue,id],…],"$body":data}` | a callback |
+//! | the same, followed by ` only-if-succeeded` | a callback that fails unless all members have succeeded |
+//! | `{"$barrier":true}` | marks the end of a group in its queue, and runs no function |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 
+use super::after::HELD_BY_SERVER;
 use super::error::is_outage;
-use super::status;
+use super::{Job, status};
 use crate::client::{Client, End, Error, Failure, JobId};
 
+/// With this suffix the body is no JSON, so a worker that lacks the option fails instead of running the callback.
+const ONLY_IF_SUCCEEDED: &str = " only-if-succeeded";
 /// How many members one WAITJOB names.
 const CHUNK: usize = 500;
 const SHORT_WAIT: Duration = Duration::from_millis(50);
@@ -33,71 +37,121 @@ pub(super) struct Member {
     pub(super) id: JobId,
 }
 
+/// What a callback waits for. Any other job has no members.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) members: Vec<Member>,
+    pub(super) only_if_succeeded: bool,
+}
+
 /// The content of a job's body.
 pub(super) struct Content {
     /// The task's data as JSON, or `None` for a barrier.
     pub(super) data: Option<Vec<u8>>,
-    pub(super) batch: Vec<Member>,
+    pub(super) batch: Batch,
 }
 
+/// Why each member has ended. One that no node remembers has no entry.
+type Reasons = HashMap<JobId, String>;
+
 /// Returns the body of a job that has this data, and waits for this batch.
-pub(super) fn wrap(json: String, batch: &[Member]) -> String {
+pub(super) fn wrap(json: String, batch: &Batch) -> String {
     // Data that might have a reserved shape is wrapped too, so that it arrives as data.
     let has_reserved_name = ["\"$after\"", "\"$barrier\""].iter().any(|name| json.contains(name));
-    if batch.is_empty() && !has_reserved_name {
+    if batch.members.is_empty() && !has_reserved_name {
         return json;
     }
-    let members = batch.iter().map(|member| serde_json::json!([member.queue, member.id.to_string()]));
-    format!(r#"{{"$after":{},"$body":{json}}}"#, serde_json::Value::from_iter(members))
+    let members = batch.members.iter().map(|member| serde_json::json!([member.queue, member.id.to_string()]));
+    let suffix = if batch.only_if_succeeded { ONLY_IF_SUCCEEDED } else { "" };
+    format!(r#"{{"$after":{},"$body":{json}}}{suffix}"#, serde_json::Value::from_iter(members))
 }
 
 pub(super) fn unwrap(body: Vec<u8>) -> Content {
     let reserved = body.contains(&b'$').then(|| parse_reserved(&body)).flatten();
-    reserved.unwrap_or(Content { data: Some(body), batch: Vec::new() })
+    reserved.unwrap_or(Content { data: Some(body), batch: Batch::default() })
 }
 
 fn parse_reserved(body: &[u8]) -> Option<Content> {
-    let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(body).ok()?;
+    let stripped = body.strip_suffix(ONLY_IF_SUCCEEDED.as_bytes());
+    let only_if_succeeded = stripped.is_some();
+    let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(stripped.unwrap_or(body)).ok()?;
     match Vec::from_iter(fields)[..] {
-        [("$barrier", flag)] if flag.get() == "true" => Some(Content { data: None, batch: Vec::new() }),
+        [("$barrier", flag)] if flag.get() == "true" && !only_if_succeeded => {
+            Some(Content { data: None, batch: Batch::default() })
+        }
         [("$after", members), ("$body", data)] => {
             let members: Vec<(String, String)> = serde_json::from_str(members.get()).ok()?;
             let member =
                 |(queue, id): (String, String)| Some(Member { queue, id: JobId::parse(id.as_bytes()).ok()? });
-            let batch = members.into_iter().map(member).collect::<Option<_>>()?;
-            Some(Content { data: Some(data.get().into()), batch })
+            let members = members.into_iter().map(member).collect::<Option<_>>()?;
+            Some(Content { data: Some(data.get().into()), batch: Batch { members, only_if_succeeded } })
         }
         _ => None,
     }
 }
 
-/// Returns how to give the callback back, unless its whole batch has ended. `delivery` counts from 1.
-pub(super) fn postponement(client: &mut Client, batch: &[Member], delivery: u64) -> Option<Failure> {
-    let why = match has_ended(client, batch) {
-        Ok(true) => return None,
-        Ok(false) => "the callback waits for its batch".to_owned(),
+/// Returns how to give a callback back, unless it may run now.
+pub(super) fn check(client: &mut Client, job: &Job) -> Result<(), Failure> {
+    let why = match reasons_if_ended(client, job) {
+        Ok(Some(reasons)) if job.0.batch.only_if_succeeded => {
+            return check_success(&job.0.batch.members, &reasons);
+        }
+        Ok(Some(_)) => return Ok(()),
+        Ok(None) => "the callback waits for its batch".to_owned(),
         Err(error) if is_outage(&error) => format!("the callback cannot check its batch: {error}"),
-        Err(error) => return Some(Failure::from(error)),
+        Err(error) => return Err(Failure::from(error)),
     };
-    let pause = PAUSE_STEP.saturating_mul(u32::try_from(delivery).unwrap_or(u32::MAX));
-    Some(Failure::from(why).snooze(pause.min(PAUSE_MAX)))
+    let pause = PAUSE_STEP.saturating_mul(u32::try_from(job.0.number).unwrap_or(u32::MAX));
+    Err(Failure::from(why).snooze(pause.min(PAUSE_MAX)))
 }
 
-/// A member that no node remembers has ended.
-fn has_ended(client: &mut Client, batch: &[Member]) -> Result<bool, Error> {
+/// Names the first member that has failed, or else the first whose outcome is not known.
+fn check_success(members: &[Member], reasons: &Reasons) -> Result<(), Failure> {
+    let failed = members.iter().find_map(|Member { queue, id }| {
+        let reason =
+            reasons.get(id).filter(|reason| !["acknowledged", "distributed"].contains(&&reason[..]))?;
+        Some(format!("the member {id} of {queue} has not succeeded: {reason}"))
+    });
+    let unknown = || {
+        let Member { queue, id } = members.iter().find(|member| !reasons.contains_key(&member.id))?;
+        Some(format!("the outcome of the member {id} of {queue} is not known; its keep time may have passed"))
+    };
+    failed.or_else(unknown).map_or(Ok(()), |why| Err(Failure::from(why).for_good()))
+}
+
+/// Returns `None` while a member is unfinished. One that no node remembers has ended.
+fn reasons_if_ended(client: &mut Client, job: &Job) -> Result<Option<Reasons>, Error> {
+    // When the server releases a callback, the end of the last member may still be on its way to this node.
+    let was_just_released = job.0.number == 1 && job.attribute(HELD_BY_SERVER.0).is_some();
+    let mut reasons = Reasons::new();
     // The last members are the most likely to be unfinished.
-    for members in batch.rchunks(CHUNK) {
-        let open = still_open(client, members.iter().map(|member| member.id).collect(), SHORT_WAIT)?;
+    for members in job.0.batch.members.rchunks(CHUNK) {
+        let ids = members.iter().map(|member| member.id).collect();
+        let open = still_open(client, ids, SHORT_WAIT, &mut reasons)?;
         let Some(last) = open.last() else { continue };
-        let is_held = status::find(client, last, |_| true).is_ok_and(|found| found.is_open());
-        if is_held || !still_open(client, open, LONG_WAIT)?.is_empty() {
-            return Ok(false);
+        let is_shown_unfinished =
+            !was_just_released && status::find(client, last, |_| true).is_ok_and(|found| found.is_open());
+        if is_shown_unfinished || !still_open(client, open, LONG_WAIT, &mut reasons)?.is_empty() {
+            return Ok(None);
         }
     }
-    Ok(true)
+    Ok(Some(reasons))
 }
 
-fn still_open(client: &mut Client, ids: Vec<JobId>, timeout: Duration) -> Result<Vec<JobId>, Error> {
-    let ends = client.wait(&ids, timeout)?;
-    Ok(ids.into_iter().zip(ends).filter(|(_, end)| *end == End::Open).map(|(id, _)| id).collect())
+/// Records in `reasons` how these jobs have ended, and returns the others.
+fn still_open(
+    client: &mut Client,
+    ids: Vec<JobId>,
+    timeout: Duration,
+    reasons: &mut Reasons,
+) -> Result<Vec<JobId>, Error> {
+    let mut open = Vec::new();
+    for (end, id) in client.wait(&ids, timeout)?.into_iter().zip(ids) {
+        match end {
+            End::Open => open.push(id),
+            End::Done { reason, .. } => _ = reasons.insert(id, reason),
+            End::Unknown => {}
+        }
+    }
+    Ok(open)
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use tokio::task::AbortHandle;
 use tracing::Span;
 
-use super::callbacks::Member;
+use super::callbacks::Batch;
 use super::capture::made_up_id;
 use super::options::{Declared, OWN_OPTIONS};
 use super::{Disque, Handle, lock};
@@ -26,7 +26,7 @@ pub(super) struct Delivery {
     /// Counts every time that the job was queued, also after a snooze or a failover.
     pub(super) number: u64,
     pub(super) attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    pub(super) batch: Vec<Member>,
+    pub(super) batch: Batch,
     pub(super) disque: Disque,
     pub(super) reporter: Reporter,
     pub(super) span: Span,
@@ -52,7 +52,7 @@ impl Job {
             attempt: 1,
             number: 1,
             attributes: Vec::new(),
-            batch: Vec::new(),
+            batch: Batch::default(),
             disque: disque.clone(),
             reporter: Box::new(|_| {}),
             span: Span::none(),
@@ -83,7 +83,12 @@ impl Job {
     /// In a callback, returns the handles of its batch, in order. In any other job there are none.
     pub fn batch<R>(&self) -> Vec<Handle<R>> {
         let timeout = Declared::NOTHING.enqueue_timeout;
-        self.0.batch.iter().map(|member| Handle::new(&self.0.disque, member.clone(), timeout)).collect()
+        self.0
+            .batch
+            .members
+            .iter()
+            .map(|member| Handle::new(&self.0.disque, member.clone(), timeout))
+            .collect()
     }
 
     /// Reports progress for the job's status and the dashboard, without waiting. The text is cut to 1,024 bytes.

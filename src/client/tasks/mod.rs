@@ -45,6 +45,7 @@ mod handle;
 mod status;
 
 mod adding;
+mod after;
 mod capture;
 mod options;
 mod outage;

@@ -61,7 +61,13 @@ impl Periodic {
         let name = format!("{PREFIX}{queue}{suffix}");
         // With a key, the server skips a tick while the previous job is unfinished.
         let options = declared.merge(&AddOptions::new().key(name.as_str()));
-        Declaration { name, queue, body: callbacks::wrap(json, &[]), options, periodic: self }
+        Declaration {
+            name,
+            queue,
+            body: callbacks::wrap(json, &callbacks::Batch::default()),
+            options,
+            periodic: self,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use super::after::AfterSupport;
 use super::capture::Capture;
 use super::options::Policies;
 use super::outage::Health;
@@ -34,6 +35,7 @@ pub struct Disque {
 pub(super) struct Shared {
     pub(super) config: Config,
     pub(super) policies: Arc<Policies>,
+    pub(super) after: Arc<AfterSupport>,
     pub(super) waiters: Waiters,
     /// Takes the place of the cluster in a test.
     pub(super) capture: Option<Capture>,
@@ -72,6 +74,7 @@ impl Disque {
             waiters: Waiters::new(&config),
             config,
             policies: Arc::default(),
+            after: Arc::default(),
             capture,
             health: Arc::default(),
         };

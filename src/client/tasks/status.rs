@@ -18,7 +18,7 @@ const DEAD_LETTER_PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::
 pub enum State {
     /// It waits for [`Handle::commit`](super::Handle::commit).
     Prepared,
-    /// It waits for its delay, or was snoozed.
+    /// It waits for its delay or its batch, or was snoozed.
     Delayed,
     /// It waits for a worker.
     Waiting,
@@ -168,6 +168,8 @@ fn open_status(shown: &Fields) -> Status {
         State::Running
     } else if shown.get("prepared").is_some() {
         State::Prepared
+    } else if shown.get("after").is_some() {
+        State::Delayed
     } else if is_in(shown, "active") && (is_positive("nacks") || failures > 0) {
         State::Retrying
     } else if is_in(shown, "active") && (is_positive("delay") || is_positive("additional-deliveries")) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::callbacks::{self, Member};
+use super::callbacks::{self, Batch, Member};
 use super::options::Declared;
 use super::{Disque, Error, Handle, State, adding, json};
 use crate::client::options::duration;
@@ -110,7 +110,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     /// Data that JSON cannot carry, such as `f64::NAN`, is refused with [`Error::Json`]. If the future is dropped, the
     /// job may or may not be added.
     pub async fn enqueue(self, disque: &Disque, data: &A) -> Result<Handle<R>, Error> {
-        self.add(disque, self.encode(data)?, &AddOptions::new(), &[]).await
+        self.add(disque, self.encode(data)?, &AddOptions::new(), Batch::default()).await
     }
 
     /// Adds a job with options of its own, such as a delay, a key or the attribute `traceparent`. They win over those
@@ -121,26 +121,42 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         data: &A,
         options: &AddOptions,
     ) -> Result<Handle<R>, Error> {
-        self.add(disque, self.encode(data)?, options, &[]).await
+        self.add(disque, self.encode(data)?, options, Batch::default()).await
     }
 
     /// Adds a callback: a job that runs once all jobs of `batch` have ended, in whatever way. It finds their handles in
     /// [`Job::batch`](super::Job::batch).
+    ///
+    /// The server holds the callback until then. If it cannot, as before version 0.7.0, workers poll the batch.
     pub async fn enqueue_after<Other>(
         self,
         disque: &Disque,
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch: Vec<_> = batch.iter().map(|handle| handle.job.clone()).collect();
-        self.add(disque, self.encode(data)?, &AddOptions::new(), &batch).await
+        let batch = Batch { members: members(batch), only_if_succeeded: false };
+        self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
+    }
+
+    /// Like [`Task::enqueue_after`], but the callback is dead-lettered unless all jobs of `batch` succeed.
+    ///
+    /// A job whose outcome is no longer known counts as failed, so its [`keep`](Task::keep) must last until the
+    /// callback's last attempt.
+    pub async fn enqueue_after_success<Other>(
+        self,
+        disque: &Disque,
+        data: &A,
+        batch: &[Handle<Other>],
+    ) -> Result<Handle<R>, Error> {
+        let batch = Batch { members: members(batch), only_if_succeeded: true };
+        self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
     }
 
     /// Adds a job that waits for [`Handle::commit`] or [`Handle::cancel`], to follow a database transaction. If neither
     /// comes within `check_after`, a status check appears in `QUEUE.check`.
     pub async fn prepare(self, disque: &Disque, data: &A, check_after: Duration) -> Result<Handle<R>, Error> {
         let options = AddOptions::new().option("PREPARED", duration(check_after));
-        self.add(disque, self.encode(data)?, &options, &[]).await
+        self.add(disque, self.encode(data)?, &options, Batch::default()).await
     }
 
     /// Returns the data of this task's jobs that [`Disque::capture`] has recorded, oldest first. Cancelled and
@@ -167,11 +183,15 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         disque: &Disque,
         json: String,
         options: &AddOptions,
-        batch: &[Member],
+        batch: Batch,
     ) -> Result<Handle<R>, Error> {
         let id = add(disque, self.name, &self.declared, (json, batch), options).await?;
         Ok(self.handle(disque, id))
     }
+}
+
+fn members<R>(batch: &[Handle<R>]) -> Vec<Member> {
+    batch.iter().map(|handle| handle.job.clone()).collect()
 }
 
 /// The part of enqueueing that is the same for all types.
@@ -179,7 +199,7 @@ async fn add(
     disque: &Disque,
     task: &str,
     declared: &Declared,
-    (json, batch): (String, &[Member]),
+    (json, batch): (String, Batch),
     options: &AddOptions,
 ) -> Result<JobId, client::Error> {
     let queue = disque.queue_of(task);
@@ -187,8 +207,8 @@ async fn add(
         let state = if options.value("PREPARED").is_some() { State::Prepared } else { State::Waiting };
         return Ok(capture.add(&queue, json, state));
     }
-    let (body, stated) = (callbacks::wrap(json, batch), declared.merge(options));
-    let policies = Arc::clone(&disque.shared.policies);
+    let (body, stated) = (callbacks::wrap(json, &batch), declared.merge(options));
+    let (policies, after) = (Arc::clone(&disque.shared.policies), Arc::clone(&disque.shared.after));
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
         let policy = policies.of(client, &queue).map_err(|error| match error {
             // `Lost` would say that the job may exist.
@@ -197,7 +217,8 @@ async fn add(
             }
             error => error,
         })?;
-        adding::add(client, caller, (&queue, &body), (stated, &policy))
+        let send = |options| adding::add(client, caller, (&queue, &body), (options, &policy));
+        after.add(&queue, &batch.members, stated, send)
     });
     adding.await
 }

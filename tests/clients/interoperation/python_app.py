@@ -48,6 +48,8 @@ def produce():
         "error": error_of(bad),
         "attempts": bad.status().attempt,
         "callback": callback.result(),
+        "after a success": report.after([good], only_if_succeeded=True).enqueue("all").result(),
+        "after a failure": error_of(report.after([good, bad], only_if_succeeded=True).enqueue("all")),
         "without arguments": ping.enqueue().result(),
         "without result": nothing.enqueue().result(),
     }

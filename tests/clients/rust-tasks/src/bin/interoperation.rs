@@ -1,6 +1,6 @@
 //! The Rust program of ../interoperation/run, which describes it.
 
-use disque::tasks::{Disque, Error, Failure, Job, Task, Worker};
+use disque::tasks::{Disque, Error, Failure, Handle, Job, Task, Worker};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -33,6 +33,11 @@ async fn report(Report { title }: Report, job: Job) -> Result<Vec<String>, Error
     Ok(lines)
 }
 
+async fn error_of(handle: &Handle<()>) -> Option<String> {
+    let Err(Error::Failed { error, .. }) = handle.result().await else { panic!("{handle:?} has not failed") };
+    error
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let [_, role, url] = &Vec::from_iter(std::env::args())[..] else { panic!("give a role and a URL") };
@@ -50,12 +55,16 @@ async fn main() -> Result<(), Error> {
     let callback = REPORT
         .enqueue_after(&disque, &Report { title: "größe ✓".into() }, &[good.clone(), bad.clone()])
         .await?;
-    let Err(Error::Failed { error, .. }) = bad.result().await else { panic!("the division has not failed") };
+    let all = Report { title: "all".into() };
+    let after_success = REPORT.enqueue_after_success(&disque, &all, std::slice::from_ref(&good)).await?;
+    let after_failure = REPORT.enqueue_after_success(&disque, &all, &[good.clone(), bad.clone()]).await?;
     let seen = json!({
         "result": good.result().await?,
-        "error": error,
+        "error": error_of(&bad.cast()).await,
         "attempts": bad.status().await?.attempt,
         "callback": callback.result().await?,
+        "after a success": after_success.result().await?,
+        "after a failure": error_of(&after_failure.cast()).await,
         "without arguments": PING.enqueue(&disque, &()).await?.result().await?,
         "without result": NOTHING.enqueue(&disque, &()).await?.result().await?,
     });
