@@ -206,13 +206,7 @@ impl Client {
     /// Returns the session to use. Reconnects, possibly to another node, if the connection is closed, the node has
     /// failed, or a refreshed HELLO names a better node.
     fn session(&mut self) -> Result<&mut Session, Error> {
-        self.current.take_if(|current| {
-            // Another client of the same `Config` may have seen the node fail. Leaving it helps only if there
-            // are other nodes.
-            let has_failed =
-                self.config.topology.has_failed_since(current.session.address(), current.greeted);
-            (has_failed && !self.known.is_empty()) || current.session.was_closed_meanwhile()
-        });
+        self.drop_stale_connection();
         if let Some(current) = &mut self.current
             && current.greeted.elapsed() >= self.config.refresh
         {
@@ -230,6 +224,17 @@ impl Client {
             None => self.connect_to_any_node()?,
         };
         Ok(&mut self.current.insert(current).session)
+    }
+
+    /// Drops the connection if it is closed, or if its node is known to have failed.
+    fn drop_stale_connection(&mut self) {
+        self.current.take_if(|current| {
+            // Another client of the same `Config` may have seen the node fail. Leaving it helps only if there
+            // are other nodes.
+            let has_failed =
+                self.config.topology.has_failed_since(current.session.address(), current.greeted);
+            (has_failed && !self.known.is_empty()) || current.session.was_closed_meanwhile()
+        });
     }
 
     /// Connects to some node, trying all known addresses in rounds with backoff.

@@ -38,6 +38,7 @@ impl Client {
     #[cfg(feature = "tasks")]
     pub(super) fn leave_minority_if_due(&mut self) {
         if self.is_comparison_due() {
+            self.drop_stale_connection();
             self.move_unless(|greeting| {
                 greeting.nodes.len() > 1 && greeting.reach() * 2 > greeting.nodes.len()
             });
