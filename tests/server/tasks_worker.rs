@@ -22,25 +22,25 @@ const MOMENT: Duration = Duration::from_millis(10);
 const PING: Task = Task::new("ping");
 
 /// A worker with a runtime of one thread.
-struct Running(oneshot::Sender<()>, JoinHandle<Result<(), Error>>);
+pub struct Running(oneshot::Sender<()>, JoinHandle<Result<(), Error>>);
 
 impl Running {
-    fn start(worker: Worker) -> Running {
+    pub fn start(worker: Worker) -> Running {
         let (stop, stopped) = oneshot::channel();
         Running(stop, std::thread::spawn(|| block_on(worker.run_until(stopped))))
     }
 
-    fn stop(self) -> Result<(), Error> {
+    pub fn stop(self) -> Result<(), Error> {
         drop(self.0);
         self.1.join().expect("no panic")
     }
 }
 
-fn worker(disque: &Disque) -> Worker {
+pub fn worker(disque: &Disque) -> Worker {
     Worker::new(disque.clone())
 }
 
-async fn send(mail: Mail, _: Job) -> Result<usize, Failure> {
+pub async fn send(mail: Mail, _: Job) -> Result<usize, Failure> {
     Ok(mail.to.len())
 }
 
@@ -69,7 +69,7 @@ fn is_dropped(future: &mpsc::Receiver<()>) -> bool {
     future.recv_timeout(PATIENCE) == Err(mpsc::RecvTimeoutError::Disconnected)
 }
 
-fn enqueue<A: serde::Serialize + serde::de::DeserializeOwned, R>(
+pub fn enqueue<A: serde::Serialize + serde::de::DeserializeOwned, R>(
     task: Task<A, R>,
     disque: &Disque,
     data: A,
@@ -78,14 +78,14 @@ fn enqueue<A: serde::Serialize + serde::de::DeserializeOwned, R>(
 }
 
 /// Waits until the job is dead-lettered, and returns its error.
-fn error_of<R>(handle: &Handle<R>) -> String {
+pub fn error_of<R>(handle: &Handle<R>) -> String {
     match block_on(handle.cast::<Value>().result()) {
         Err(Error::Failed { error: Some(error), .. }) => error,
         outcome => panic!("it has ended with {outcome:?}"),
     }
 }
 
-fn last_error(client: &mut Client, id: JobId) -> String {
+pub fn last_error(client: &mut Client, id: JobId) -> String {
     wait_until("the job is given back", || show(client, id).text("last-error").is_some());
     show(client, id).text("last-error").expect("it has one")
 }
@@ -346,26 +346,6 @@ fn a_backlog_runs_within_the_concurrency() -> Result<(), Error> {
     let at_once: Result<Vec<_>, _> =
         ids.iter().map(|id| block_on(task.handle(&disque, *id).result())).collect();
     assert!(matches!(at_once?.into_iter().max(), Some(2..=7)));
-    running.stop()
-}
-
-#[test]
-fn a_callback_runs_after_its_batch_however_that_has_ended() -> Result<(), Error> {
-    let (_server, disque, mut client) = start();
-    let report = Task::<String, Vec<String>>::new("report").max_attempts(1);
-    let batch = ["alice", "bob"].map(|to| enqueue(SEND, &disque, mail(to)));
-    let callback = block_on(report.enqueue_after(&disque, &"sent".to_owned(), &batch))?;
-    let running = Running::start(worker(&disque).task(report, async |title: String, job: Job| {
-        let mut lines = vec![title];
-        for member in job.batch::<usize>() {
-            lines.push(format!("{} {:?}", member.status().await?.state, member.result().await.ok()));
-        }
-        Ok::<_, Error>(lines)
-    }));
-    client.ack_with_result(&batch[0].id(), "5")?;
-    assert_eq!(last_error(&mut client, callback.id()), "the callback waits for its batch");
-    block_on(batch[1].cancel())?;
-    assert_eq!(block_on(callback.result())?, ["sent", "succeeded Some(5)", "cancelled None"]);
     running.stop()
 }
 
