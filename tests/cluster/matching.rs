@@ -150,6 +150,25 @@ fn they_meet_although_they_do_not_agree_on_the_meeting_point() {
 }
 
 #[test]
+fn a_job_costs_a_busy_worker_no_messages_for_its_other_queues() {
+    let messages = |queues: &str| {
+        let mut net = Net::cluster(3);
+        let fetch = format!("GETJOB FROM {queues}");
+        let worker = net.tell(1, &fetch);
+        net.run(Millis(100));
+        let sent = |net: &mut Net| (0..3).map(|place| net.info(place).matching_sent).sum::<u64>();
+        let before = sent(&mut net);
+        net.add_job(0, "ADDJOB q x 0");
+        assert!(net.await_answer(1, worker, Millis(100)).is_some());
+        net.run(Millis(50));
+        net.tell(1, &fetch);
+        net.run(Millis(300));
+        sent(&mut net) - before
+    };
+    assert_eq!(messages("q a b c d e f g h"), messages("q"));
+}
+
+#[test]
 fn a_client_that_goes_leaves_no_call_for_a_job() {
     let mut net = Net::cluster(3);
     let client = net.tell(1, "GETJOB FROM q");

@@ -205,6 +205,9 @@ impl Delivery {
                     None => _ = self.join_lines(local, waiter, out),
                 };
             }
+            if waiter.queues.len() > 1 && !local.nodes.is_alone() {
+                note_worker_served(local, &waiter.queues);
+            }
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
         }
     }
@@ -313,6 +316,16 @@ impl Delivery {
                 let waiter = self.unblock(local, slot);
                 out.reply(waiter.client, Reply::Refused(Refusal::Leaving));
             }
+        }
+    }
+}
+
+/// Tells each of a worker's queues that the worker has left with a job, and so will be back.
+fn note_worker_served(local: &mut Local, queues: &[QueueId]) {
+    let now = local.store.now;
+    for queue_id in queues {
+        if let Some(queue) = local.store.queues.queue_mut(*queue_id) {
+            queue.traffic_mut(now).demand.worker_served(now);
         }
     }
 }

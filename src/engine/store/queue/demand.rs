@@ -6,7 +6,7 @@
 //! imported, the node prefetches as many as its workers take during one fetch.
 //!
 //! In a busier cluster, fetches take longer and workers stay away longer between two jobs. The demand of a worker that
-//! has just left is therefore kept for a few fetch times, and longer in a queue whose jobs are rare.
+//! has just left is therefore kept for a few fetch times, and longer if it has left with a job of another queue.
 //!
 //! The *coordinator* is the node that matches the queue's offers with its demand. It then *calls* on the
 //! offering node to send jobs. A *fetch* lasts from a request for jobs to their arrival, and a *poll* is a
@@ -116,6 +116,8 @@ pub(crate) struct Demand {
     /// The number of clients that are waiting or have just left and are expected back, and when the first of them left.
     expected: u32,
     left_at: Option<UnixMillis>,
+    /// When a client that waited for several queues last got a job.
+    served_at: UnixMillis,
     /// How often the last message was repeated without success.
     repeats: u8,
     /// The node to which the last message was sent.
@@ -144,6 +146,7 @@ impl Demand {
             sent_at: UnixMillis(0),
             expected: 0,
             left_at: None,
+            served_at: UnixMillis(0),
             repeats: 0,
             reported_to: None,
             taken: RateMeter::new(now),
@@ -182,12 +185,17 @@ impl Demand {
         self.imported_at == now
     }
 
-    /// Returns how long a worker that got a job is expected back.
+    /// Records that a client which waited for several queues has got a job from one of them.
+    pub(crate) fn worker_served(&mut self, now: UnixMillis) {
+        self.served_at = now;
+    }
+
+    /// Returns how long a worker that has left is expected back.
     ///
-    /// If no job is likely to come meanwhile, outdated demand costs nothing, so the period is as long as possible. A
-    /// worker of many queues would otherwise withdraw and seek again in all of them for each job.
+    /// A worker of many queues should not withdraw and seek again in all of them for each job. So it gets the longest
+    /// period in each queue in which no job is likely to come meanwhile.
     fn worker_grace_period(&self, now: UnixMillis) -> Millis {
-        if self.taken.within(MAX_FETCH_TIME, now) == 0 {
+        if self.left_at <= Some(self.served_at) && self.taken.within(MAX_FETCH_TIME, now) == 0 {
             return MAX_FETCH_TIME;
         }
         Millis(FETCHES_AWAY * self.fetch_time.0).clamp(LOCAL_DELIVERY_WINDOW, MAX_FETCH_TIME)
@@ -367,10 +375,9 @@ mod tests {
 
     /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
     #[test]
-    fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_or_rarer_jobs_come() {
-        for (fetch_time, taken, worker_grace_period) in [(0, 9, 5), (20, 9, 80), (200, 9, 200), (0, 0, 200)] {
+    fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_jobs_come() {
+        for (fetch_time, worker_grace_period) in [(0, 5), (20, 80), (200, 200)] {
             let mut demand = Demand::new(NOW);
-            (0..taken).for_each(|_| demand.job_taken(NOW));
             demand.fetch_time = Millis(fetch_time);
             assert_eq!(review(&mut demand, 0, 1, 0), Some(DemandUpdate::Seek { jobs: 1, in_all: true }));
             assert_eq!(review(&mut demand, 0, 0, 100), None);
