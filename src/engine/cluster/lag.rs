@@ -85,6 +85,8 @@ pub(super) struct PeerLag {
     recovered_at: UnixMillis,
     /// The round-trip times of the last two pings, the latest first.
     round_trips: [Millis; 2],
+    /// The shortest round trip on the current link, and when that link was opened. Stalls do not lengthen it.
+    shortest_round_trip: Option<(Millis, UnixMillis)>,
     avoided_until: UnixMillis,
     /// When the last trial replica was sent.
     trial_at: UnixMillis,
@@ -256,9 +258,9 @@ impl Cluster {
     fn review_trials(&mut self, now: UnixMillis) {
         self.lag.on_trial = self.lag.on_trial.intersection(self.members()).intersection(self.linked());
         for node in self.lag.on_trial.iter() {
-            let (timeout, resumed_at) =
-                (Millis(TRIAL_TIMEOUT.0 + 2 * self.round_trip(node).0), self.lag.resumed_at);
+            let resumed_at = self.lag.resumed_at;
             let (_, lag) = self.table.lag_mut(node);
+            let timeout = Millis(TRIAL_TIMEOUT.0 + 2 * lag.shortest_round_trip.unwrap_or_default().0.0);
             let waited = now.since(lag.trial_at);
             if waited >= timeout && resumed_at <= lag.trial_at {
                 lag.avoided_until = now + AVOIDANCE_TIME.delay(lag.relapses);
@@ -439,8 +441,13 @@ impl Cluster {
         self.table.update(node, |row| {
             let Some(sent) = row.ping_sent else { return false };
             // `ping_sent` may date from an earlier link. The time without a link is no part of the round trip.
-            let round_trip = now.since(row.link.map_or(sent, |link| link.opened.max(sent)));
+            let opened = row.link.map_or(sent, |link| link.opened);
+            let round_trip = now.since(opened.max(sent));
             let lag = &mut row.lag;
+            if lag.shortest_round_trip.is_none_or(|(shortest, link)| link != opened || round_trip < shortest)
+            {
+                lag.shortest_round_trip = Some((round_trip, opened));
+            }
             lag.round_trips = [round_trip, lag.round_trips[0]];
             if lag.is_lagging && round_trip < PING_TIMEOUT && lag.ping_ignored_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
