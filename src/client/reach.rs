@@ -13,6 +13,8 @@ use super::{Client, Current, greet, open};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long another node may take to answer, since the caller waits meanwhile.
 const TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long after its failure a node is asked again, if it may be back.
+const RECOVERY: Duration = Duration::from_secs(5);
 
 impl HelloReply {
     /// How many working nodes the node that answered reaches, including itself.
@@ -62,10 +64,7 @@ impl Client {
         let known = self.known.iter().map(|node| node.address()).chain(self.config.seeds.iter().cloned());
         let mut others: Vec<Address> = Vec::new();
         for address in known.chain(self.config.topology.members()) {
-            if address != *current.session.address()
-                && !others.contains(&address)
-                && !self.config.topology.has_failed(&address)
-            {
+            if address != *current.session.address() && !others.contains(&address) {
                 others.push(address);
             }
         }
@@ -96,11 +95,24 @@ impl Client {
             if is_enough(greeting) {
                 break;
             }
+            if !self.is_worth_asking(&address, &own) {
+                continue;
+            }
             let reach = greeting.reach();
             let is_better =
                 |other: &Current| other.greeting.own_priority() == 1 && other.greeting.reach() > reach;
             best = open(&config, address).ok().filter(is_better).or(best);
         }
         best
+    }
+
+    /// Whether a node has not failed lately, or may be back: the current node hears it, or hears nobody and so
+    /// cannot tell.
+    fn is_worth_asking(&self, address: &Address, own: &HelloReply) -> bool {
+        let topology = &self.config.topology;
+        let is_heard = || own.nodes.iter().any(|node| node.priority == 1 && node.address() == *address);
+        let has_had_time =
+            Instant::now().checked_sub(RECOVERY).is_some_and(|at| !topology.has_failed_since(address, at));
+        !topology.has_failed(address) || has_had_time && (own.reach() <= 1 || is_heard())
     }
 }
