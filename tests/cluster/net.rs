@@ -113,6 +113,8 @@ pub struct Net {
     next: u64,
     /// Pairs between which nothing passes, not even a refusal; in this direction.
     cuts: BTreeSet<(Place, Place)>,
+    /// The frames that wait for each stalled node.
+    unread: BTreeMap<Place, Vec<(Via, Vec<u8>)>>,
     pub lose: Option<Box<Loses>>,
     /// Whether a message may be lost, as in a server, since its receiver has not said on a new link that it knows such messages.
     pub drops_unknown: bool,
@@ -218,8 +220,17 @@ impl Net {
         self.nodes[place].up = false;
     }
 
+    /// Like `freeze`, but the node reads after its thaw what has come meanwhile.
+    pub fn stall(&mut self, place: Place) {
+        self.freeze(place);
+        self.unread.insert(place, Vec::new());
+    }
+
     pub fn thaw(&mut self, place: Place) {
         self.nodes[place].up = true;
+        for (via, bytes) in self.unread.remove(&place).unwrap_or_default() {
+            self.receive(place, via, &bytes);
+        }
     }
 
     /// Starts a killed node again with its disk. It has a new place; the old one stays dead.
@@ -336,7 +347,10 @@ impl Net {
                 Event::Up { place, link } => self.step(place, Input::LinkUp { link }),
                 Event::Down { place, link } => self.step(place, Input::LinkDown { link }),
                 Event::Refused { place, link } => self.step(place, Input::LinkRefused { link }),
-                Event::Frame { to, via, bytes } => self.receive(to, via, &bytes),
+                Event::Frame { to, via, bytes } => match self.unread.get_mut(&to) {
+                    Some(frames) => frames.push((via, bytes)),
+                    None => self.receive(to, via, &bytes),
+                },
             }
         }
     }
