@@ -5,6 +5,7 @@
 
 use super::super::disruption::Disruption;
 use super::super::history::is_id;
+use super::super::scenario::nodes_in;
 use super::{Model, Tracked};
 
 impl<'a> Model<'a> {
@@ -51,8 +52,7 @@ impl<'a> Model<'a> {
         let silence: u64 = entries.iter().map(|entry| entry.recovered().min(at) - entry.from.min(at)).sum();
         let is_untouched =
             |node: &usize| entries.iter().all(|entry| entry.kind.is_crash() && entry.node != *node);
-        let has_untouched_holder =
-            (0..32).filter(|node| member.at(at).held & 1 << node != 0).any(|node| is_untouched(&node));
+        let has_untouched_holder = nodes_in(member.at(at).held).any(|node| is_untouched(&node));
         silence >= self.timeline.node_timeout && !has_untouched_holder
     }
 }
