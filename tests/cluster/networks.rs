@@ -123,17 +123,19 @@ fn add_for(net: &mut Net, span: Millis) -> usize {
 
 #[test]
 fn a_node_that_is_starved_of_processor_time_slows_only_the_first_requests() {
-    let mut net = Net::cluster(3);
-    let mut slow = Vec::new();
-    for _ in 0..16 {
-        net.stall(1);
-        // A lookup of a key times out sooner than a replica does.
-        net.tell(0, "SHOW KEY q unknown");
-        slow.push(add_for(&mut net, Millis(1500)));
-        net.thaw(1);
-        add_for(&mut net, Millis(300));
+    // A lookup of a key times out sooner than a replica does.
+    for other_request in ["SHOW KEY q unknown", "QLEN q"] {
+        let mut net = Net::cluster(3);
+        let mut slow = Vec::new();
+        for _ in 0..12 {
+            net.stall(1);
+            net.tell(0, other_request);
+            slow.push(add_for(&mut net, Millis(1500)));
+            net.thaw(1);
+            add_for(&mut net, Millis(300));
+        }
+        assert_eq!(slow[2..], [0; 10], "{other_request}: {slow:?}");
     }
-    assert_eq!(slow[3..], [0; 13], "{slow:?}");
 }
 
 #[test]
