@@ -17,8 +17,8 @@ class ServerError(Exception):
 class Client:
     """Replies are bytes, integers, None or lists. Error replies raise ServerError."""
 
-    def __init__(self, port: int, timeout: float = TIMEOUT_SECONDS) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout)
+    def __init__(self, port: int, timeout: float = TIMEOUT_SECONDS, host: str = "127.0.0.1") -> None:
+        self._socket = socket.create_connection((host, port), timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._file = self._socket.makefile("rb")
 

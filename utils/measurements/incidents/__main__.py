@@ -1,11 +1,12 @@
 """Plays incidents through on real nodes with the Python and Node.js workers, and reports what users would have seen.
 
-The nodes have default settings and an AOF. Counts fail the run, and times are only reported. The report goes to
-standard output as Markdown; docs/internals/testing.md explains it.
+The nodes have default settings and an AOF. Counts fail the run, and times only in drills on a network. The report goes
+to standard output as Markdown; docs/internals/testing.md explains it.
 
-Needs Linux, a release build, python3-venv, node and npm. The drills for disks need root and loop devices, and are
-skipped without them unless CI is set. The comparison needs nats-server; NATS_SERVER chooses another program. The
-packages are installed into target/incidents, and the nodes' files are in TMPDIR.
+Needs Linux, a release build, python3-venv, node and npm. The drills for disks need root and loop devices. Those on a
+network need root, iproute2, nftables, faketime and `cargo build --release --example faults-worker`. Without these
+they are skipped, unless CI is set. The comparison needs nats-server; NATS_SERVER chooses another program. The packages
+are installed into target/incidents, and the nodes' files are in TMPDIR.
 
 The exit code is 1 if a drill has a failure that expected.py does not list.
 """
@@ -96,7 +97,8 @@ def main() -> int:
         parser.error("--parallel must be at least 1")
     if options.list:
         for drill in select(parser, options.names or ["*"]):
-            marks = {"NATS too": drill.is_compared, "root": drill.needs_disk, "optional": drill.is_optional}
+            needs_root = drill.needs_disk or drill.needs_network
+            marks = {"NATS too": drill.is_compared, "root": needs_root, "optional": drill.is_optional}
             print(f"{drill.name:24}{drill.summary}", *(f"[{mark}]" for mark, applies in marks.items() if applies))
         return 0
     runner.exit_on_signals()

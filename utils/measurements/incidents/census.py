@@ -1,13 +1,13 @@
 """Finds out where the jobs are that have not run."""
 
 import enum
-import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from resp import Word
 
+from .ledger import name_in
 from .node import DisqueNode, fields
 
 
@@ -53,11 +53,10 @@ def take_census(nodes: Sequence[DisqueNode]) -> Census:
 
 
 def _jobs(node: DisqueNode, *selection: Word) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yields the name and the fields of each job that the ledger could know."""
+    """Yields the name and the fields of each job."""
     with node.connect() as client:
         cursor = None
         while cursor != b"0":
             cursor, page = client.call("JSCAN", cursor or 0, "COUNT", 1000, *selection, "REPLY", "all")
             for job in map(fields, page):
-                if job["body"].startswith(b"{"):
-                    yield json.loads(job["body"])["name"], job
+                yield name_in(job["body"]), job

@@ -10,6 +10,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from .namespaces import isolate_mounts
 from .processes import DrillError
 
 # The image is sparse, so it takes only as much space as the server writes.
@@ -41,6 +42,7 @@ class Disk:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._image = path.with_suffix(".ext4")
+        isolate_mounts()
         path.mkdir()
         with self._image.open("xb") as image:
             image.truncate(IMAGE_BYTES)

@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import json
 import threading
 import time
 from collections import Counter
@@ -14,7 +13,7 @@ from resp import Word
 from . import health
 from .census import Place, take_census
 from .health import Condition, Watcher
-from .ledger import kind_of
+from .ledger import body_of, kind_of, name_in
 from .node import BUS_PORT_OFFSET, HOST, REQUEST_ERRORS, DisqueNode, fields
 from .processes import DrillError, Process
 from .result import Symptom
@@ -42,13 +41,20 @@ class DisqueRun(Run[DisqueNode]):
         ports = self.client_ports[:size]
         seeds = ["--cluster-seeds", *(f"{HOST}:{port}" for port in ports)] if size > 1 else []
         for number, port in enumerate(ports):
-            words = [*options, *seeds]
+            words = ["--bind", HOST, *options, *seeds]
             if bus_ports:
                 words += ["--cluster-port", bus_ports[number], "--cluster-announce-bus-port", port + BUS_PORT_OFFSET]
             node = DisqueNode(self.settings.programs, port, self.take_port(), self.node_folder(number), words)
             self.nodes.append(node)
+        self._launch_nodes()
+
+    def _launch_nodes(self) -> None:
+        for node in self.nodes:
             self.launch(node.process)
         self.require(lambda: all(node.is_ready() for node in self.nodes), "the start of the nodes")
+        self._require_cluster()
+
+    def _require_cluster(self) -> None:
         if trouble := self.wait_until_healthy():
             raise DrillError(f"the new cluster is not healthy: {trouble}")
 
@@ -56,8 +62,7 @@ class DisqueRun(Run[DisqueNode]):
         """Starts both workers, and a producer that adds jobs of these kinds at every node."""
         queues = [self._limit_a_queue() if kind == "limited" else kind for kind in kinds]
         self.start_workers(*queues)
-        ports = [node.port for node in self.nodes]
-        arguments = ["--rate", self.rate, "--ports", *ports, "--queues", *queues]
+        arguments = ["--rate", self.rate, "--nodes", *(node.address for node in self.nodes), "--queues", *queues]
         self.start_producer(self.python_program("producer", *arguments), kinds)
 
     def _limit_a_queue(self) -> str:
@@ -73,31 +78,39 @@ class DisqueRun(Run[DisqueNode]):
         self.nodes[0].call("QCONF", "SET", queue, "rate", f"{10 * self.rate}/s")
         return queue
 
-    def start_workers(self, *queues: str, languages: Sequence[str] = LANGUAGES, version: int = 1) -> list[Process]:
-        """Starts one worker in each language, with the tasks of these queues."""
+    def start_workers(
+        self, *queues: str, languages: Sequence[str] = LANGUAGES, version: int = 1, at: DisqueNode | None = None
+    ) -> list[Process]:
+        """Starts one worker in each language, with the tasks of these queues. With `at`, they get no other address."""
         packages = self.settings.packages
         commands: dict[str, list[object]] = {
             "python": [packages.program("disque-worker"), "incidents.programs.tasks:worker"],
             "node": ["node", Path(__file__).parent / "programs" / "tasks.cjs"],
         }
-        environment = {**self._application(queues, version), "NODE_PATH": str(packages.folder / "node_modules")}
+        environment = self._application(queues, version, at)
         return [self.launch(self.program(f"{each}-worker", commands[each], environment)) for each in languages]
 
     def enqueuer(self, queue: str, *arguments: object, version: int = 1) -> Process:
         """Describes a program that enqueues tasks through the Python package. See programs/enqueue.py."""
         return self.python_program("enqueue", queue, *arguments, environment=self._application([queue], version))
 
-    def _application(self, queues: Sequence[str], version: int) -> dict[str, str]:
-        nodes = ",".join(node.address for node in self.nodes)
-        return {"DRILL_NODES": nodes, "DRILL_QUEUES": ",".join(queues), "DRILL_VERSION": str(version)}
+    def _application(self, queues: Sequence[str], version: int, at: DisqueNode | None = None) -> dict[str, str]:
+        return {
+            "DRILL_NODES": ",".join(node.address for node in ([at] if at else self.nodes)),
+            "DRILL_QUEUES": ",".join(queues),
+            "DRILL_VERSION": str(version),
+            "NODE_PATH": str(self.settings.packages.folder / "node_modules"),
+        }
 
-    def add_jobs(self, node: DisqueNode, queue: str, count: int, *options: Word) -> None:
-        """Adds jobs at one node, which then owns them. Their kind is the queue's name."""
-        names, began = [f"{queue}-{number}" for number in range(count)], time.monotonic()
+    def add_jobs(self, node: DisqueNode, queue: str, count: int, *options: Word) -> list[bytes]:
+        """Adds jobs at one node, which then owns them, and returns their IDs. Their kind is the queue's name."""
+        first = len(self.ledger.confirmed(queue))
+        names, began = [f"{queue}-{first + number}" for number in range(count)], time.monotonic()
         with node.connect() as client:
-            client.pipeline(["ADDJOB", queue, json.dumps({"name": name}), 30_000, *options] for name in names)
+            ids = client.pipeline(["ADDJOB", queue, body_of(name), 30_000, *options] for name in names)
         for name in names:
             self.recorder.add(name, began, node.port)
+        return ids
 
     def consume(self, node: DisqueNode, queue: str) -> None:
         """Starts a worker that stays at one node. The packages' workers choose their node themselves."""
@@ -110,7 +123,7 @@ class DisqueRun(Run[DisqueNode]):
                     while not is_over.is_set():
                         jobs = client.call("GETJOB", "TIMEOUT", 5000, "COUNT", 100, "FROM", queue) or []
                         for _, _, body in jobs:
-                            self.recorder.run(json.loads(body)["name"])
+                            self.recorder.run(name_in(body))
                         client.acknowledge([job_id for _, job_id, _ in jobs])
                 is_over.wait(0.05)
 
@@ -153,6 +166,16 @@ class DisqueRun(Run[DisqueNode]):
 
         if not self.wait(lambda: lacking() == 0, self.recovery_seconds, pause=0.5):
             self.result.fail(Symptom.UNDER_REPLICATED, f"{lacking():,} jobs lack a replica")
+
+    def require_owners(self, jobs: Sequence[tuple[DisqueNode, bytes]]) -> None:
+        """Fails the drill unless each of these jobs, which nobody fetches, still waits only where it was added."""
+        taken = 0
+        for owner, job_id in jobs:
+            replicas = {node: fields(node.call("SHOW", job_id) or []) for node in self.nodes}
+            queued_at = [node for node, job in replicas.items() if job.get("state") == b"queued"]
+            taken += queued_at != [owner] or any(job.get("additional-deliveries") for job in replicas.values())
+        if taken:
+            self.result.fail(Symptom.TAKEOVER, f"{taken} of {len(jobs)} waiting jobs changed their owner")
 
     @property
     def recovery_seconds(self) -> float:

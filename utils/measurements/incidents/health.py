@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
-from .node import HOST, REQUEST_ERRORS, DisqueNode
+from .node import REQUEST_ERRORS, DisqueNode
 from .processes import DrillError
 
 
@@ -28,6 +28,7 @@ class Condition(str, enum.Enum):
     PEER_REPLACED = "peer-replaced"
     UNDER_REPLICATED = "under-replicated"
     REMOVED = "removed"
+    CLOCK_SKEW = "clock-skew"
 
 
 SOURCES = ("check", "metric", "INFO", "log")
@@ -59,7 +60,7 @@ def check(node: DisqueNode) -> tuple[bool, set[str]]:
 
 
 def metric_codes(node: DisqueNode) -> set[str]:
-    connection = http.client.HTTPConnection(HOST, node.http_port, timeout=REPLY_SECONDS)
+    connection = http.client.HTTPConnection(node.host, node.http_port, timeout=REPLY_SECONDS)
     try:
         connection.request("GET", "/metrics")
         return set(METRIC.findall(connection.getresponse().read().decode()))

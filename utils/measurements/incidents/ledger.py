@@ -14,6 +14,8 @@ from pathlib import Path
 # The environment variable that gives a program the folder of its drill.
 FOLDER_VARIABLE = "DRILL_FOLDER"
 LEDGER_FILE = "ledger.jsonl"
+# The Rust worker is that of the fault matrix (tests/clients/faults/README.md). It takes "NAME ok" from this queue.
+RUST_QUEUE = "first"
 
 
 @dataclass(frozen=True)
@@ -29,6 +31,15 @@ class Add:
 
 def kind_of(name: str) -> str:
     return name.rpartition("-")[0]
+
+
+def body_of(name: str) -> str:
+    return f"{name} ok" if kind_of(name) == RUST_QUEUE else json.dumps({"name": name})
+
+
+def name_in(body: bytes) -> str:
+    name: str = json.loads(body)["name"] if body.startswith(b"{") else body.decode().partition(" ")[0]
+    return name
 
 
 def drill_folder() -> Path:

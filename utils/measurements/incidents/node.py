@@ -34,10 +34,14 @@ class Node:
         self.process = process
         self.port = port
         self.folder = folder
-        self.address = f"{HOST}:{port}"
+        self.host = HOST
         # The periods in which the node was down or sick.
         self.outages: list[Period] = []
         folder.mkdir(exist_ok=True)
+
+    @property
+    def address(self) -> str:
+        return f"{self.host}:{self.port}"
 
     def is_ready(self) -> bool:
         raise NotImplementedError
@@ -48,15 +52,24 @@ class Node:
 
 
 class DisqueNode(Node):
-    def __init__(self, programs: Path, port: int, http_port: int, folder: Path, options: Sequence[object]) -> None:
-        words = [programs / "disque-server", "--bind", HOST, "--port", port, "--http-port", http_port]
+    def __init__(
+        self,
+        programs: Path,
+        port: int,
+        http_port: int,
+        folder: Path,
+        options: Sequence[object],
+        launcher: Sequence[object] = (),
+    ) -> None:
+        """`launcher` is a command that runs the server, such as `nsenter`."""
+        words = [*launcher, programs / "disque-server", "--port", port, "--http-port", http_port]
         words += ["--dir", folder, "--appendonly", "yes", *options]
         super().__init__(Process(words, folder.with_suffix(".log")), port, folder)
         self.http_port = http_port
         self._programs = programs
 
     def connect(self, timeout: float = REPLY_SECONDS) -> contextlib.closing[Client]:
-        return contextlib.closing(Client(self.port, timeout))
+        return contextlib.closing(Client(self.port, timeout, self.host))
 
     def call(self, *words: Word, timeout: float = REPLY_SECONDS) -> Any:
         """Sends one command on a new connection."""

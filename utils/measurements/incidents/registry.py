@@ -17,6 +17,8 @@ class Drill:
     # The drill uses only the methods of `Run`, so it also runs on NATS.
     is_compared: bool
     needs_disk: bool
+    # The drill takes a `NetworkRun`.
+    needs_network: bool
     # The drill runs only if it is named.
     is_optional: bool
 
@@ -25,17 +27,22 @@ DRILLS: list[Drill] = []
 
 
 def drill(
-    *, compared: bool = False, disk: bool = False, optional: bool = False, variants: dict[str, object] | None = None
+    *,
+    compared: bool = False,
+    disk: bool = False,
+    network: bool = False,
+    optional: bool = False,
+    variants: dict[str, object] | None = None,
 ) -> Callable[[F], F]:
     """Registers a drill. With `variants`, it registers one for each suffix, whose value is the second argument."""
 
     def register(body: F) -> F:
         name, summary = body.__name__.replace("_", "-"), (inspect.getdoc(body) or "").partition("\n")[0]
         if variants is None:
-            DRILLS.append(Drill(name, summary, body, compared, disk, optional))
+            DRILLS.append(Drill(name, summary, body, compared, disk, network, optional))
         for suffix, value in (variants or {}).items():
             variant = partial(_call_variant, body, value)
-            DRILLS.append(Drill(f"{name}-{suffix}", summary, variant, compared, disk, optional))
+            DRILLS.append(Drill(f"{name}-{suffix}", summary, variant, compared, disk, network, optional))
         return body
 
     return register

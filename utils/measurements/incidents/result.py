@@ -27,7 +27,13 @@ class Symptom(str, enum.Enum):
     UNDER_REPLICATED = "under-replicated"
     # Jobs were taken from a node that had not failed.
     TAKEOVER = "takeover"
-    # `disque --cluster wait` or `remove` failed.
+    # Clients stayed at a node that could not serve them, or waited again and again for a sick one.
+    DELAYED = "delayed"
+    # Bodies crossed a link more than once.
+    RESENT = "resent"
+    # A schedule or a job with AT did not follow the wall clock.
+    MISTIMED = "mistimed"
+    # A `disque --cluster` command failed.
     TOOL_FAILED = "tool-failed"
     # The drill could not be carried out, or a program exited by itself.
     ERROR = "error"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from servers import free_port
 
-from . import disk
+from . import disk, network_run
 from .disque_run import DisqueRun
 from .nats_run import NatsRun
 from .processes import DrillError
@@ -95,6 +95,8 @@ def run_all(plans: Sequence[Plan], parallel: int) -> Generator[Result, None, Non
 def _report(plan: Plan, ports: list[int], sender: Connection) -> None:
     result = Result(plan.drill.name, plan.server)
     result.skipped = disk.missing_requirement() if plan.drill.needs_disk else None
+    if plan.drill.needs_network:
+        result.skipped = result.skipped or network_run.missing_requirement(plan.settings)
     if not result.skipped:
         began = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="disque-drill-") as folder:
@@ -109,7 +111,8 @@ def _perform(plan: Plan, folder: Path, ports: list[int], result: Result) -> None
     def time_out(*_: object) -> None:
         raise DrillError(f"the drill did not end within {limit} s")
 
-    run = (DisqueRun if plan.server == "disque" else NatsRun)(plan.settings, folder, ports, result)
+    disque_run = network_run.NetworkRun if plan.drill.needs_network else DisqueRun
+    run = (disque_run if plan.server == "disque" else NatsRun)(plan.settings, folder, ports, result)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(limit)
     try:

@@ -58,7 +58,7 @@ def start_disque(run: DisqueRun, rate: int, appendonly: str) -> CountMessages:
     run.start_cluster("--appendonly", appendonly)
     for node in run.nodes[1:]:
         threading.Thread(target=work, args=(run, node), daemon=True).start()
-    run.launch(run.python_program("producer", "--rate", rate, "--ports", run.nodes[0].port, "--queues", QUEUE))
+    run.launch(run.python_program("producer", "--rate", rate, "--nodes", run.nodes[0].address, "--queues", QUEUE))
     return lambda: sum(node.number("cluster_stats_messages_sent") for node in run.nodes)
 
 

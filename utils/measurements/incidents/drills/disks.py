@@ -26,16 +26,20 @@ def hung_disk(run: Run[Node]) -> None:
 
 @drill(disk=True)
 def hung_disk_requests(run: DisqueRun) -> None:
-    """A node with a hung disk must keep an add's timeout, and go on serving after a PAUSE that it cannot save."""
+    """A node with a hung disk must keep an add's timeout, and go on serving after a PAUSE or ACL SAVE."""
     disk = run.mount_disk()
-    run.start_cluster()
+    for number in range(3):
+        run.node_folder(number).mkdir(exist_ok=True)
+        (run.node_folder(number) / "users.acl").touch()
+    run.start_cluster("--aclfile", "users.acl")
     with disk.hung():
         require_reply(run, "ADDJOB", "other", "x", 1000)
-        with run.target.connect() as client:
-            # This reply may wait for the disk. The pause leaves the node time to reach the file.
-            client.send("PAUSE", "other", "out", "bcast", "FOR", "1h")
-            run.sleep(1)
-            require_reply(run, "QLEN", "other")
+        for command in ("PAUSE other out bcast FOR 1h", "ACL SAVE", "ACL LOAD"):
+            with run.target.connect() as client:
+                # This reply may wait for the disk. The pause leaves the node time to reach the file.
+                client.send(*command.split())
+                run.sleep(1)
+                require_reply(run, "QLEN", "other")
 
 
 def require_reply(run: DisqueRun, *words: Word) -> None:

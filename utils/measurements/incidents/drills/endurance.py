@@ -6,9 +6,8 @@ import os
 import sys
 
 from ..disque_run import DisqueRun
-from ..node import BUS_PORT_OFFSET, fields
+from ..node import BUS_PORT_OFFSET
 from ..registry import drill
-from ..result import Symptom
 
 BUSY_LOOPS_PER_CORE = 4
 DELAY_SECONDS = 0.1
@@ -47,10 +46,4 @@ def endure(run: DisqueRun) -> None:
         for node in itertools.islice(itertools.cycle(run.nodes), run.choose(full=600, short=20)):
             added.append((node, node.call("ADDJOB", UNSERVED, "x", 30_000)))
             run.sleep(1)
-    taken = 0
-    for owner, job_id in added:
-        replicas = {node: fields(node.call("SHOW", job_id) or []) for node in run.nodes}
-        queued_at = [node for node, job in replicas.items() if job.get("state") == b"queued"]
-        taken += queued_at != [owner] or any(job.get("additional-deliveries") for job in replicas.values())
-    if taken:
-        run.result.fail(Symptom.TAKEOVER, f"{taken} of {len(added)} waiting jobs changed their owner")
+    run.require_owners(added)

@@ -1,17 +1,23 @@
 """A node stops, dies or freezes."""
 
+import contextlib
 import json
 import random
 import time
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from ..disque_run import DisqueRun
 from ..health import Condition
+from ..network_run import NetworkRun
 from ..node import Node
 from ..registry import drill
 from ..result import Symptom
 from ..run import Run
 
 PEER_IS_SILENT = (Condition.PEER_LAGGING, Condition.PEER_FAILED)
+# An add that takes longer has waited for a sick node. The shortest such wait is half a second.
+SLOW_SECONDS = 0.45
 
 
 @drill(compared=True)
@@ -51,6 +57,13 @@ def freeze(run: Run[Node]) -> None:
 def crash_loop(run: Run[Node]) -> None:
     """One node is killed again and again, each time just after it has started."""
     run.start()
+    with run.fault(Condition.PEER_UNSTABLE), crashing(run) as return_and_crash:
+        run.hold(return_and_crash)
+
+
+@contextlib.contextmanager
+def crashing(run: Run[Any]) -> Iterator[Callable[[], None]]:
+    """Keeps the target down. The function that it yields starts the target, and soon kills it again."""
     # The times vary, so that the crashes hit different steps of rejoining the cluster.
     generator = random.Random(1)
 
@@ -61,10 +74,42 @@ def crash_loop(run: Run[Node]) -> None:
         run.target.process.kill()
         run.allow_duplicates_of_one_fault()
 
-    with run.fault(Condition.PEER_UNSTABLE):
-        run.target.process.kill()
-        run.hold(return_and_crash)
-        run.restart(run.target)
+    run.target.process.kill()
+    yield return_and_crash
+    run.restart(run.target)
+
+
+@drill(network=True, disk=True, variants={name: name for name in ("disk", "cpu", "crashes")})
+def sick_peer(run: NetworkRun, cause: str) -> None:
+    """One node keeps stalling or crashing. Each other node may wait for it once, and then has its normal speed."""
+    disk = run.mount_disk()
+    run.start()
+
+    def starve() -> None:
+        run.target.process.freeze()
+        run.sleep(1.5)
+        run.target.process.thaw()
+        run.sleep(0.3)
+
+    with run.fault(), contextlib.ExitStack() as fault:
+        if cause == "disk":
+            fault.enter_context(disk.slow(stall_seconds=2, pause_seconds=0.02))
+        step = fault.enter_context(crashing(run)) if cause == "crashes" else starve if cause == "cpu" else lambda: None
+        began = time.monotonic()
+        # This is several times as long as a node is avoided at first.
+        run.wait(step, run.choose(full=120, short=35))
+    run.fetch_waiting_jobs()
+    run.ledger.refresh()
+    for node in run.nodes[:-1]:
+        adds = [add for add in run.ledger.adds if add.port == node.port and add.began > began]
+        slow = sorted((add.began, add.began + add.seconds) for add in adds if add.seconds > SLOW_SECONDS)
+        # The producer does not wait for replies, so slow adds that overlap belong to one wait.
+        waits = [start for start, _ in slow if not any(earlier < start < end for earlier, end in slow)]
+        summary = f"{len(slow)} of {len(adds)} adds at {node.folder.name} were slow, in {len(waits)} periods"
+        if len(waits) > 1:
+            run.result.fail(Symptom.DELAYED, summary)
+        else:
+            run.result.notes.append(summary)
 
 
 @drill()

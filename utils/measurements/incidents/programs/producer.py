@@ -9,7 +9,6 @@ from collections import defaultdict
 from resp import Word, encode
 
 from ..ledger import kind_of
-from ..node import HOST
 from .pace import produce
 
 TASK_OPTIONS: list[Word] = [5000, "KEEP", 3600, "MAXDELIVERIES", 5]
@@ -17,7 +16,8 @@ GROUPS = 100
 
 
 class Producer:
-    def __init__(self, queues: list[str]) -> None:
+    def __init__(self, nodes: list[str], queues: list[str]) -> None:
+        self.hosts = {int(port): host for host, port in (node.split(":") for node in nodes)}
         # A queue's kind is its name up to the first dot.
         self.queues = {queue.partition(".")[0]: queue for queue in queues}
         self._idle: dict[int, list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = defaultdict(list)
@@ -49,17 +49,17 @@ class Producer:
             if not (reader.at_eof() or writer.is_closing()):
                 return reader, writer
             writer.close()
-        return await asyncio.open_connection(HOST, port)
+        return await asyncio.open_connection(self.hosts[port], port)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rate", type=float, required=True, help="jobs per second and queue")
-    parser.add_argument("--ports", type=int, nargs="+", required=True)
+    parser.add_argument("--nodes", nargs="+", required=True, metavar="HOST:PORT", help="no two with the same port")
     parser.add_argument("--queues", nargs="+", required=True)
     options = parser.parse_args()
-    producer = Producer(options.queues)
-    asyncio.run(produce(producer.add, options.ports, list(producer.queues), options.rate))
+    producer = Producer(options.nodes, options.queues)
+    asyncio.run(produce(producer.add, list(producer.hosts), list(producer.queues), options.rate))
 
 
 if __name__ == "__main__":

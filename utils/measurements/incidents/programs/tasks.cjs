@@ -1,4 +1,5 @@
 // The application of the drills for Node.js. tasks.py is the same for Python, and describes it.
+// It is a worker, or a producer if its argument is a rate.
 
 'use strict';
 
@@ -22,10 +23,11 @@ const worker = new Worker(DRILL_NODES);
 
 /** @typedef {{ name: string, padding?: string }} Data */
 
+const now = () => Number(process.hrtime.bigint()) / 1e9;
+
 /** @param {Data} data */
 function record({ name }) {
-  const at = Number(process.hrtime.bigint()) / 1e9;
-  writeSync(ledger, `${JSON.stringify({ event: 'run', name, at })}\n`);
+  writeSync(ledger, `${JSON.stringify({ event: 'run', name, at: now() })}\n`);
 }
 
 /** @type {Record<string, (data: Data) => unknown>} */
@@ -62,7 +64,22 @@ const tasks = new Map(
   DRILL_QUEUES.split(',').map((queue) => [queue, worker.task(queue, FUNCTIONS[queue] ?? record, OPTIONS[queue])]),
 );
 
-worker.run().catch((error) => {
+/**
+ * Enqueues tasks one after the other, as steady.py does.
+ * @param {number} rate
+ */
+async function produce(rate) {
+  for (let number = 0; ; number++) {
+    const [name, began] = [`${DRILL_QUEUES}-${number}`, now()];
+    const enqueued = tasks.get(DRILL_QUEUES)?.enqueue({ name });
+    const error = await enqueued?.then(() => null, String);
+    writeSync(ledger, `${JSON.stringify({ event: 'add', name, began, seconds: now() - began, port: null, error })}\n`);
+    await sleep(1000 / rate);
+  }
+}
+
+const [rate] = process.argv.slice(2);
+(rate ? produce(Number(rate)) : worker.run()).catch((error) => {
   console.error(error);
   process.exit(1);
 });
