@@ -232,6 +232,8 @@ class DisqueRun(Run[DisqueNode]):
             census = take_census(self.nodes)
             # The ledger is read after the census, so that a job which ends meanwhile does not count as lost.
             places = {name: census.place_of(name, self.ledger.predecessors.get(name)) for name in self.ledger.missing()}
+            if len(places) < len(missing) and not is_repeating:
+                progress_at = time.monotonic()
             pending = {name for name, place in places.items() if place in (Place.QUEUE, Place.WORKER)}
             if not pending or time.monotonic() - progress_at > self.recovery_seconds:
                 expected = {name for name in places if kind_of(name) == CULPRIT and places[name] is Place.DEAD_LETTERS}
