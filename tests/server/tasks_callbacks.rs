@@ -1,7 +1,7 @@
 //! Callbacks of typed tasks in Rust: held by the server, or polled by their worker where AFTER is refused.
 
 use disque::client::Client;
-use disque::tasks::{Disque, Error, Handle, Job, State, Task};
+use disque::tasks::{Disque, Error, Handle, Job, JobId, State, Task};
 
 use crate::client::no_wait;
 use crate::tasks::{SEND, block_on, mail, show, start};
@@ -94,12 +94,12 @@ fn a_worker_polls_the_batch_if_after_is_refused_and_the_refusal_is_remembered() 
 fn only_batches_of_one_to_ten_thousand_jobs_are_held() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let mut batch = Vec::from(members::<1>(&disque));
-    for _ in 0..10 {
-        let ids = client.add_many("mail", &["{}"; 1000], &Default::default())?;
-        batch.extend(ids.into_iter().map(|id| SEND.handle(&disque, id)));
+    let ended = (0..10_000).map(|number| JobId::parse(format!("D-00000000-{number:024}-05a1").as_bytes()));
+    batch.extend(ended.map(|id| SEND.handle(&disque, id.expect("it has the form of an ID"))));
+    for (count, queued) in [(0, 1), (10_001, 2), (10_000, 2)] {
+        after(&disque, &batch[..count]);
+        assert_eq!(client.queue_len("report")?, queued, "after a batch of {count}");
     }
-    let held = [0, 10_001, 10_000].map(|count| is_held(&mut client, &after(&disque, &batch[..count])));
-    assert_eq!(held, [false, false, true]);
     Ok(())
 }
 
