@@ -23,7 +23,8 @@ if (role === 'work') {
   const good = await divide.enqueue({ dividend: 1, divisor: 10 });
   const bad = await divide.enqueue({ dividend: 1, divisor: 0 });
   const callback = await report.enqueue({ title: 'größe ✓' }, { after: [good, bad] });
-  const afterSuccess = async (after) => (await report.enqueue({ title: 'all' }, { after, onlyIfSucceeded: true })).result();
+  const afterSuccess = async (after) =>
+    (await report.enqueue({ title: 'all' }, { after, onlyIfSucceeded: true })).result();
   const seen = {
     result: await good.result(),
     error: await bad.result().catch(({ error }) => error),
