@@ -87,7 +87,7 @@ class Callbacks(WorkerTest):
         ]
         self.start()
         self.disque.ack(members[0].id)
-        self.assertEqual({each.status() for each in callbacks}, {disque.TaskStatus("delayed")})
+        self.assertEqual({each.status() for each in callbacks}, {disque.TaskStatus("waiting")})
         members[1].cancel()
         for callback in callbacks:
             self.assertEqual(callback.result(PATIENCE), [1, "succeeded", "cancelled"])

@@ -357,7 +357,7 @@ class Threads(WorkerTest):
         self.start()
         self.addCleanup(release.set)
         batch[2].result(PATIENCE)
-        self.assertEqual(callback.status().state, "delayed")
+        self.assertEqual(callback.status().state, "waiting")
         release.set()
         self.assertEqual(callback.result(PATIENCE), ["done", "succeeded", "failed", "succeeded", "unknown"])
         self.assertEqual(finish.after([]).enqueue("empty").result(PATIENCE), ["empty"])

@@ -139,8 +139,6 @@ def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
         state = "running"
     elif "prepared" in fields:
         state = "prepared"
-    elif "after" in fields:
-        state = "delayed"
     elif fields["nacks"]:
         state = "retrying"
     elif fields["state"] == b"active" and fields["delay"] and not earlier:
