@@ -8,6 +8,7 @@ not ok, as in the other suites.
 
 import argparse
 import ast
+import filecmp
 import os
 import re
 import shutil
@@ -18,24 +19,11 @@ from pathlib import Path
 
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
 KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
-CALLBACK_IS_HELD = "it expects a callback to be delivered before its members have ended"
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
     ("b9bbd65", "test_worker.py"): {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
-    },
-    ("2d50b9f3", "task-types.test.js"): {
-        "a Date needs a schema, and earlier uses of tasks compile": (
-            "it expects an error for a Date that is sent to a task elsewhere, which may have a schema or be Python's"
-        ),
-    },
-    ("2d50b9f3", "test_task_features.py"): {
-        "test_task_features.Threads.test_a_callback_runs_after_its_batch": CALLBACK_IS_HELD,
-        "test_task_features.Asyncio.test_a_callback_runs_after_its_batch": CALLBACK_IS_HELD,
-    },
-    ("2d50b9f3", "batches.test.js"): {
-        "a callback runs once, when its members of any task have ended in any way": CALLBACK_IS_HELD,
     },
     ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
 }
@@ -66,6 +54,31 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 PYTHON_TESTS, NODE_TESTS = Path("clients/python/tests"), Path("clients/node/test")
 MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
+#: By release, the lines that depend on a corrected result, each with its file and its replacement. Unlike with an
+#: exception, the rest of the test must still pass.
+REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
+    "2d50b9f3": [
+        # These wait until a worker has polled a callback twice. The server now holds it, so they wait for a member.
+        (
+            PYTHON_TESTS / "test_task_features.py",
+            'eventually(lambda: self.put_off(callback) > 1, "it has been put off")',
+            'batch[2].result(PATIENCE); self.assertEqual(callback.status().state, "waiting")',
+        ),
+        (
+            NODE_TESTS / "batches.test.js",
+            "await wasOfferedTwice(disque, callback);",
+            "await members.at(-1).result().catch(() => {}); assert.equal((await callback.status()).state, 'delayed');",
+        ),
+        # The types refused this call, which is correct if the task has a schema or is Python's.
+        (
+            NODE_TESTS / "task-programs.ts",
+            "// @ts-expect-error It would arrive as a string.\nnew Disque()",
+            "new Disque()",
+        ),
+    ],
+}
+#: .ci/lint-scripts installs it. Without it, modules that were only reformatted count as changed.
+PRETTIER = ROOT / "target/lint/node_modules/.bin/prettier"
 #: What tests take from documents: code blocks, and ACL rules in the text.
 EXAMPLE = re.compile(r"^```.*?^```$|`~[^`]*`", re.M | re.S)
 #: How the examples begin that a module takes, if it does not simply take the first.
@@ -131,6 +144,19 @@ def unpack(release, old):
     paths = [PYTHON_TESTS, NODE_TESTS, *readmes, MANUAL, CERTIFICATES]
     archive = subprocess.run(["git", "archive", release, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)
+    for path, line, replacement in REPLACED_LINES.get(release, []):
+        before, after = (old / path).read_text().split(line)
+        (old / path).write_text(before + replacement + after)
+
+
+def reformat(old, module=None):
+    """Format the Node tests that differ from today's, so that layout is no change. Of the modules, one or all."""
+    paths = [path.relative_to(old) for path in (old / NODE_TESTS).glob("*.js")]
+    paths = [path for path in paths if not is_module(path) or module in (None, path)]
+    paths = [path for path in paths if (ROOT / path).is_file() and not filecmp.cmp(ROOT / path, old / path, False)]
+    if paths and PRETTIER.exists():
+        options = ["--write", "--log-level", "warn", "--config", ROOT / ".ci/lint/prettier.json"]
+        subprocess.run([PRETTIER, *options, *paths], cwd=old, check=True)
 
 
 def add_node_package(old, node_package):
@@ -191,10 +217,13 @@ def main():
         old = Path(directory)
         unpack(options.release, old)
         if options.action == "changed":
+            reformat(old)
             for path in filter(is_module, sorted([*(old / PYTHON_TESTS).iterdir(), *(old / NODE_TESTS).iterdir()])):
                 if tests_to_run(old, path.relative_to(old)) != []:
                     print(path.relative_to(old))
         else:
+            if options.module.suffix == ".js":
+                reformat(old, options.module)
             add_node_package(old, options.node_package.resolve())
             report(options.release, options.module, *run(options.release, old, options.module))
 
