@@ -190,3 +190,19 @@ test('neither a burst nor a blocked event loop makes calls miss their deadline',
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);
   assert.equal(new Set((await Promise.all(calls)).map(({ id }) => id)).size, 2000);
 });
+
+// It moves the clock, so it cannot run beside other tests.
+test('a silent node is left for one that has failed earlier and is back', async (t) => {
+  const freeze = (at) => () => void (nodes[at].isFrozen = true);
+  const { nodes } = await scripted(t, { add: freeze(0) }, { add: accept });
+  const disque = client(t, `127.0.0.1:${nodes[0].port}`, { replyTimeout: 600_000, refresh: 600_000 });
+  const task = disque.task('q', { enqueueTimeout: 20_000 });
+  await task.enqueue(1);
+  Object.assign(nodes[0], { isFrozen: false, add: accept });
+  nodes[1].add = freeze(1);
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, 'now', () => now() + 6000);
+  await task.enqueue(2);
+  const bodies = nodes.map(({ commands }) => commands.map((command) => command.split(' ')[2]).join());
+  assert.deepEqual(bodies, ['1,2', '1,2']);
+});
