@@ -136,6 +136,38 @@ class Celery(ServerTest):
         self.assertEqual((len(relay.adds), self.client(node).length("celery")), (2, 1))
 
 
+class CeleryBackend(ServerTest):
+    """The server is frozen, and one call has failed at its deadline."""
+
+    def setUp(self):
+        self.node = self.server()
+        freeze(self.node)
+        self.hasty = self.result(redis_socket_timeout=0.1)
+        self.assertRaises(disque.Unreachable, self.hasty.ready)
+
+    def result(self, **settings):
+        app = self.enter(celery.Celery(backend=f"disque://{self.node.address}", set_as_current=False))
+        app.conf.update(settings)
+        return app.AsyncResult("id")
+
+    def test_the_next_calls_fail_without_trying(self):
+        for call in (self.hasty.ready, self.hasty.forget, lambda: self.hasty.get(timeout=0.1)):
+            self.assertRaisesRegex(disque.Unreachable, "not answered lately", call)
+
+    def test_a_worker_and_long_waits_do_not_use_up_their_retries(self):
+        policy = {"retry_policy": {"interval_start": 0.01, "interval_max": 0.01, "interval_step": 0}}
+        result = self.result(redis_socket_timeout=NEVER, result_backend_transport_options=policy)
+        threads, backend = ThreadPoolExecutor(3), result.backend
+        self.addCleanup(threads.shutdown, wait=False)
+        with self.assertLogs("disque.celery") as logs:
+            calls = [threads.submit(backend.wait_for, "id", timeout) for timeout in (None, 3 * PATIENCE)]
+            stored = threads.submit(backend.mark_as_done, "id", 7)
+            eventually(lambda: len(logs.output) > 2 * backend.retry_policy["max_retries"], "the retries would be over")
+            self.node.process.send_signal(signal.SIGCONT)
+            stored.result(PATIENCE)
+            self.assertEqual([call.result(PATIENCE)["result"] for call in calls], [7, 7])
+
+
 class CutOffNode(ServerTest):
     """The first node restarts with another secret, so that clients reach it but its peers do not."""
 

@@ -11,6 +11,8 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 from celery import states
@@ -20,7 +22,7 @@ from celery.exceptions import TimeoutError
 from celery.result import GroupResult
 from kombu.utils.functional import retry_over_time
 
-from . import _celery_settings, _urls
+from . import _celery_settings, _deadline, _urls
 from ._celery_chords import Chord
 from ._celery_cluster import log, open_client, replication_timeout
 from ._options import duration, milliseconds
@@ -36,6 +38,18 @@ FOREVER = 10 * 365 * 86_400
 #: How long a chord may take at least, unless `result_chord_expires` is set.
 CHORD_TTL = 30 * 86_400
 OUTAGES = (Unreachable, ReplyLost, Leaving, Loading, NotEnoughCopies)
+
+_has_deadlines: ContextVar[bool] = ContextVar("has_deadlines", default=True)
+
+
+@contextmanager
+def _without_deadlines() -> Iterator[None]:
+    """Lets commands wait for silent nodes. With a deadline they fail at once in an outage, and use up their retries."""
+    previous = _has_deadlines.set(False)
+    try:
+        yield
+    finally:
+        _has_deadlines.reset(previous)
 
 
 class Backend(KeyValueStoreBackend):  # type: ignore[misc]
@@ -56,7 +70,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         if app.conf.get("result_failure_expires") is None:
             self._failure_expires = self.expires
         transport_options = app.conf.get("result_backend_transport_options") or {}
-        self.retry_policy = {**self.retry_policy, **(transport_options.get("retry_policy") or {})}
+        self._own_retry_policy = transport_options.get("retry_policy") or {}
+        self.retry_policy = {**self.retry_policy, **self._own_retry_policy}
         self._polls_chords = bool(transport_options.get("chord_polling"))
         seeds = _celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl"))
         timeout = app.conf.get("redis_socket_timeout")
@@ -79,7 +94,12 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     def _command(self, *words: Word) -> Any:
         _celery_settings.warn_of_database_number(self.url or "", "result_backend_transport_options")
         patience = replication_timeout(self.disque) if words[0] == "ADDJOB" else 0
-        return self.disque._run(self.disque._core.command(words, patience=patience, repeatable=True))
+        with _deadline.within(self._command_timeout() if _has_deadlines.get() else 0):
+            return self.disque._run(self.disque._core.command(words, patience=patience, repeatable=True))
+
+    def _command_timeout(self) -> float:
+        """Seconds that a command may take, including its failover. A publish has as many."""
+        return replication_timeout(self.disque) + self.disque._core.pool.reply_timeout
 
     def _ensure(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Retries during an outage, so that the result of a task that has run is not lost."""
@@ -101,6 +121,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         timeout = milliseconds(replication_timeout(self.disque))
         return self._command("ADDJOB", QUEUE, value, timeout, "DEDUP", key, option, "TTL", duration(ttl or FOREVER))
 
+    @_without_deadlines()
     def _store_result(self, *arguments: Any, **options: Any) -> Any:
         store = super()._store_result
         # With `result_backend_always_retry`, Celery has its own loop and limits.
@@ -183,7 +204,14 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             log.warning("still waiting for the result of %s: %s", task_id, error)
             return min(next(intervals), left)
 
-        return retry_over_time(self.get_task_meta, OUTAGES, (task_id,), errback=on_error, **self.retry_policy)
+        if until == math.inf:
+            policy, limit = self.retry_policy, _without_deadlines()
+        else:
+            # Attempts fail at once during an outage, so the timeout limits them rather than Celery's default count.
+            policy = {**self.retry_policy, "max_retries": None, **self._own_retry_policy}
+            limit = _deadline.within(max(0, until - time.monotonic()) + self._command_timeout())
+        with limit:
+            return retry_over_time(self.get_task_meta, OUTAGES, (task_id,), errback=on_error, **policy)
 
     # --- chords -----------------------------------------------------------------------------------------------------
 
@@ -209,6 +237,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             return super().add_to_chord(group_id, result)
         self._chord(group_id).add(result.id)
 
+    @_without_deadlines()
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         if request.group and request.id and not self._polls_chords:
             self._chord(request.group).on_part_return(request, state, result)
