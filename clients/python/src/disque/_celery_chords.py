@@ -20,6 +20,8 @@ log = logging.getLogger("disque.celery")
 
 #: If a worker dies with the claim, a redelivery of its task can take over after this many seconds.
 CLAIM_TTL = 30
+#: Seconds for which the end of a run is recorded. The servers cannot evict that record, so it must go soon.
+DONE_TTL = 600
 #: The state in an entry of `add_to_chord`.
 ADDED = "ADDED"
 
@@ -35,6 +37,8 @@ class Store(Protocol):
     def put_if_absent(self, key: bytes, value: str | bytes, ttl: float) -> bool: ...
 
     def delete(self, key: bytes) -> None: ...
+
+    def delete_if_equal(self, key: bytes, value: bytes) -> None: ...
 
 
 class Chord:
@@ -66,7 +70,9 @@ class Chord:
         if not self._claim(token) or self._read_pair("done")[1] == token:
             return
         self._run_callback(maybe_signature(request.chord, app=self._backend.app), list(parts.values()))
-        self._store.put(self._key("done"), f"{start + len(entries)} {token}", self._ttl)
+        self._store.put(self._key("done"), f"{start + len(entries)} {token}", min(DONE_TTL, self._ttl))
+        # The next run may have set its own size already.
+        self._store.delete_if_equal(self._key("size"), f"{size} {token}".encode())
         for position in range(start, start + len(entries)):
             self._store.delete(self._key(position))
 
@@ -78,7 +84,10 @@ class Chord:
     def _append(self, entry: list[Any]) -> tuple[int, int]:
         """Return where this run's log starts, and the position after the new entry."""
         value = self._backend.encode(entry)
-        start = self._read_pair("done")[0]
+        start, previous_token = self._read_pair("done")
+        if start:
+            # This run's part of the log begins where the previous run ended, so that record must last as long.
+            self._store.put(self._key("done"), f"{start} {previous_token}", self._ttl)
         hint = _last_positions.get(self._id, -1)
         is_useful = hint > start and self._store.get(self._key(hint)) is not None
         position = self._first_free(hint + 1 if is_useful else start)

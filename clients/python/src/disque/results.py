@@ -260,3 +260,9 @@ class _ChordStore:
 
     def delete(self, key: bytes) -> None:
         self._backend._ensure(self._backend.delete, key)
+
+    def delete_if_equal(self, key: bytes, value: bytes) -> None:
+        """Cancels by ID, which cannot hit a job that has taken the key meanwhile."""
+        ensure, command = self._backend._ensure, self._backend._command
+        if (job := to_fields(ensure(command, "SHOW", "KEY", QUEUE, key))).get("body") == value:
+            ensure(command, "CANCEL", job["id"])
