@@ -138,13 +138,19 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     const nodes = await cluster(t, 3);
     const [disque, elsewhere] = nodes.map(({ address }) => client(t, address));
     const { task } = setUp(t, nodes[0].address);
-    const quick = await task.enqueue(null, { after: forgotten(3) });
-    await eventually(async () => (await quick.status()).state === 'succeeded', 'the callback has run');
-    assert.equal(await commands(disque, 'waitjob'), 1);
+    let waits = 0;
+    // If a node needs more than a second for SHOW, the worker rightly waits after all, so the test tries again.
+    await eventually(async () => {
+      const before = waits;
+      const quick = await task.enqueue(null, { after: forgotten(3) });
+      await eventually(async () => (await quick.status()).state === 'succeeded', 'the callback has run');
+      waits = await commands(disque, 'waitjob');
+      return waits === before + 1;
+    }, 'a callback needs only one WAITJOB');
     const member = { queue: 'member', id: await elsewhere.add('member', 'x', { replicate: 1, keep: 60_000 }) };
     const early = await task.enqueue(null, { after: [member, ...forgotten(1)] });
     await disque.enqueue(early.id);
-    await eventually(async () => (await commands(disque, 'waitjob')) > 2, 'the worker waits for the member');
+    await eventually(async () => (await commands(disque, 'waitjob')) > waits + 1, 'the worker waits for the member');
     await elsewhere.ack(member.id);
     assert.equal((await early.result())[1], 'succeeded');
   });
