@@ -146,9 +146,13 @@ class Router {
     const asking = this.#view(from.address);
     const current = (await settlesWithin(asking, SILENCE)) ? await asking : undefined;
     if (!current || isComplete(current)) return;
+    // A node that has failed may be back if the current one hears it, or hears nobody and so cannot tell.
+    const mayBeBack = (/** @type {Address} */ node) =>
+      performance.now() - this.#failedAt(node) >= RECOVERY &&
+      (current.reach <= 1 || current.listed.some((member) => member.priority === 1 && isSame(member, node)));
     const better = await findBetterNode(
       current,
-      others.map((address) => ({ address, isAvoided: this.#hasFailed(address) })),
+      others.map((address) => ({ address, isAvoided: this.#hasFailed(address) && !mayBeBack(address) })),
       (address) => this.#view(address),
     );
     const pool = better && this.#pools.get(nameOf(better.address));

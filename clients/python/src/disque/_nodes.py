@@ -200,8 +200,8 @@ class Topology:
     def was_contacted(self) -> bool:
         return self._was_greeted or any(map(self.is_avoided, self.seeds))
 
-    def is_avoided(self, address: Address) -> bool:
-        return bool(self._failed) and time.monotonic() - self._failed.get(address, float("-inf")) < AVOID_FOR
+    def is_avoided(self, address: Address, seconds: float = AVOID_FOR) -> bool:
+        return bool(self._failed) and time.monotonic() - self._failed.get(address, float("-inf")) < seconds
 
     def candidates(self) -> list[Address]:
         """Addresses in the order in which to try them."""

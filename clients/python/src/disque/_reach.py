@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from . import _deadline
 from ._deadline import SILENCE, Deadline
-from ._nodes import Address, View
+from ._nodes import AVOID_FOR, Address, View
 from ._pool import Pool
 from ._protocol import Call, ConnectionFailed, Request
 from .errors import DisqueError, Refused
@@ -22,6 +22,8 @@ log = logging.getLogger("disque")
 INTERVAL = 1.0
 #: Seconds for which other calls wait for a comparison, or leave it to the one that has begun it.
 LONGEST_COMPARISON = 2 * SILENCE
+#: Seconds after which a node that has failed is asked again, if it may be back.
+RECOVERY = 5.0
 
 
 def move_if_due(pool: Pool) -> Call[None]:
@@ -59,7 +61,9 @@ def _compare(pool: Pool) -> Call[None]:
     for address, id in topology.known().items():
         if best.is_complete:
             break
-        if id == current.id or topology.is_avoided(address):
+        # A node that has failed may be back if the current one hears it, or hears nobody and so cannot tell.
+        may_be_back = current.reach <= 1 or any(node.id == id and node.priority == 1 for node in current.nodes)
+        if id == current.id or topology.is_avoided(address, RECOVERY if may_be_back else AVOID_FOR):
             continue
         with suppress(DisqueError):
             view = yield from _ask(pool, address, Deadline(SILENCE))
