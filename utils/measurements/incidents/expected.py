@@ -5,7 +5,9 @@ from fnmatch import fnmatchcase
 from .result import Symptom
 
 # The symptom, the drills that may show it, and the defect.
-EXPECTED_FAILURES: list[tuple[Symptom, str, str]] = []
+EXPECTED_FAILURES: list[tuple[Symptom, str, str]] = [
+    (Symptom.DUPLICATED, "cut-off-backlog", "a cut-off node cannot pass on the acknowledgements of its worker's last seconds"),
+]
 
 
 def known_defects(drill: str) -> dict[Symptom, str]:
