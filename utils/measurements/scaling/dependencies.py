@@ -1,0 +1,71 @@
+"""Jobs that wait for other jobs with AFTER."""
+
+import statistics
+import time
+
+from .frame import Client, Run, scenario, wait_until
+
+DIAMONDS = 20
+
+
+def _add_after(client: Client, queue: str, *members: bytes) -> bytes:
+    job: bytes = client.call("ADDJOB", queue, "x", 0, "AFTER", len(members), *members)
+    return job
+
+
+def _wait_for_length(run: Run, queue: str, length: int) -> None:
+    wait_until(lambda: sum(client.call("QLEN", queue) for client in run.clients) == length, f"the jobs of {queue}")
+
+
+def _finish_diamond(run: Run) -> float:
+    """Runs four jobs across the nodes. Returns the longest time from a job's end to the delivery of the next."""
+    first, second, third = run.clients
+    top = first.call("ADDJOB", "top", "x", 0)
+    left, right = _add_after(second, "left", top), _add_after(third, "right", top)
+    bottom = _add_after(first, "bottom", left, right)
+    longest = 0.0
+    for ended, queue in [(top, "left"), (left, "right"), (right, "bottom")]:
+        began = time.monotonic()
+        first.call("ACKJOB", ended)
+        second.call("GETJOB", "FROM", queue)
+        longest = max(longest, time.monotonic() - began)
+    second.call("ACKJOB", bottom)
+    return longest
+
+
+@scenario(n=10_000, cluster=True)
+def many_waiting(run: Run) -> None:
+    """N jobs wait for a member each: adding them, two idle seconds, and other jobs beside them."""
+    members = run.client.add_jobs("members", run.n)
+    with run.measure(run.n, "add"):
+        for start in range(0, run.n, 1000):
+            batch = members[start : start + 1000]
+            run.clients[1].pipeline(("ADDJOB", "waiting", "x", 0, "AFTER", 1, member) for member in batch)
+    with run.measure(run.n, "idle"):
+        time.sleep(2)
+    with run.measure(4 * DIAMONDS, "diamonds"):
+        delay = statistics.median(_finish_diamond(run) for _ in range(DIAMONDS))
+    run.expect(delay < 0.1, f"a job came {1000 * delay:.0f} ms after its last member")
+    with run.measure(run.n, "release"):
+        run.client.acknowledge(members)
+        _wait_for_length(run, "waiting", run.n)
+
+
+@scenario(n=1000, cluster=True)
+def one_for_many(run: Run) -> None:
+    """One job waits for N members."""
+    members = run.client.add_jobs("members", run.n)
+    with run.measure(run.n, large_reply=True):
+        _add_after(run.clients[1], "waiting", *members)
+        run.client.acknowledge(members)
+        _wait_for_length(run, "waiting", 1)
+
+
+@scenario(n=1000, cluster=True)
+def many_for_one(run: Run) -> None:
+    """N jobs wait for one member."""
+    member = run.client.call("ADDJOB", "members", "x", 0)
+    with run.measure(run.n):
+        run.clients[1].pipeline([("ADDJOB", "waiting", "x", 0, "AFTER", 1, member)] * run.n)
+        run.client.call("ACKJOB", member)
+        _wait_for_length(run, "waiting", run.n)
