@@ -6,7 +6,11 @@ from .result import Symptom
 
 # The symptom, the drills that may show it, and the defect.
 EXPECTED_FAILURES: list[tuple[Symptom, str, str]] = [
-    (Symptom.DUPLICATED, "cut-off-backlog", "a cut-off node cannot pass on the acknowledgements of its worker's last seconds"),
+    (
+        Symptom.DUPLICATED,
+        "cut-off-backlog",
+        "a cut-off node cannot pass on the acknowledgements of its worker's last seconds",
+    ),
 ]
 
 

@@ -1,4 +1,4 @@
-"""Counts the bus messages of a rare job, whose Node.js worker waits for many tasks at another node than the producer."""
+"""Counts the bus messages of a rare job, whose Node.js worker waits for many tasks at another node."""
 
 import contextlib
 import json
