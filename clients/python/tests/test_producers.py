@@ -63,6 +63,15 @@ class Threads(ServerTest):
         node.start()
         self.enqueue(task)
 
+    def test_a_call_that_skips_a_node_says_why_that_has_failed(self):
+        node, may_probe = self.server(), threading.Event()
+        task = self.task(node.address)
+        node.kill()
+        self.addCleanup(may_probe.set)
+        with mock.patch("disque._outage._answers", lambda _: not may_probe.wait()):
+            self.assertRaises(disque.Unreachable, self.enqueue, task)
+            self.assertRaisesRegex(disque.Unreachable, "not answered lately: .*onnect", self.enqueue, task)
+
     def test_a_frozen_node_is_left_for_another(self):
         nodes = self.cluster()
         task = self.task(nodes[0].address, enqueue_timeout=NEVER, replicate=2)

@@ -36,9 +36,18 @@ class Outage:
         self._has_ended = False
         #: The addresses that are being probed. Calls skip them, and themselves try those that refuse connections.
         self.silent: dict[Address, threading.Thread] = {}
+        #: Why each address failed when the outage began.
+        self.causes: dict[Address, str] = {}
 
     def is_over(self) -> bool:
         return self._has_ended or self._pid != os.getpid() or time.monotonic() - self._last_call > FORGET_AFTER
+
+    def skipped(self) -> dict[Address, str]:
+        """The addresses that calls skip, each with the reason. It names the cause, which may be a wrong certificate."""
+        causes = {
+            address: f": {self.causes[address]}" if address in self.causes else "" for address in list(self.silent)
+        }
+        return {address: f"it has not answered lately{cause}" for address, cause in causes.items()}
 
     def end(self) -> None:
         self._has_ended = True

@@ -221,10 +221,11 @@ class Pool:
         self.drop(other)
         return other.node_id == link.node_id
 
-    def _begin_outage(self) -> None:
+    def _begin_outage(self, causes: dict[Address, str] | None = None) -> None:
         topology = self.topology
         if not topology.outage or topology.outage.is_over():
             topology.outage = Outage(topology.mark_healthy)
+        topology.outage.causes.update(causes or {})
         topology.outage.probe(topology.candidates())
 
     def _find(self, budget: Budget) -> Call[Link]:
@@ -240,7 +241,7 @@ class Pool:
             if link := (yield from self._try_each_node(reasons, budget)):
                 return link
         if budget.is_limited:
-            self._begin_outage()
+            self._begin_outage(reasons)
         raise _unreachable(reasons)
 
     def _outage_for(self, budget: Budget) -> Call[Outage | None]:
@@ -253,7 +254,7 @@ class Pool:
 
     def _find_during(self, outage: Outage, budget: Budget) -> Call[Link]:
         """Trying a node that refuses connections costs nothing, and finds it as soon as it has restarted."""
-        began, reasons = time.monotonic(), dict.fromkeys(list(outage.silent), "it has not answered lately")
+        began, reasons = time.monotonic(), outage.skipped()
         if link := (yield from self._try_each_node(reasons, budget.for_one_of_several(), skipped=set(reasons))):
             return link
         if time.monotonic() - began > SILENCE / 2:
