@@ -153,7 +153,7 @@ fn they_meet_although_they_do_not_agree_on_the_meeting_point() {
 fn a_job_costs_a_busy_worker_no_messages_for_its_other_queues() {
     let messages = |queues: &str| {
         let mut net = Net::cluster(3);
-        let fetch = format!("GETJOB FROM {queues}");
+        let fetch = format!("GETJOB COUNT 9 FROM {queues}");
         let worker = net.tell(1, &fetch);
         net.run(Millis(100));
         let sent = |net: &mut Net| (0..3).map(|place| net.info(place).matching_sent).sum::<u64>();

@@ -116,6 +116,8 @@ pub(crate) struct Demand {
     /// The number of clients that are waiting or have just left and are expected back, and when the first of them left.
     expected: u32,
     left_at: Option<UnixMillis>,
+    /// How many jobs the expected clients take beyond one each.
+    expected_extra: u32,
     /// When a client that waited for several queues last got a job.
     served_at: UnixMillis,
     /// How often the last message was repeated without success.
@@ -146,6 +148,7 @@ impl Demand {
             sent_at: UnixMillis(0),
             expected: 0,
             left_at: None,
+            expected_extra: 0,
             served_at: UnixMillis(0),
             repeats: 0,
             reported_to: None,
@@ -202,10 +205,10 @@ impl Demand {
     }
 
     /// Notes how many clients wait.
-    fn note_workers(&mut self, waiting: u32, now: UnixMillis) {
+    fn note_workers(&mut self, QueueLoad { waiting, extra, .. }: QueueLoad, now: UnixMillis) {
         let is_over = self.left_at.is_some_and(|at| now.since(at) >= self.worker_grace_period(now));
         if waiting >= self.expected || is_over {
-            (self.expected, self.left_at) = (waiting, None);
+            (self.expected, self.expected_extra, self.left_at) = (waiting, extra, None);
         } else if self.left_at.is_none() {
             self.left_at = Some(now);
         }
@@ -280,9 +283,10 @@ impl Demand {
         load: QueueLoad,
         now: UnixMillis,
     ) -> (Option<DemandUpdate>, Option<UnixMillis>) {
-        self.note_workers(load.waiting, now);
+        self.note_workers(load, now);
         let (wanted, surplus) = (self.wanted(load.waiting, load, now), self.surplus(load, now));
-        let still_wanted = self.wanted(self.expected, load, now);
+        let still_wanted =
+            self.wanted(self.expected, QueueLoad { extra: self.expected_extra.max(load.extra), ..load }, now);
         let message = if wanted > self.asked {
             let more = wanted - self.asked;
             // Jobs are added here fast enough for the waiting clients, so only check again shortly.
