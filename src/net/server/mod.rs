@@ -331,7 +331,11 @@ impl Server {
     /// Does periodic maintenance: closes idle clients, enforces soft limits, and samples memory use. Runs only when the
     /// loop is awake anyway.
     fn housekeeping(&mut self) {
-        self.trimmer.used(self.engine.memory_use().total(), self.engine.job_count());
+        let used = self.engine.memory_use().total();
+        self.trimmer.used(used, self.engine.job_count());
+        if self.trimmer.fragmentation.is_outgrown(used, self.config.maxmemory.0) {
+            self.measure_fragmentation();
+        }
         for slot in self.connections.eviction_order() {
             let action = self.connections.evict(slot);
             self.apply(slot, action);
@@ -352,14 +356,19 @@ impl Server {
             self.connections.count_all_held();
             // The buffers of the links count against `maxmemory`.
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
-            let accounted = self.engine.memory_use().total() + self.connections.held();
-            let wasted = self.trimmer.fragmentation.measure(accounted, self.config.maxmemory.0);
-            self.step(Input::Control(Control::Fragmentation(wasted)));
+            self.measure_fragmentation();
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
         self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
+    }
+
+    /// Tells the engine how much wasted memory counts against `maxmemory`.
+    fn measure_fragmentation(&mut self) {
+        let accounted = self.engine.memory_use().total() + self.connections.held();
+        let wasted = self.trimmer.fragmentation.measure(accounted, self.config.maxmemory.0);
+        self.step(Input::Control(Control::Fragmentation(wasted)));
     }
 
     /// Updates the list of health conditions.
