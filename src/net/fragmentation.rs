@@ -83,6 +83,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_measurement_is_due_once_memory_has_grown_from_its_lowest_point() {
+        let (mut fragmentation, limit) = (Fragmentation::default(), 1000 << 20);
+        fragmentation.measure(900 << 20, limit);
+        let due = [900, 920, 100, 120, 140].map(|used| fragmentation.is_outgrown(used << 20, limit));
+        assert_eq!(due, [false, false, false, false, true]);
+    }
+
+    #[test]
     fn only_waste_beyond_the_allowance_counts_and_never_more_than_half_the_limit() {
         let counted = [0, 382, 500, 5000].map(|waste| excess(waste << 20, 1000 << 20) >> 20);
         assert_eq!(counted, [0, 0, 118, 500]);
