@@ -162,8 +162,8 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }
-        // Its delay ended while the queue was paused, and its owner has changed since.
-        Phase::Suspended if !job.delay().is_zero() && is_untried => Some(ActiveJob::Delayed),
+        // Its delay, or its wait for other jobs, ended while the queue was paused.
+        Phase::Suspended if is_untried => Some(ActiveJob::Delayed),
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
         Phase::Replicating
         | Phase::Queued
