@@ -165,7 +165,7 @@ fn a_job_costs_a_busy_worker_no_messages_for_its_other_queues() {
         net.run(Millis(300));
         sent(&mut net) - before
     };
-    assert_eq!(messages("q a b c d e f g h"), messages("q"));
+    assert_eq!(messages("q a b c d e f g h i j k l"), messages("q a"));
 }
 
 #[test]
