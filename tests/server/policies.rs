@@ -69,7 +69,11 @@ fn the_file_is_compacted_and_replaced_when_it_was_deleted() {
     let server = Server::start(&[]);
     let (mut client, path) = (server.connect(), server.dir.path().join("nodes.conf"));
     all_succeed(&mut client, 1..10_001, "QCONF SET q max-length #");
-    assert!(fs::metadata(&path).unwrap().len() < 300_000);
+    // The file outgrows its limit with the last large write, and only a later change starts the compaction.
+    wait_until("the file is compacted", || {
+        all_succeed(&mut client, 1..3, "QCONF SET other max-length #");
+        fs::metadata(&path).unwrap().len() < 300_000
+    });
     fs::remove_file(&path).unwrap();
     assert_eq!(client.run("QCONF SET q retry 7"), Value::ok());
     assert!(fs::read_to_string(&path).unwrap().contains("/10000\n"));
