@@ -15,8 +15,6 @@ use super::process::resident_bytes;
 const ALLOWED_PERCENT: u64 = 35;
 /// Tolerated in addition, for code, stacks and the buffers of the AOF.
 const ALLOWED_BYTES: u64 = 32 << 20;
-/// Growth by less than this is left to the next regular measurement.
-const MIN_GROWTH: u64 = 8 << 20;
 /// The pause between two trims is at least this long, and at least 50 times as long as the last trim took.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -26,8 +24,6 @@ pub(super) struct Fragmentation {
     at_start: u64,
     /// The least waste since the last trim.
     least_waste: u64,
-    /// The least memory that the engine has used since the last measurement.
-    least_used: u64,
     next_trim: Instant,
     /// What counts against `maxmemory` now.
     counted: u64,
@@ -35,28 +31,14 @@ pub(super) struct Fragmentation {
 
 impl Default for Fragmentation {
     fn default() -> Fragmentation {
-        Fragmentation {
-            at_start: resident_bytes(),
-            least_waste: 0,
-            least_used: 0,
-            next_trim: Instant::now(),
-            counted: 0,
-        }
+        Fragmentation { at_start: resident_bytes(), least_waste: 0, next_trim: Instant::now(), counted: 0 }
     }
 }
 
 impl Fragmentation {
-    /// Whether `used` has grown so fast that the next regular measurement could come too late.
-    #[inline]
-    pub(super) fn is_outgrown(&mut self, used: u64, limit: u64) -> bool {
-        self.least_used = self.least_used.min(used);
-        limit > 0 && used - self.least_used > (limit / 32).max(MIN_GROWTH)
-    }
-
     /// Measures the waste, trims the heap if that may help, and returns how many bytes count against `limit`.
     /// `accounted` is the memory of the engine, including the last result, and of the clients.
     pub(super) fn measure(&mut self, accounted: u64, limit: u64) -> u64 {
-        self.least_used = u64::MAX;
         let known = self.at_start + accounted.saturating_sub(self.counted);
         let mut waste = if limit == 0 { 0 } else { resident_bytes().saturating_sub(known) };
         self.least_waste = self.least_waste.min(waste);
@@ -81,14 +63,6 @@ fn excess(waste: u64, limit: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_measurement_is_due_once_memory_has_grown_from_its_lowest_point() {
-        let (mut fragmentation, limit) = (Fragmentation::default(), 1000 << 20);
-        fragmentation.measure(900 << 20, limit);
-        let due = [900, 920, 100, 120, 140].map(|used| fragmentation.is_outgrown(used << 20, limit));
-        assert_eq!(due, [false, false, false, false, true]);
-    }
 
     #[test]
     fn only_waste_beyond_the_allowance_counts_and_never_more_than_half_the_limit() {

@@ -331,11 +331,7 @@ impl Server {
     /// Does periodic maintenance: closes idle clients, enforces soft limits, and samples memory use. Runs only when the
     /// loop is awake anyway.
     fn housekeeping(&mut self) {
-        let used = self.engine.memory_use().total();
-        self.trimmer.used(used, self.engine.job_count());
-        if self.trimmer.fragmentation.is_outgrown(used, self.config.maxmemory.0) {
-            self.measure_fragmentation();
-        }
+        self.trimmer.used(self.engine.memory_use().total(), self.engine.job_count());
         for slot in self.connections.eviction_order() {
             let action = self.connections.evict(slot);
             self.apply(slot, action);
@@ -356,19 +352,14 @@ impl Server {
             self.connections.count_all_held();
             // The buffers of the links count against `maxmemory`.
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
-            self.measure_fragmentation();
+            let accounted = self.engine.memory_use().total() + self.connections.held();
+            let wasted = self.trimmer.fragmentation.measure(accounted, self.config.maxmemory.0);
+            self.step(Input::Control(Control::Fragmentation(wasted)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
         self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
-    }
-
-    /// Tells the engine how much wasted memory counts against `maxmemory`.
-    fn measure_fragmentation(&mut self) {
-        let accounted = self.engine.memory_use().total() + self.connections.held();
-        let wasted = self.trimmer.fragmentation.measure(accounted, self.config.maxmemory.0);
-        self.step(Input::Control(Control::Fragmentation(wasted)));
     }
 
     /// Updates the list of health conditions.
