@@ -140,6 +140,7 @@ class Transactions(BackendTest):
 
     def test_an_id_that_is_read_before_the_commit_is_that_of_the_job(self):
         self.start()
+        eventually(lambda: self.disque.queue("default"), "the worker has created the queue by waiting on it")
         with transaction.atomic():
             id = (result := echo.enqueue(1)).id
             self.assertEqual((echo.get_result(id).status, self.disque.queue("default")["jobs-in"]), ("READY", 0))
