@@ -15,6 +15,8 @@ use super::process::resident_bytes;
 const ALLOWED_PERCENT: u64 = 35;
 /// Tolerated in addition, for code, stacks and the buffers of the AOF.
 const ALLOWED_BYTES: u64 = 32 << 20;
+/// A job of one kilobyte can pin a page of four.
+const PINNED_PER_USED_BYTE: u64 = 4;
 /// The pause between two trims is at least this long, and at least 50 times as long as the last trim took.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -39,25 +41,28 @@ impl Fragmentation {
     /// Measures the waste, trims the heap if that may help, and returns how many bytes count against `limit`.
     /// `accounted` is the memory of the engine, including the last result, and of the clients.
     pub(super) fn measure(&mut self, accounted: u64, limit: u64) -> u64 {
-        let known = self.at_start + accounted.saturating_sub(self.counted);
+        let used = accounted.saturating_sub(self.counted);
+        let known = self.at_start + used;
         let mut waste = if limit == 0 { 0 } else { resident_bytes().saturating_sub(known) };
         self.least_waste = self.least_waste.min(waste);
         let has_grown = waste > self.least_waste + (limit / 8).max(ALLOWED_BYTES);
         let begin = Instant::now();
-        if (has_grown && waste > limit / 4 || excess(waste, limit) > 0) && self.next_trim <= begin {
+        if (has_grown && waste > limit / 4 || excess(waste, used, limit) > 0) && self.next_trim <= begin {
             trim_heap();
             self.next_trim = Instant::now() + MIN_PAUSE.max(50 * begin.elapsed());
             waste = resident_bytes().saturating_sub(known);
             self.least_waste = waste;
         }
-        self.counted = excess(waste, limit);
+        self.counted = excess(waste, used, limit);
         self.counted
     }
 }
 
-/// Returns the waste beyond the allowance. It takes at most half of the limit, so that an empty node accepts jobs.
-fn excess(waste: u64, limit: u64) -> u64 {
-    waste.saturating_sub(limit / 100 * ALLOWED_PERCENT + ALLOWED_BYTES).min(limit / 2)
+/// Returns the waste beyond the allowance. More than half of the limit counts only as far as the jobs in `used` can
+/// have pinned it, so that an empty node accepts jobs even where the C library keeps free memory.
+fn excess(waste: u64, used: u64, limit: u64) -> u64 {
+    let at_most = limit / 2 + used * PINNED_PER_USED_BYTE;
+    waste.saturating_sub(limit / 100 * ALLOWED_PERCENT + ALLOWED_BYTES).min(at_most)
 }
 
 #[cfg(test)]
@@ -65,8 +70,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_waste_beyond_the_allowance_counts_and_never_more_than_half_the_limit() {
-        let counted = [0, 382, 500, 5000].map(|waste| excess(waste << 20, 1000 << 20) >> 20);
+    fn only_waste_beyond_the_allowance_counts_and_at_most_half_the_limit_on_an_empty_node() {
+        let counted = [0, 382, 500, 5000].map(|waste| excess(waste << 20, 0, 1000 << 20) >> 20);
         assert_eq!(counted, [0, 0, 118, 500]);
+    }
+
+    #[test]
+    fn waste_that_jobs_pin_counts_in_full() {
+        assert_eq!(excess(1182 << 20, 140 << 20, 1000 << 20) >> 20, 800);
     }
 }
