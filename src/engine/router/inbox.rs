@@ -50,9 +50,7 @@ impl Engine {
             Message::LostJobs => replicator.lost_jobs(local, sender),
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
             Message::End { job, end } => {
-                // A topic job has fanned out, and the digest shows that the sender holds it. The fan-out
-                // handles such an end.
-                if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
+                if end.reason == Some(EndReason::Distributed) {
                     return fan_out::take_end(local, replicator, sender, job, end, out);
                 }
                 replicator.end_message(local, sender, job, end, out)

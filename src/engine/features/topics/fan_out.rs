@@ -25,7 +25,7 @@ use crate::engine::admission::targets;
 use crate::engine::api::{AddJob, Effects};
 use crate::engine::features::bulk::moving;
 use crate::engine::local::Local;
-use crate::engine::replication::ends::collect;
+use crate::engine::replication::ends::{NOT_A_HOLDER, collect};
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
@@ -158,8 +158,7 @@ fn withdraw(local: &mut Local, job: JobIndex, out: &mut Effects) {
     }
 }
 
-/// Handles the END message of a fanned-out job, from its owner or another holder. The TTLs of the bound jobs count from
-/// the fan-out.
+/// Handles the END message of a fanned-out job. The TTLs of the bound jobs count from the fan-out.
 #[inline(never)]
 pub(crate) fn take_end(
     local: &mut Local,
@@ -169,6 +168,9 @@ pub(crate) fn take_end(
     end: End,
     out: &mut Effects,
 ) {
+    if end.digest == NOT_A_HOLDER {
+        return take_end_from_non_holder(local, replicator, sender, id, end, out);
+    }
     let at = end.sent_at.unwrap_or(local.store.now) - Millis(end.age.into());
     // A holder that created its own replica of a dead letter may know no bound queues. It confirms individually, which
     // makes the sender check.
@@ -177,6 +179,30 @@ pub(crate) fn take_end(
     replicate_fan_out(local, replicator, sender, &id, at);
     replicator.end_message(local, sender, id, End { number, ..end }, out);
     local.store.jobs.date_fan_out(&id, at);
+}
+
+/// Handles the report of a fan-out by a node that holds no replica of the parent.
+///
+/// While the owner is alive, the report is ignored, since the owner will send its own. Otherwise this node may have the
+/// last replica, so it creates the bound jobs as if the owner had reported, and then takes them over.
+#[cold]
+fn take_end_from_non_holder(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    sender: NodeIndex,
+    id: JobId,
+    end: End,
+    out: &mut Effects,
+) {
+    let parent = local.store.jobs.by_id(&id).filter(|job| job.phase == Phase::AwaitingFanOut);
+    if let Some(owner) = parent.map(Job::owner).filter(|owner| *owner != Some(sender)) {
+        let peer = owner.filter(|owner| *owner != NodeIndex::MYSELF);
+        if peer.is_some_and(|peer| local.nodes.members().intersection(local.nodes.alive()).contains(peer)) {
+            return;
+        }
+        replicate_fan_out(local, replicator, peer.unwrap_or(sender), &id, local.store.now);
+    }
+    replicator.end_message(local, sender, id, end, out);
 }
 
 /// Creates this node's replicas of the bound jobs, after `sender` has reported that the job was fanned out at `at`.

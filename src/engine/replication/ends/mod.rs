@@ -30,7 +30,7 @@ use crate::bus::internal::End;
 use crate::types::EndReason;
 
 /// The digest of holders in an END whose sender does not hold the job.
-pub(super) const NOT_A_HOLDER: u32 = 0;
+pub(in crate::engine) const NOT_A_HOLDER: u32 = 0;
 
 /// Returns the END of a sender that does not hold the job. Other senders override its fields.
 #[inline(always)]

@@ -37,13 +37,6 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) {
-        // Ignore a non-holder's report of a fan-out while the job's owner can still send its own.
-        if end.reason == Some(EndReason::Distributed)
-            && end.digest == NOT_A_HOLDER
-            && awaits_owner(local, sender, &id)
-        {
-            return;
-        }
         let Applied::Ended { index, is_news } = self.apply_end(local, sender, id, end, out) else { return };
         if is_news {
             collect::collect_later(local, index);
@@ -246,18 +239,6 @@ fn record_implied_outcome(store: &mut Store, index: JobIndex) {
     } else if job.flags.contains(JobFlags::DELIVERED) {
         store.record_outcome(index, EndReason::Acknowledged);
     }
-}
-
-/// Whether this node holds a topic job for a live owner other than `sender`. It creates its replicas of the jobs that
-/// the topic job fans out into only on a holder's END, and must keep the topic job until then.
-#[cold]
-fn awaits_owner(local: &Local, sender: NodeIndex, id: &JobId) -> bool {
-    let job = local.store.jobs.by_id(id);
-    let owner = job.filter(|job| job.phase == Phase::AwaitingFanOut).and_then(|job| job.owner());
-    owner.is_some_and(|owner| {
-        ![sender, NodeIndex::MYSELF].contains(&owner)
-            && local.nodes.members().intersection(local.nodes.alive()).contains(owner)
-    })
 }
 
 /// Has this node's fan-out verified with the holders that have not confirmed it. Another holder has collected a
