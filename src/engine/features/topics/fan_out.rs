@@ -216,11 +216,14 @@ pub(crate) fn replicate_fan_out(
     at: UnixMillis,
 ) {
     let Some(index) = local.store.jobs.find(id) else { return };
-    let age = local.store.now.since(at);
+    let (age, parent) = (local.store.now.since(at), &local.store.jobs[index]);
+    // For an owner that has no link now, the parent tells which protocol it speaks.
+    let announces = local.nodes.current().contains(sender)
+        || (parent.owner() == Some(sender) && parent.has_announcing_owner());
     let jobs = make_bound_jobs(local, replicator, index, Some(sender), age);
     local.store.agenda.effort.add_jobs(jobs.len());
     for job in jobs {
-        local.store.begin_as_replica(job, Some(sender), local.nodes.current().contains(sender));
+        local.store.begin_as_replica(job, Some(sender), announces);
         replicator.watch(local, job);
     }
 }
