@@ -36,6 +36,9 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
         // would take WORKING for its commit.
         Phase::Replicating if ownership_of(local, index).stage == Stage::Prepared => {}
         Phase::Replicating => send::send_notice(local, sender, id, Notice::Working, out),
+        // The sender only took this node for a legacy one, because their link was new. QUEUED has no version, so it
+        // could displace a newer owner.
+        _ if local.nodes.current().contains(sender) => ownership::report(local, NodeSet::only(sender), index),
         // Answer all legacy holders, since their timers are about to fire too.
         Phase::Queued => {
             let nodes = job.holders().intersection(local.nodes.legacy()).union(NodeSet::only(sender));
