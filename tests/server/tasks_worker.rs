@@ -325,10 +325,11 @@ fn a_task_takes_no_more_than_its_share_of_the_slots() -> Result<(), Error> {
     (0..6).for_each(|_| drop(enqueue(task, &disque, ())));
     let worker = worker(&disque).concurrency(3).grace(Duration::ZERO).task(task, handler).task(SEND, send);
     let running = Running::start(worker);
+    (0..2).for_each(|_| drop(starts.recv_timeout(PATIENCE).expect("it starts")));
     for _ in 0..3 {
         block_on(enqueue(SEND, &disque, mail("a")).result())?;
     }
-    assert_eq!((starts.try_iter().count(), client.queue_len("ping")?), (2, 4));
+    assert_eq!((starts.try_iter().count(), client.queue_len("ping")?), (0, 4));
     running.stop()
 }
 
