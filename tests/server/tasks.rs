@@ -236,13 +236,16 @@ fn a_call_ends_at_its_deadline_and_the_next_ones_send_nothing_until_a_node_answe
     let (server, disque, mut client) = start();
     let enqueue = |task: Task<Mail, usize>, to| block_on(task.enqueue(&disque, &mail(to)));
     enqueue(SEND, "before")?;
-    let frozen = freeze(&server);
+    // The next call may get a new connection. A paused node accepts it, and holds only the ADDJOB.
+    client.command(&["CLIENT", "PAUSE", "600000"])?;
     let lost = enqueue(SEND.enqueue_timeout(SECOND / 10), "lost");
     assert!(matches!(lost, Err(Error::Client(client::Error::Lost { .. }))), "{lost:?}");
+    let frozen = freeze(&server);
     // Without the outage, this call would wait for ever.
     let refused = enqueue(SEND.enqueue_timeout(Duration::MAX), "refused");
     assert!(matches!(refused, Err(Error::Client(client::Error::Unreachable { .. }))), "{refused:?}");
     drop(frozen);
+    client.command(&["CLIENT", "UNPAUSE"])?;
     crate::tools::wait_until("a call succeeds", || enqueue(SEND, "after").is_ok());
     assert!(client.peek("mail", 10)?.iter().all(|job| job.body != br#"{"to":"refused"}"#));
     Ok(())
