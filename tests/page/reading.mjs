@@ -103,6 +103,8 @@ await test('completed jobs are listed by what they did, the latest first', lapto
 
 await test('typing starts one search, and aborts the one that is running', laptop, async () => {
   await tab.open(`${url}#queue=invoice&state=dead`);
+  // An automatic refresh during the pause in typing would repeat the earlier search.
+  await click('#refresh');
   // A search never ends here. The keystrokes come within one task, so no pause can separate them.
   await tab.value(`{
     const request = window.fetch;
@@ -125,7 +127,7 @@ await test('typing starts one search, and aborts the one that is running', lapto
     ['order', true],
     ['orders', false],
   ]);
-  await shows('#state', '');
+  await shows('#state', /^Showing data from /);
 });
 
 await test("deleting a task's schedule says that its worker restores it", laptop, async () => {
