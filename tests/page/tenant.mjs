@@ -64,6 +64,8 @@ await test(
     await click('#orders [data-order=queue]');
     await click('#question .yes');
     await waitFor('#jobs .row', 0);
+    // An automatic refresh may empty the list before the action's response arrives.
+    await tab.until('!document.querySelector("#question").open');
     assert.deepEqual(await texts('#told'), ['Run: 2 jobs.']);
   },
 );
