@@ -38,7 +38,7 @@ export async function start(program) {
 }
 
 class Browser {
-  #child; #socket; #profile; #next = 1; #waiting = new Map(); #listeners = []
+  #child; #socket; #profile; #next = 1; #waiting = new Map(); #listeners = []; #targets = []
 
   constructor(child, socket, profile) {
     this.#child = child
@@ -66,6 +66,7 @@ class Browser {
   /** A tab of this size; `scheme` is light or dark. */
   async tab({ width = 1200, height = 860, scheme = 'light', headers = {} } = {}) {
     const { targetId } = await this.send('Target.createTarget', { url: 'about:blank' })
+    this.#targets.push(targetId)
     const { sessionId } = await this.send('Target.attachToTarget', { targetId, flatten: true })
     const tab = new Tab(this, sessionId)
     await tab.send('Page.enable')
@@ -78,6 +79,11 @@ class Browser {
     await tab.send('Emulation.setFocusEmulationEnabled', { enabled: true })
     await tab.send('Emulation.setEmulatedMedia', { features: [{ name: 'prefers-color-scheme', value: scheme }] })
     return tab
+  }
+
+  /** Closes all tabs. An open dashboard redraws itself every two seconds, which slows down later cases. */
+  async closeTabs() {
+    for (const targetId of this.#targets.splice(0)) await this.send('Target.closeTarget', { targetId })
   }
 
   /** Ends the browser with all its children and removes its profile. */

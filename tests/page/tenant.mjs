@@ -31,6 +31,7 @@ async function test(name, url, body) {
     process.exitCode = 1;
     console.log(`FAILED ${name}\n${error.stack}`);
   }
+  await browser.closeTabs();
 }
 
 await test(

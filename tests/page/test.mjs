@@ -19,6 +19,7 @@ async function test(name, body) {
     failed += 1
     console.log(`not ok ${name}\n${error.stack}`)
   }
+  await browser.closeTabs()
 }
 const text = (tab, selector) => tab.value(`document.querySelector(${JSON.stringify(selector)}).innerText`)
 const rows = (tab) => tab.value('Array.from(document.querySelectorAll("#queues tbody td.name a"), (name) => name.innerText)')
