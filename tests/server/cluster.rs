@@ -180,15 +180,18 @@ fn nodes_that_are_known_by_another_address_are_quiet() {
                     .all(|field| info_number(client, field) == others)
             })
         });
-        let begin = Instant::now();
         let mut sent =
             || clients.iter_mut().map(|client| info_number(client, "cluster_stats_frames_sent")).sum::<u64>();
-        let before = sent();
-        let_pass(Duration::from_secs(1));
-        let frames = (sent() - before) as f64 / begin.elapsed().as_secs_f64() / size as f64;
         // Two pings a second for each other node and one for any, and the answers to those of the others.
         let plain = 2 * (2 * others + 1);
-        assert!(frames <= 2.0 * plain as f64, "{frames} frames a second, {plain} in a plain cluster");
+        // Joining goes on after the links are up: the nodes announce their zones, and ask for their replicas.
+        wait_until("the nodes are quiet for a second", || {
+            let (begin, before) = (Instant::now(), sent());
+            let_pass(Duration::from_secs(1));
+            let frames = (sent() - before) as f64 / begin.elapsed().as_secs_f64() / size as f64;
+            println!("{frames} frames a second, {plain} in a plain cluster");
+            frames <= 2.0 * plain as f64
+        });
     }
 }
 
