@@ -31,6 +31,7 @@ async function test(name, url, body) {
     process.exitCode = 1;
     console.log(`FAILED ${name}\n${error.stack}`);
   }
+  await browser.closeTabs();
 }
 
 await test(
@@ -64,6 +65,8 @@ await test(
     await click('#orders [data-order=queue]');
     await click('#question .yes');
     await waitFor('#jobs .row', 0);
+    // An automatic refresh may empty the list before the action's response arrives.
+    await tab.until('!document.querySelector("#question").open');
     assert.deepEqual(await texts('#told'), ['Run: 2 jobs.']);
   },
 );
