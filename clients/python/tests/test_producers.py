@@ -88,6 +88,8 @@ class Threads(ServerTest):
         self.enqueue(task)
         freeze(nodes[2])
         self.enter(mock.patch("disque._deadline.SLACK", PATIENCE))
+        # The client asks as early as ever whether the node is alive, but waits longer for the answer.
+        self.enter(mock.patch("disque._pool.SILENCE", 2 * PATIENCE))
         self.assertRaisesRegex(disque.NotEnoughCopies, "Timeout", self.enqueue, task.using(enqueue_timeout=2))
         self.assertEqual(observer.length("q"), 1)
 
@@ -181,6 +183,8 @@ class CutOffNode(ServerTest):
     """The first node restarts with another secret, so that clients reach it but its peers do not."""
 
     def setUp(self):
+        # NOREPL comes only shortly before a call's deadline, which is not the subject here.
+        self.enter(mock.patch("disque._pool.LEAST_SILENCE", PATIENCE))
         self.nodes = self.cluster("--cluster-secret", "a" * 32)
         self.nodes[0].kill()
         self.nodes[0].options += ("--cluster-secret", "b" * 32)
