@@ -161,6 +161,8 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     await server.kill();
     for (let call = 0; call < 2; call++) await assert.rejects(task.enqueue(), Unreachable);
     await server.start();
+    // It listens before it answers.
+    await client(t, address).command('PING');
     await task.enqueue();
   });
 

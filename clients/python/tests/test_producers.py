@@ -61,6 +61,7 @@ class Threads(ServerTest):
         with mock.patch.object(task._producer.blocking()._core.pool, "rounds", 1000):
             self.assertRaisesRegex(disque.Unreachable, "onnect", self.enqueue, task.using(enqueue_timeout=NEVER))
         node.start()
+        self.client(node).command("PING")  # It listens before it answers.
         self.enqueue(task)
 
     def test_a_call_that_skips_a_node_says_why_that_has_failed(self):
