@@ -141,7 +141,11 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     });
     const handle = await task.enqueue(1, { enqueueTimeout: 60_000 });
     for (const node of nodes) node.process.kill('SIGSTOP');
-    await assert.rejects(task.enqueue(2), { message: /within the call's 1250 ms/ });
+    // A late timer postpones the deadline. The client may then leave the first node before it, and reports that loss.
+    await assert.rejects(task.enqueue(2), {
+      name: 'ReplyLost',
+      message: /no reply (within the call's 1250|in 1500) ms/,
+    });
     for (const call of [
       () => task.enqueue(3),
       () => task.enqueueMany([4]),
