@@ -10,11 +10,9 @@ from servers import PATIENCE, eventually
 from workers import WorkerTest
 
 APPLICATION = """
-import asyncio, contextlib, ctypes, os, re, socket, subprocess, time, disque, disque.asyncio, disque._frozen
+import asyncio, contextlib, ctypes, os, re, socket, subprocess, time, disque, disque.asyncio
 worker = PACKAGE.Worker(ADDRESS)
 IS_ASYNC = PACKAGE is disque.asyncio
-# This reaches a supervisor that forks.
-disque._frozen.KILL_AFTER = 1.5
 
 def note(*words):
     os.write(1, (" ".join(map(str, words)) + "\\n").encode())

@@ -8,6 +8,10 @@ from programs import CommandTest, is_alive
 from servers import PATIENCE, eventually, free_port
 
 BLOCKERS = """
+import disque._frozen
+# This reaches a supervisor that forks.
+disque._frozen.KILL_AFTER = 1.5
+
 @task(time_limit=120)
 def compute(name):
     note("started", name, os.getpid())
