@@ -15,13 +15,16 @@ disque._frozen.KILL_AFTER = 1.5
 @task(time_limit=120)
 def compute(name):
     note("started", name, os.getpid())
+    yield from until("mailing")
     ctypes.PyDLL(None).sleep(5)
+    open("computed", "w").close()
     yield 0
 
 @task(time_limit=2)
 def mail(name):
     note("started", name, os.getpid())
-    yield from until(name)
+    open("mailing", "w").close()
+    yield from until("computed")
     yield 0.1
 
 @task(time_limit=0.1)
@@ -83,13 +86,13 @@ class Threads(CommandTest):
             self.assert_ran_once(handle, name)
 
     def test_a_job_that_holds_the_gil_within_its_limit_finishes_and_so_do_the_others(self):
-        self.command(code=BLOCKERS + "disque._frozen.WARN_AFTER = 0")
-        mail, _ = self.start_job("mail", "mail", lease=3)
+        # The supervisor needs to watch the threads for a while to tell which one blocks.
+        self.command(code=BLOCKERS + "disque._frozen.WARN_AFTER = 2")
         computation, _ = self.start_job("compute", "sum", lease=3)
-        self.release("mail")
+        mail, _ = self.start_job("mail", "mail", lease=3)
         self.assert_ran_once(computation, "sum")
         self.assert_ran_once(mail, "mail")
-        self.line("has been blocked for 0 s by a job of compute")
+        self.line("has been blocked for 2 s by a job of compute")
 
     def test_a_job_that_holds_the_gil_beyond_its_limit_is_the_only_one_to_fail(self):
         self.command(code=BLOCKERS)
