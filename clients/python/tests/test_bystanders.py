@@ -118,6 +118,7 @@ class Threads(CommandTest):
         self.assertFalse(is_alive(first), self.lines)
         self.assertRaisesRegex(disque.JobFailed, "time-limit", handle.result, PATIENCE)
         self.assertFalse(is_alive(int(self.matching("started a")[1].split()[-1])), self.lines)
+        eventually(lambda: len(self.matching("hook ")) >= 2, "the hooks have seen both attempts")
         self.assertEqual(self.matching("hook "), ["hook convert JobAborted"] * 2)
 
     def test_no_thread_of_the_supervisor_imports_while_it_may_fork(self):

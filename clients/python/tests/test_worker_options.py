@@ -49,7 +49,7 @@ class Threads(WorkerTest):
         for name in errors:
             self.assertRaises(disque.JobFailed, task.enqueue(name).result, PATIENCE)
         self.assertEqual([runs.count(name) for name in errors], [2, 2, 1, 1, 2, 2])
-        self.assertTrue(self.has_logged("dead-lettered: KeyError"))
+        eventually(lambda: self.has_logged("dead-lettered: KeyError"), "it is logged")
         self.assertRaisesRegex(TypeError, "exception classes", self.worker.task, retry_on=["OSError"])
 
     def test_a_task_with_a_concurrency_leases_no_more_and_leaves_room_for_others(self):
