@@ -64,7 +64,7 @@ class TimeLimit {
   }
 
   async #failOverdue() {
-    const isRunning = () => this.#listener.ownsSubprocesses && hasSubprocessSince(performance.now() - this.#startedAt);
+    const isRunning = () => this.#listener.ownsSubprocesses && hasSubprocessSince(this.#startedAt);
     for (let pause = SUBPROCESS_PAUSE; isRunning(); pause = Math.min(2 * pause, CLEANUP)) await sleep(pause);
     if (!this.#isHung) throw new JobAborted('time-limit');
   }

@@ -28,10 +28,12 @@ function killOwnGroup() {
   kill(HAS_GROUPS ? -process.pid : process.pid);
 }
 
-/** Returns the other members of the group that this process leads. `age` is in milliseconds. */
+/** Returns the other members of the group that this process leads. `startedAt` is on the clock of `performance.now()`. */
 function ownSubprocesses() {
   if (process.platform !== 'linux') return [];
   const uptime = 1000 * Number.parseFloat(readText('/proc/uptime'));
+  // This clock is read second, so that a delay in between cannot make a subprocess seem older than its job.
+  const bootedAt = performance.now() - uptime;
   const pids =
     uptime > 0
       ? readdirSync('/proc')
@@ -43,7 +45,7 @@ function ownSubprocesses() {
     // The fields follow the program's name, which may contain anything.
     const [state, , group, ...rest] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
     return Number(group) === process.pid
-      ? [{ isZombie: state === 'Z', age: uptime - MS_PER_TICK * Number(rest[16]) }]
+      ? [{ isZombie: state === 'Z', startedAt: bootedAt + MS_PER_TICK * Number(rest[16]) }]
       : [];
   });
 }
@@ -57,8 +59,8 @@ function readText(path) {
   }
 }
 
-/** Whether a subprocess that was started within the last `ms` is still running. @param {number} ms */
-const hasSubprocessSince = (ms) =>
-  ownSubprocesses().some(({ isZombie, age }) => !isZombie && age <= ms + 2 * MS_PER_TICK);
+/** Whether a subprocess that was started since then is still running. @param {number} time On the clock of `performance.now()`. */
+const hasSubprocessSince = (time) =>
+  ownSubprocesses().some(({ isZombie, startedAt }) => !isZombie && startedAt >= time - 2 * MS_PER_TICK);
 
 module.exports = { HAS_GROUPS, killGroup, killOwnGroup, hasSubprocessSince };
