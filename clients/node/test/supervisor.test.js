@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
@@ -69,10 +69,12 @@ async function supervise(t, code, ...args) {
   return app;
 }
 
-/** A zombie has ended too. */
+/** A zombie has ended too, and a process with a pending SIGKILL runs no more code. */
 function isRunning(pid) {
   try {
-    return !/\) Z /.test(readFileSync(`/proc/${pid}/stat`, 'utf8'));
+    const status = readFileSync(`/proc/${pid}/status`, 'utf8');
+    const pending = BigInt(`0x${/^ShdPnd:\s*(\w+)/m.exec(status)[1]}`);
+    return !/^State:\s*Z/m.test(status) && !(pending & (1n << BigInt(constants.signals.SIGKILL - 1)));
   } catch {
     return false;
   }
