@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 
-import { eventually } from './servers.js';
+import { eventually, renewals } from './servers.js';
 import { single } from './setup.js';
 
 const PATIENT = { timeout: 100_000 };
@@ -48,6 +48,7 @@ async function supervise(t, code, ...args) {
   });
   const app = {
     server,
+    disque,
     child,
     log: '',
     status: once(child, 'close').then(([status]) => status),
@@ -85,6 +86,7 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
     const app = await supervise(
       t,
       `
+      worker.task('blocks', () => { while (!has('renewed')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20); });
       worker.task('mail', () => (note('mail', 1), until('computed')), { timeLimit: 2000 });
       worker.task('compute', async () => {
         await until('mail');
@@ -92,6 +94,13 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
         note('computed', 1);
       }, { timeLimit: 120_000 });`,
     );
+    // The thread that measures blocks starts with the first job. Only it can renew the lease of a job that blocks.
+    await app.pid();
+    const before = await renewals(app.disque);
+    const blocker = await app.enqueue('blocks');
+    await eventually(async () => (await renewals(app.disque)) > before, "the lease keeper's thread runs");
+    app.note('renewed');
+    await blocker.result(PATIENT);
     const handles = [await app.enqueue('compute'), await app.enqueue('mail')];
     await Promise.all(handles.map((handle) => handle.result(PATIENT)));
     assert.doesNotMatch(app.log, /was killed/);
