@@ -27,10 +27,17 @@ mkdir -p target disque-venv/bin clients/python && ln -s "$PROGRAMS" target/relea
 cargo() { [ "$*" = "run --release" ] && { target/release/disque-server >server.log 2>&1 & }; }
 python3() { [ "$1 $2" = "-m venv" ]; }
 pip() { [ "$*" = "install redis ./clients/python" ]; }
-# A reader types the next command only after a new server has started.
+# A reader types the next command only after a new server has started, and a new member has joined.
+await_info() { until command redis-cli -p "$1" INFO 2>/dev/null | grep -q "^$2"; do sleep 0.02; done; }
+met=()
 redis-cli() {
-    until (: <"/dev/tcp/127.0.0.1/$2") 2>/dev/null; do sleep 0.02; done
+    local member
+    await_info "$2" loading:0
+    [ "$3 $4" = "CLUSTER MEET" ] || { command redis-cli --no-raw "$@"; return; }
+    await_info "$6" loading:0
     command redis-cli --no-raw "$@"
+    met+=("$6")
+    for member in "$2" "${met[@]}"; do await_info "$member" "cluster_reachable_nodes:${#met[@]}"; done
 }
 # A reader stops the worker when it has printed something.
 disque-worker() {
