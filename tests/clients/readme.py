@@ -39,10 +39,10 @@ redis-cli() {
     met+=("$6")
     for member in "$2" "${met[@]}"; do await_info "$member" "cluster_reachable_nodes:${#met[@]}"; done
 }
-# A reader stops the worker when it has printed something.
+# A reader stops the worker when it has printed a line.
 disque-worker() {
     PYTHONUNBUFFERED=1 command disque-worker "$@" >worker.log &
-    until [ -s worker.log ]; do kill -0 $!; sleep 0.02; done
+    until read -r 2>/dev/null <worker.log; do kill -0 $!; sleep 0.02; done
     cat worker.log
 }
 """
