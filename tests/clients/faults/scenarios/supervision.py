@@ -5,6 +5,7 @@ import http.client
 import os
 import re
 import signal
+import time
 
 from processes import PATIENCE, free_port, wait_until
 from stage import as_process_one, children, fields, is_running, scenario
@@ -52,7 +53,17 @@ def retiring_process(stage):
     stage.worker()
     report, webhook = stage.begin("report", "hold"), stage.begin("webhook", "hang")
     retiring = wait_for_another_process(stage, webhook)
-    stage.observe(1, lambda: check_undisturbed(stage, report))
+    last_seen_fetching = time.monotonic()
+
+    def has_stopped_fetching():
+        """Its last GETJOB may begin after the replacement's first. A pause between two is no end."""
+        nonlocal last_seen_fetching
+        check_undisturbed(stage, report)
+        if stage.nodes[0].blocked_clients("probe") > 1:
+            last_seen_fetching = time.monotonic()
+        return time.monotonic() > last_seen_fetching + 1
+
+    wait_until(has_stopped_fetching, "only the replacement waits for jobs")
     assert retiring not in [stage.probe() for _ in range(10)], "the retiring process has taken a job"
     stage.finish_once(report)
     wait_until(lambda: not is_running(retiring), "the retiring process exits")
