@@ -54,8 +54,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 PYTHON_TESTS, NODE_TESTS = Path("clients/python/tests"), Path("clients/node/test")
 MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
-#: By release, the lines that depend on a corrected result, each with its file and its replacement. Unlike with an
-#: exception, the rest of the test must still pass.
+#: By release, the lines that depend on a corrected result or on chance, each with its file and its replacement. Unlike
+#: with an exception, the rest of the test must still pass.
 REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
     "2d50b9f3": [
         # These wait until a worker has polled a callback twice. The server now holds it, so they wait for a member.
@@ -74,6 +74,23 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
             NODE_TESTS / "task-programs.ts",
             "// @ts-expect-error It would arrive as a string.\nnew Disque()",
             "new Disque()",
+        ),
+        # On a busy machine, the shortened limit on silence also killed healthy processes.
+        (
+            NODE_TESTS / "processes.test.js",
+            "() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));",
+            "() => (note('blocks'), Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));",
+        ),
+        (
+            NODE_TESTS / "processes.test.js",
+            "globalThis.setTimeout = (callback, ms, ...rest) => "
+            "setTimeout(callback, ms === 310_000 ? 2000 : ms, ...rest);",
+            """import { readFileSync } from 'node:fs';
+      const isAlive = (pid) => { try { return process.kill(pid, 0); } catch { return false; } };
+      // While no process is blocked, a silent one is only slow.
+      const isBlocked = () => readFileSync('notes', 'utf8').match(/[0-9]+/g)?.map(Number).some(isAlive);
+      globalThis.setTimeout = (callback, ms, ...rest) =>
+        ms === 310_000 ? setInterval(() => isBlocked() && callback(), 2000) : setTimeout(callback, ms, ...rest);""",
         ),
     ],
 }

@@ -187,12 +187,17 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     const app = await application(
       t,
       `
-      worker.task('q', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));`,
+      worker.task('q', () => (note('blocks'), Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));`,
     );
     const handle = await app.disque.task('q').enqueue(null, { maxAttempts: 1 });
     const quicker = `
       const { setTimeout, setInterval } = globalThis;
-      globalThis.setTimeout = (callback, ms, ...rest) => setTimeout(callback, ms === 310_000 ? 2000 : ms, ...rest);
+      import { readFileSync } from 'node:fs';
+      const isAlive = (pid) => { try { return process.kill(pid, 0); } catch { return false; } };
+      // While no process is blocked, a silent one is only slow.
+      const isBlocked = () => readFileSync('notes', 'utf8').match(/[0-9]+/g)?.map(Number).some(isAlive);
+      globalThis.setTimeout = (callback, ms, ...rest) =>
+        ms === 310_000 ? setInterval(() => isBlocked() && callback(), 2000) : setTimeout(callback, ms, ...rest);
       globalThis.setInterval = (callback, ms, ...rest) => setInterval(callback, ms === 10_000 ? 50 : ms, ...rest);`;
     app.startWith([`--import=data:text/javascript,${encodeURIComponent(quicker)}`]);
     await assert.rejects(handle.result(PATIENT), /ProcessDied: .*blocked for five minutes/);
