@@ -75,6 +75,17 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
             "// @ts-expect-error It would arrive as a string.\nnew Disque()",
             "new Disque()",
         ),
+        # On a busy machine, the programs were killed before they had started.
+        (
+            NODE_TESTS / "applications.test.js",
+            "timeout: 20_000, killSignal: 'SIGKILL'",
+            "signal: t.signal, killSignal: 'SIGKILL'",
+        ),
+        (
+            NODE_TESTS / "applications.test.js",
+            "await disque.call(queue, 'x')), 'done'",
+            "await disque.call(queue, 'x', { timeout: 120_000 })), 'done'",
+        ),
         # On a busy machine, the shortened limit on silence also killed healthy processes.
         (
             NODE_TESTS / "processes.test.js",

@@ -98,10 +98,10 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
         await new Worker('${address}').handle('${queue}', () => (process.kill(process.pid), 'done')).run();
         ${after}`;
       const exit = once(
-        spawn(process.execPath, ['--input-type=module', '--eval', code], { timeout: 20_000, killSignal: 'SIGKILL' }),
+        spawn(process.execPath, ['--input-type=module', '--eval', code], { signal: t.signal, killSignal: 'SIGKILL' }),
         'exit',
       );
-      assert.equal(String(await disque.call(queue, 'x')), 'done');
+      assert.equal(String(await disque.call(queue, 'x', { timeout: 120_000 })), 'done');
       assert.deepEqual(await exit, expected);
     };
     await Promise.all(Object.entries(programs).map(check));
