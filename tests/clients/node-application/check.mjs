@@ -62,6 +62,7 @@ describe('the installed package', { concurrency: true }, () => {
       const contents = `
         import { Worker } from 'disque-client';
         export const worker = new Worker('${server.address}');
+        worker.task('works', () => 'done');
         worker.task('blocks', () => { for (;;); }, { timeLimit: 50 });
         worker.task('hangs', () => new Promise(() => {}), { timeLimit: 50 });`;
       const banner = {
@@ -80,6 +81,9 @@ describe('the installed package', { concurrency: true }, () => {
         await server.stop();
         rmSync(directory, { recursive: true });
       });
+      // The start competes with the compilers of the other tests, and does not count against the waits below.
+      const first = (await disque.task('works').enqueue()).result({ timeout: 240_000 });
+      assert.equal(await Promise.race([first, once(command, 'exit')]), 'done');
       for (const [queue, error] of [
         ['hangs', /dead: JobAborted/],
         ['blocks', /blocked beyond the time limit/],
