@@ -141,7 +141,11 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     });
     const handle = await task.enqueue(1, { enqueueTimeout: 60_000 });
     for (const node of nodes) node.process.kill('SIGSTOP');
-    await assert.rejects(task.enqueue(2), { message: /within the call's 1250 ms/ });
+    // A late timer postpones the deadline. The client may then leave the first node before it, and reports that loss.
+    await assert.rejects(task.enqueue(2), {
+      name: 'ReplyLost',
+      message: /no reply (within the call's 1250|in 1500) ms/,
+    });
     for (const call of [
       () => task.enqueue(3),
       () => task.enqueueMany([4]),
@@ -161,6 +165,8 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     await server.kill();
     for (let call = 0; call < 2; call++) await assert.rejects(task.enqueue(), Unreachable);
     await server.start();
+    // It listens before it answers.
+    await client(t, address).command('PING');
     await task.enqueue();
   });
 

@@ -61,6 +61,7 @@ class Threads(ServerTest):
         with mock.patch.object(task._producer.blocking()._core.pool, "rounds", 1000):
             self.assertRaisesRegex(disque.Unreachable, "onnect", self.enqueue, task.using(enqueue_timeout=NEVER))
         node.start()
+        self.client(node).command("PING")  # It listens before it answers.
         self.enqueue(task)
 
     def test_a_call_that_skips_a_node_says_why_that_has_failed(self):
@@ -88,6 +89,8 @@ class Threads(ServerTest):
         self.enqueue(task)
         freeze(nodes[2])
         self.enter(mock.patch("disque._deadline.SLACK", PATIENCE))
+        # The client asks as early as ever whether the node is alive, but waits longer for the answer.
+        self.enter(mock.patch("disque._pool.SILENCE", 2 * PATIENCE))
         self.assertRaisesRegex(disque.NotEnoughCopies, "Timeout", self.enqueue, task.using(enqueue_timeout=2))
         self.assertEqual(observer.length("q"), 1)
 
@@ -181,6 +184,8 @@ class CutOffNode(ServerTest):
     """The first node restarts with another secret, so that clients reach it but its peers do not."""
 
     def setUp(self):
+        # NOREPL comes only shortly before a call's deadline, which is not the subject here.
+        self.enter(mock.patch("disque._pool.LEAST_SILENCE", PATIENCE))
         self.nodes = self.cluster("--cluster-secret", "a" * 32)
         self.nodes[0].kill()
         self.nodes[0].options += ("--cluster-secret", "b" * 32)
