@@ -19,8 +19,8 @@ use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How many members one round asks about.
 const JOBS_PER_ROUND: usize = 1024;
-/// After this time an incomplete round is repeated.
-const ROUND_TIMEOUT: Millis = Millis(5000);
+/// After this time an incomplete round is repeated, since a node that replaces its link can lose a request unnoticed.
+const ROUND_TIMEOUT: Millis = Millis(3000);
 /// The time between two polls is this much per member, within the bounds below. That limits the traffic of long waits.
 const POLL_PERIOD_PER_MEMBER: Millis = Millis(5);
 const MIN_POLL_PERIOD: Millis = Millis(5000);
