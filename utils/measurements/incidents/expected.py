@@ -11,6 +11,11 @@ EXPECTED_FAILURES: list[tuple[Symptom, str, str]] = [
         "cut-off-backlog",
         "a cut-off node cannot pass on the acknowledgements of its worker's last seconds",
     ),
+    (
+        Symptom.LOOKUP_DELAYED,
+        "sick-peer-cpu sick-peer-crashes",
+        "a lookup waits half a second for a node that has just answered, since it may have the key's only replica",
+    ),
 ]
 
 

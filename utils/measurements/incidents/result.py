@@ -29,6 +29,8 @@ class Symptom(str, enum.Enum):
     TAKEOVER = "takeover"
     # Clients stayed at a node that could not serve them, or waited again and again for a sick one.
     DELAYED = "delayed"
+    # Adds with a key or a group, about which every node is asked, waited again and again for a sick node.
+    LOOKUP_DELAYED = "lookup-delayed"
     # Bodies crossed a link more than once.
     RESENT = "resent"
     # A schedule or a job with AT did not follow the wall clock.

@@ -9,6 +9,7 @@ from typing import Any
 
 from ..disque_run import DisqueRun
 from ..health import Condition
+from ..ledger import Add, kind_of
 from ..network_run import NetworkRun
 from ..node import Node
 from ..registry import drill
@@ -18,6 +19,7 @@ from ..run import Run
 PEER_IS_SILENT = (Condition.PEER_LAGGING, Condition.PEER_FAILED)
 # An add that takes longer has waited for a sick node. The shortest such wait is half a second.
 SLOW_SECONDS = 0.45
+KINDS_WITH_LOOKUP = ("keyed", "grouped")
 
 
 @drill(compared=True)
@@ -102,14 +104,22 @@ def sick_peer(run: NetworkRun, cause: str) -> None:
     run.ledger.refresh()
     for node in run.nodes[:-1]:
         adds = [add for add in run.ledger.adds if add.port == node.port and add.began > began]
-        slow = sorted((add.began, add.began + add.seconds) for add in adds if add.seconds > SLOW_SECONDS)
-        # The producer does not wait for replies, so slow adds that overlap belong to one wait.
-        waits = [start for start, _ in slow if not any(earlier < start < end for earlier, end in slow)]
-        summary = f"{len(slow)} of {len(adds)} adds at {node.folder.name} were slow, in {len(waits)} periods"
-        if len(waits) > 1:
-            run.result.fail(Symptom.DELAYED, summary)
-        else:
-            run.result.notes.append(summary)
+        lookups = [add for add in adds if kind_of(add.name) in KINDS_WITH_LOOKUP]
+        others = [add for add in adds if kind_of(add.name) not in KINDS_WITH_LOOKUP]
+        check_one_wait(run, others, f"adds at {node.folder.name}", Symptom.DELAYED)
+        check_one_wait(run, lookups, f"adds with a key or group at {node.folder.name}", Symptom.LOOKUP_DELAYED)
+
+
+def check_one_wait(run: NetworkRun, adds: list[Add], what: str, symptom: Symptom) -> None:
+    """Fails with the symptom if adds were slow in more than one period."""
+    slow = sorted((add.began, add.began + add.seconds) for add in adds if add.seconds > SLOW_SECONDS)
+    # The producer does not wait for replies, so slow adds that overlap belong to one wait.
+    waits = [start for start, _ in slow if not any(earlier < start < end for earlier, end in slow)]
+    summary = f"{len(slow)} of {len(adds)} {what} were slow, in {len(waits)} periods"
+    if len(waits) > 1:
+        run.result.fail(symptom, summary)
+    else:
+        run.result.notes.append(summary)
 
 
 @drill()
