@@ -159,6 +159,7 @@ pub(super) const fn docs_without<T, const N: usize>(
 
 /// Parses the arguments from `first` on into `into`, left to right, so that the first bad one determines the
 /// error. Calls `other` for an argument that is not an option, and for an option that lacks its value.
+#[inline]
 pub(super) fn parse<T>(
     rows: &[OptionRow<T>],
     args: &Args<'_>,

@@ -47,6 +47,7 @@ impl<'a> Args<'a> {
     }
 
     /// The argument at `index`; the index must be below [`Args::len`].
+    #[inline]
     pub fn at(&self, index: usize) -> &[u8] {
         bytes_at(self.spans[index], self.buffer, self.large)
     }

@@ -90,6 +90,7 @@ impl BodyArg<'_> {
     }
 
     /// Converts the body into the form that the job table stores.
+    #[inline]
     pub fn into_body(self) -> Body {
         match self {
             BodyArg::Borrowed(bytes) => Body::copied(bytes),

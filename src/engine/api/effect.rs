@@ -443,6 +443,7 @@ impl Effects {
         self.list.push(effect);
     }
 
+    #[inline]
     pub(crate) fn reply(&mut self, client: ClientId, reply: Reply) {
         // The rows that are added from now on belong to the next reply.
         self.reply_size.reset();

@@ -35,6 +35,7 @@ use permit_waits::first_awaiting_permit;
 
 impl Delivery {
     /// Handles GETJOB: replies with the available jobs, or blocks the client.
+    #[inline]
     pub(crate) fn get_job(
         &mut self,
         local: &mut Local,

@@ -173,6 +173,7 @@ impl Job {
     /// (`memory/bodies.rs`).
     ///
     /// The result depends only on the body, so the amount added for a job equals the amount subtracted later.
+    #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
         match self.body() {
             BodyView::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),

@@ -166,6 +166,7 @@ impl Queue {
 
     /// Counts the end of a job. An expiry or a fan-out also counts as an access, so that the queue can still be
     /// inspected for a while.
+    #[inline]
     pub(super) fn count_end(&mut self, why: EndReason, now: UnixMillis) {
         match why {
             EndReason::Acknowledged => self.acknowledged += 1,

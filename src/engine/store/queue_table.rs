@@ -266,6 +266,7 @@ impl QueueTable {
     }
 
     /// Counts a job that refers to the name.
+    #[inline]
     pub(crate) fn retain(&mut self, id: QueueId) {
         self.entry_mut(id).jobs += 1;
     }

@@ -92,6 +92,7 @@ impl RecentDeliveries {
 
     /// Records the delivery of `rows`, whose reply was just added to the output. `waiting` is the length of the
     /// unsent output, including that reply.
+    #[inline]
     pub(crate) fn record(&mut self, rows: &[JobRow], waiting: usize, now: UnixMillis) {
         let end = self.written + waiting as u64;
         self.jobs.extend(rows.iter().map(|row| Delivery { job: HandedJob::of(row), end, at: now }));

@@ -99,6 +99,7 @@ impl Telemetry {
     }
 
     /// Counts a starting command with `args` arguments, and decides whether to time it.
+    #[inline]
     pub(in crate::net) fn begin(&mut self, spec: &CommandSpec, args: usize) -> Timing {
         self.traffic.count_command();
         self.stats.count(usize::from(spec.index));

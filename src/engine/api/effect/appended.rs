@@ -85,6 +85,7 @@ impl Appended {
         self.hold(Hold::Policy);
     }
 
+    #[inline]
     pub(super) fn clear(&mut self) {
         self.records.clear();
         self.bytes.clear();

@@ -20,6 +20,7 @@ use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
 
 impl Replicator {
     /// Runs ACKJOB. Replies with the number of jobs that were known here and had not ended.
+    #[inline]
     pub(crate) fn ack_jobs(
         &mut self,
         local: &mut Local,
