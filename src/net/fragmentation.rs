@@ -13,7 +13,7 @@ use super::process::resident_bytes;
 /// The waste that is tolerated, as a percentage of `maxmemory`. Jobs fill 95%, and the manual advises a container limit
 /// of 150%.
 const ALLOWED_PERCENT: u64 = 35;
-/// Tolerated in addition, for code, stacks and the buffers of the AOF.
+/// The least that is tolerated, for code, stacks and the buffers of the AOF.
 const ALLOWED_BYTES: u64 = 32 << 20;
 /// A job of one kilobyte can pin a page of four.
 const PINNED_PER_USED_BYTE: u64 = 4;
@@ -62,7 +62,7 @@ impl Fragmentation {
 /// have pinned it, so that an empty node accepts jobs even where the C library keeps free memory.
 fn excess(waste: u64, used: u64, limit: u64) -> u64 {
     let at_most = limit / 2 + used * PINNED_PER_USED_BYTE;
-    waste.saturating_sub(limit / 100 * ALLOWED_PERCENT + ALLOWED_BYTES).min(at_most)
+    waste.saturating_sub((limit / 100 * ALLOWED_PERCENT).max(ALLOWED_BYTES)).min(at_most)
 }
 
 #[cfg(test)]
@@ -71,12 +71,12 @@ mod tests {
 
     #[test]
     fn only_waste_beyond_the_allowance_counts_and_at_most_half_the_limit_on_an_empty_node() {
-        let counted = [0, 382, 500, 5000].map(|waste| excess(waste << 20, 0, 1000 << 20) >> 20);
-        assert_eq!(counted, [0, 0, 118, 500]);
+        let counted = [0, 350, 500, 5000].map(|waste| excess(waste << 20, 0, 1000 << 20) >> 20);
+        assert_eq!(counted, [0, 0, 150, 500]);
     }
 
     #[test]
     fn waste_that_jobs_pin_counts_in_full() {
-        assert_eq!(excess(1182 << 20, 140 << 20, 1000 << 20) >> 20, 800);
+        assert_eq!(excess(1150 << 20, 140 << 20, 1000 << 20) >> 20, 800);
     }
 }
