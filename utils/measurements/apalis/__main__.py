@@ -70,7 +70,8 @@ def main() -> None:
     parser.add_argument("--bin", default=servers.RELEASE, help="the folder of disque-server")
     parser.add_argument("--profile", default="release", help="cargo's profile for the producers and workers")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--tasks", type=int, default=20_000)
+    # With 20,000 waiting tasks, a Lua script of apalis-redis 1.0.0 fails with "too many results to unpack".
+    parser.add_argument("--tasks", type=int, default=5_000)
     parser.add_argument("--concurrency", type=int, default=50)
     options = parser.parse_args()
     program = build(options.profile)
