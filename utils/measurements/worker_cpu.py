@@ -1,7 +1,8 @@
 """Prints the CPU time that worker commands use, with all their processes: per empty task, and while idle.
 
-`workers` runs this with the servers at DISQUE_PORT and VALKEY_PORT, in an environment that has the packages.
-Each command has one worker process and otherwise its defaults. Needs Linux.
+`workers` runs this with the servers at DISQUE_PORT and VALKEY_PORT, in an environment that has the Python packages
+and a directory that has those for Node.js. Each command has one worker process. Those for Node.js run ten tasks at a
+time, and all else is the default. Needs Linux.
 """
 
 from __future__ import annotations
@@ -47,6 +48,27 @@ if __name__ == "__main__":
     for number in range(int(sys.argv[1])):
         empty.send(number)
 """
+NODE = """
+import { Worker } from 'disque-client';
+export const worker = new Worker(`127.0.0.1:${process.env.DISQUE_PORT}`, { concurrency: 10 });
+const empty = worker.task('empty-node', async () => {}, { timeLimit: 60_000 });
+
+if (process.argv[2] === 'enqueue') {
+  for (let number = 0; number < Number(process.argv[3]); number++) await empty.enqueue(number);
+  process.exit();
+}
+"""
+BULLMQ = """
+import { Queue, Worker } from 'bullmq';
+const connection = { host: '127.0.0.1', port: Number(process.env.VALKEY_PORT), maxRetriesPerRequest: null };
+
+if (process.argv[2] === 'enqueue') {
+  const queue = new Queue('empty', { connection });
+  for (let number = 0; number < Number(process.argv[3]); number++) await queue.add('empty', number);
+  process.exit();
+}
+new Worker('empty', async () => {}, { connection, concurrency: 10 });
+"""
 
 
 class Setup(NamedTuple):
@@ -69,10 +91,16 @@ def disque_setup(package: str, definition: str) -> Setup:
     return python_setup(source, ["disque", "app"], "DISQUE_PORT", ["QLEN", "empty"])
 
 
+def node_setup(source: str, program: str, port: str, length: list[str]) -> Setup:
+    return Setup("app.mjs", source, ["node", "app.mjs", "enqueue"], [program, "app.mjs"], port, length)
+
+
 SETUPS = {
     "Python, threads": disque_setup("disque", "def"),
     "Python, asyncio": disque_setup("disque.asyncio", "async def"),
     "Dramatiq": python_setup(DRAMATIQ, ["dramatiq", "app", "-p", "1"], "VALKEY_PORT", ["LLEN", "dramatiq:default"]),
+    "Node.js": node_setup(NODE, "../node_modules/.bin/disque-worker", "DISQUE_PORT", ["QLEN", "empty-node"]),
+    "BullMQ": node_setup(BULLMQ, "node", "VALKEY_PORT", ["LLEN", "bull:empty:wait"]),
 }
 
 
@@ -117,13 +145,13 @@ def measure(setup: Setup, tasks: int, directory: str) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--tasks", type=int, default=5_000)
+    parser.add_argument("--tasks", type=int, default=10_000)
     parser.add_argument("--only", action="append", choices=SETUPS)
     options = parser.parse_args()
     results: dict[str, list[tuple[float, float]]] = {name: [] for name in options.only or SETUPS}
     for _ in range(options.rounds):
         for name, rounds in results.items():
-            with tempfile.TemporaryDirectory() as directory:
+            with tempfile.TemporaryDirectory(dir=".") as directory:
                 rounds.append(measure(SETUPS[name], options.tasks, directory))
     print(f"{'median CPU time':<28} {'µs per task':>12} {'idle, %':>8}")
     for name, rounds in results.items():
