@@ -76,8 +76,9 @@ const KINDS: &[Kind] = &[
         run(net, &format!("QUNBIND t.{name}{} t.bound", text(200)));
     }),
     ("ended pauses", 3000, |net, name| {
-        run(net, &format!("PAUSE t.{name}{} all bcast", text(500)));
-        run(net, &format!("PAUSE t.{name}{} none bcast", text(500)));
+        // A pause by prefix creates no queue. A tenant's empty queues last two seconds, so the next kind is slower.
+        run(net, &format!("PAUSE t.{name}{}* all bcast", text(500)));
+        run(net, &format!("PAUSE t.{name}{}* none bcast", text(500)));
     }),
     ("empty queues and groups", 3000, |net, name| {
         finish(net, &format!("t.{name}{}", text(500)), &format!("GROUP {name}"), "");
