@@ -64,11 +64,16 @@ impl Form {
     }
 
     /// Returns the form that a request uses. `words` begins with the command's name.
-    pub(crate) fn of_request<'a>(
-        spec: &CommandSpec,
-        mut words: impl Iterator<Item = &'a [u8]>,
-    ) -> &'static Form {
-        let forms = Form::all_of(spec);
+    #[inline]
+    pub(crate) fn of_request<'a>(spec: &CommandSpec, words: impl Iterator<Item = &'a [u8]>) -> &'static Form {
+        match Form::all_of(spec) {
+            [only] => only,
+            forms => Form::choose(forms, words),
+        }
+    }
+
+    /// Returns the subcommand among `forms` that a request names, or else the main form.
+    fn choose<'a>(forms: &'static [Form], mut words: impl Iterator<Item = &'a [u8]>) -> &'static Form {
         let word = match forms {
             // In PAUSE, MOVE and REPLAY, the only declared subcommand is STATE, which follows the queue's
             // name. It counts only as the last word, because with further words the request may change

@@ -37,6 +37,7 @@ pub enum Need<'a> {
 /// Calls `see` with each permission that a request needs. A malformed job ID names no job, so it needs none.
 ///
 /// `Fenced` is ACKJOB, NACK or WORKING with TOKEN, and `EndJob` is the acknowledgement in ACKJOB … THEN.
+#[inline]
 pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));

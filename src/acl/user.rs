@@ -114,6 +114,7 @@ impl User {
     }
 
     /// Returns whether the user may do everything, so that further checks can be skipped.
+    #[inline]
     pub fn is_unrestricted(&self) -> bool {
         self.is_on && self.commands == CommandSet::ALL && self.has_all_queues()
     }
@@ -130,6 +131,7 @@ impl User {
 
     /// Checks the permissions that depend only on a request's command and subcommand. Its queues are checked
     /// after parsing.
+    #[inline]
     pub(crate) fn may_send(&self, spec: &CommandSpec, args: &Args<'_>) -> Result<(), Denied> {
         self.may_run_form(Form::of_request(spec, args.iter()))?;
         match spec.runs {
@@ -143,6 +145,7 @@ impl User {
         }
     }
 
+    #[inline]
     fn may_run_form(&self, form: &Form) -> Result<(), Denied> {
         if self.is_on && self.commands.contains(form) {
             return Ok(());
@@ -227,8 +230,10 @@ impl User {
     }
 
     /// Returns whether the user has all permissions on all queues.
+    #[inline]
     pub fn has_all_queues(&self) -> bool {
-        self.has_right(b"*", Right::Both)
+        let has = |wanted| self.queues.iter().any(|rule| rule.pattern == b"*" && rule.gives(wanted));
+        has(Right::Read) && has(Right::Write)
     }
 }
 
