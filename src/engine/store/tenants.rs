@@ -333,6 +333,13 @@ impl Store {
     /// to it. What can be evicted (`leftovers.rs`) does not count.
     pub(crate) fn check_tenant(&self, name: &[u8], purpose: Purpose, more: Cost) -> Result<(), Refusal> {
         let Some(tenant) = self.tenants.by_name.get(name) else { return Ok(()) };
+        self.check_quota(name, tenant, purpose, more)
+    }
+
+    /// Does the checks of [`Store::check_tenant`] for a tenant that has been looked up. It is inlined so that the compiler
+    /// removes the checks of the categories that a caller leaves at zero.
+    #[inline(always)]
+    fn check_quota(&self, name: &[u8], tenant: &Tenant, purpose: Purpose, more: Cost) -> Result<(), Refusal> {
         // A result comes with an acknowledgement and an error text with a NACK, and neither command can be refused.
         // They may use twice the quota, so that a tenant with a full backlog can finish its jobs.
         let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
@@ -351,12 +358,12 @@ impl Store {
             return Err(Refusal::TenantFull);
         }
         let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
-        let (policies, queue_bytes) = (&self.queues.policies, self.queues.ledger.bytes_of(name));
+        let (policies, queue_bytes) = (&self.queues.policies, || self.queues.ledger.bytes_of(name));
         // An operator who sets `tenant-max-jobs` expects that many plain jobs to fit.
         let with_records = limit.saturating_add(max.jobs * RECORD_BYTES as u64);
         let is_exceeded = (more.records > 0
-            && exceeds(used.records + queue_bytes, more.records + more.queues, with_records))
-            || (more.queues > 0 && exceeds(queue_bytes, more.queues, limit))
+            && exceeds(used.records + queue_bytes(), more.records + more.queues, with_records))
+            || (more.queues > 0 && exceeds(queue_bytes(), more.queues, limit))
             || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
             || (more.settings > 0
                 // The size of all policies is an upper bound for the tenant's part.
@@ -463,8 +470,9 @@ impl Store {
         let attributes = more.jobs.saturating_sub(1) * payload_bytes(&job.extras) as u64;
         let cost = Cost { jobs: more.jobs, payload: more.bytes + attributes, ..Cost::NONE };
         let result = others.try_for_each(|name| {
-            self.check_tenant(name, purpose, cost)?;
-            self.tenants.by_name.get(name).map_or(Ok(()), |tenant| tenant.check_rate(now))
+            let Some(tenant) = self.tenants.by_name.get(name) else { return Ok(()) };
+            self.check_quota(name, tenant, purpose, cost)?;
+            tenant.check_rate(now)
         });
         result.inspect_err(|why| self.log_tenant_refusal(job.queue, *why))
     }
