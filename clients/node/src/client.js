@@ -15,7 +15,7 @@ const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
 const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
-const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
 const { end, fields, isUnknownForm, schedule } = require('./replies.js');
 const { Task } = require('./tasks/task.js');
@@ -282,7 +282,8 @@ class Disque {
   }
 
   async complete(id, result, options) {
-    const { token, [ROUTE]: route } = checked(options, ['token']);
+    warnOfUnknown(options, ['token']);
+    const { token, [ROUTE]: route } = options ?? {};
     return Number(await this.#send(['ACKJOB', id, ...fence(token), ...resultOption(result)], { repeatable: true, ...route }));
   }
 

@@ -90,7 +90,9 @@ class Connection {
       signal: this.#connecting.signal,
     };
     template ??= createClient(/** @type {any} */ ({ RESP: 2, disableOfflineQueue: true, disableClientInfo: true }));
-    this.#client = template.duplicate(/** @type {any} */ ({ username, password, socket }));
+    // The library merges each command's options into the client's, which is several times faster if they have the same names.
+    const options = { username, password, socket, commandOptions: COMMAND_OPTIONS };
+    this.#client = template.duplicate(/** @type {any} */ (options));
     // During the handshake the same error also rejects connect().
     this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
     this.greeting = this.#handshake(connectTimeout, settings.name);

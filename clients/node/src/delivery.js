@@ -284,8 +284,8 @@ class Delivery {
     this.#context.report(error, this.#job);
   }
 
-  #options() {
-    return { token: this.token, [ROUTE]: { prefer: this.node, signal: this.#context.closing } };
+  #options(token = this.token) {
+    return { token, [ROUTE]: { prefer: this.node, signal: this.#context.closing } };
   }
 
   /** @param {unknown} returned */
@@ -322,7 +322,7 @@ class Delivery {
     const until = performance.now() + SHORTAGE_PATIENCE;
     for (let pause = ACK_RETRY; ; pause = Math.min(2 * pause, SHORTAGE_PAUSE)) {
       try {
-        return await this.#settle((token) => disque.chain(this.id, successor, { ...this.#options(), token }));
+        return await this.#settle((token) => disque.chain(this.id, successor, this.#options(token)));
       } catch (error) {
         if (!isShortage(error) || performance.now() >= until || signal.aborted) throw error;
         if (pause === ACK_RETRY) this.report(error);
@@ -372,7 +372,7 @@ class Delivery {
 
   /** @param {string | Buffer | undefined} result */
   #complete(result) {
-    return this.#settle((token) => this.#context.disque.complete(this.id, result, { ...this.#options(), token }));
+    return this.#settle((token) => this.#context.disque.complete(this.id, result, this.#options(token)));
   }
 
   /** @param {(token: number) => Promise<any>} send An acknowledgement. */

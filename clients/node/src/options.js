@@ -67,14 +67,23 @@ function refuseUnknown(options, known) {
 }
 
 /**
- * Like `given`, and warns of unknown options. An error would break programs that pass objects with other properties.
+ * An error would break programs that pass objects with other properties.
+ *
+ * @type {(options: object | null | undefined, known: string[]) => void}
+ */
+function warnOfUnknown(options, known) {
+  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+}
+
+/**
+ * Like `given`, and warns of unknown options.
  *
  * @template {object} T
  * @param {T | null | undefined} options
  * @param {string[]} known
  */
 function checked(options, known) {
-  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+  warnOfUnknown(options, known);
   return given(options);
 }
 
@@ -83,4 +92,4 @@ function warnOnce(code, text, key = text) {
   if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
 }
 
-module.exports = { JOB_OPTIONS, ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOnce };
+module.exports = { JOB_OPTIONS, ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOfUnknown, warnOnce };
