@@ -169,9 +169,11 @@ class Cluster {
         const command = (sendings.command = String(words[0]));
         sendings.node = pool.address;
         try {
-          const reply = await this.#ask(pool, words, options);
+          const reply = await (deadline ? this.#askWithin(deadline, pool, words, options) : pool.ask(words, options));
+          this.#noteReply();
           return { reply, node: pool.address };
         } catch (error) {
+          if (error instanceof Refused) this.#noteReply();
           if (error instanceof ConnectionFailed && error.sent)
             sendings.loss = publicError(error, pool.address, command);
           if (isNoReplicas(error)) sendings.hasMoved = await this.#router.hasMovedSince(sentAt);
@@ -190,29 +192,27 @@ class Cluster {
   }
 
   /**
+   * @param {Deadline} deadline
    * @param {Pool} pool
    * @param {Word[]} words
    * @param {SendOptions} options
    */
-  async #ask(pool, words, options) {
-    const { deadline, repeatable } = options;
+  async #askWithin(deadline, pool, words, options) {
+    const { repeatable } = options;
     const asking = pool.ask(
       words,
-      deadline && repeatable ? { ...options, mayLeave: () => this.#router.hasAlternativeTo(pool.address) } : options,
+      repeatable ? { ...options, mayLeave: () => this.#router.hasAlternativeTo(pool.address) } : options,
     );
     try {
-      const reply = await (deadline ? deadline.race(asking, () => this.#lastReplyAt) : asking);
-      this.#noteReply();
-      return reply;
+      return await deadline.race(asking, () => this.#lastReplyAt);
     } catch (error) {
-      if (error instanceof Refused) this.#noteReply();
       if (!(error instanceof DeadlinePassed)) throw error;
       this.#router.recordFailure(pool.address);
       this.#router.suspect(pool);
       this.#beginOutage();
       const sent = !repeatable || words[0] === 'ADDJOB' || words[0] === 'CANCEL';
       throw publicError(
-        new ConnectionFailed(`no reply within the call's ${deadline?.length} ms`, { sent }),
+        new ConnectionFailed(`no reply within the call's ${deadline.length} ms`, { sent }),
         pool.address,
         String(words[0]),
       );

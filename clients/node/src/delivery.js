@@ -201,7 +201,7 @@ class Delivery {
     this.#state.controller?.signal.throwIfAborted();
     if (timeLimit === undefined) {
       if (this.#task) this.#timer = startTimer(() => this.#warnOfLongRun(), LONG_RUN).unref();
-      return keeper.run(this, timeLimit, handler);
+      return await keeper.run(this, timeLimit, handler);
     }
     const limit = new TimeLimit(timeLimit, {
       extraTime: () => keeper.extraTime(this),
@@ -216,7 +216,11 @@ class Delivery {
       keeper.markPastHooks(this);
       return limit.guard(inner);
     };
-    return keeper.run(this, timeLimit, () => handler(guard)).finally(() => limit.end());
+    try {
+      return await keeper.run(this, timeLimit, () => handler(guard));
+    } finally {
+      limit.end();
+    }
   }
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */
@@ -289,8 +293,12 @@ class Delivery {
   }
 
   /** @param {unknown} returned */
-  async #succeed(returned) {
-    if (!(returned instanceof Then)) return this.#acknowledge(this.#encode(returned));
+  #succeed(returned) {
+    return returned instanceof Then ? this.#continueWith(returned) : this.#acknowledge(this.#encode(returned));
+  }
+
+  /** @param {Then} returned */
+  async #continueWith(returned) {
     if (this.#loss === 'cancelled' || this.#state.released === 'nack') return;
     let result = this.#encode(returned.result);
     if (result !== undefined && Buffer.byteLength(result) > MAX_RESULT_BYTES) {
@@ -357,7 +365,7 @@ class Delivery {
   async #acknowledge(result) {
     const { released } = this.#state;
     if (this.#loss === 'cancelled' || released === 'nack' || (released === 'ack' && result === undefined)) return;
-    if (result === undefined) return this.#complete(undefined);
+    if (result === undefined) return await this.#complete(undefined);
     const bytes = Buffer.byteLength(result);
     let why = `it has ${bytes} bytes, and the limit is ${MAX_RESULT_BYTES}`;
     try {

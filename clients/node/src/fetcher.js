@@ -33,8 +33,8 @@ class Fetcher {
    * @param {boolean} hasSucceeded
    */
   record(queue, hasSucceeded) {
-    if (hasSucceeded) this.#failing.clear();
-    else this.#failing.add(queue);
+    if (!hasSucceeded) this.#failing.add(queue);
+    else if (this.#failing.size > 0) this.#failing.clear();
   }
 
   /**

@@ -13,7 +13,7 @@ const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
  */
 function refuseGenerator(value) {
   // Unlike util.types.isGeneratorFunction, the tag also identifies bound functions.
-  if (GENERATOR_TAG.test(Object.prototype.toString.call(value))) {
+  if (Object(value) === value && GENERATOR_TAG.test(Object.prototype.toString.call(value))) {
     throw new TypeError('a handler or hook must not be or return a generator, because its body would never run');
   }
   return value;

@@ -32,7 +32,8 @@ function refuseOpaque(value) {
 
 /** JSON in which nothing is dropped but undefined properties. Undefined itself becomes null. @param {unknown} value */
 function exactJson(value) {
-  return JSON.stringify(value ?? null, (_, each) => {
+  if (value === undefined || value === null) return 'null';
+  return JSON.stringify(value, (_, each) => {
     refuseOpaque(each);
     const isLost = ['function', 'symbol'].includes(typeof each) || (typeof each === 'number' && !Number.isFinite(each));
     if (isLost) throw new TypeError(`${typeof each === 'number' ? each : `a ${typeof each}`} cannot be sent as JSON`);

@@ -382,7 +382,7 @@ class Worker extends EventEmitter {
   async #prepare(job, delivery) {
     const task = this.#tasks.get(job.queue);
     const { body } = job;
-    const { isSuspect, finalError } = await this.#screen(job, task);
+    const { isSuspect, finalError } = deliveryNumber(job) === 1 ? {} : await this.#screen(job, task);
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     if (isSuspect && this.#supervisor) {
@@ -401,7 +401,7 @@ class Worker extends EventEmitter {
 
   /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */
   #screen(job, task) {
-    if (deliveryNumber(job) === 1 || this.#supervisor?.isIsolator) return {};
+    if (this.#supervisor?.isIsolator) return {};
     if (this.#supervisor) return screen(this.disque, job, task?.options, 'supervised');
     return task ? this.#isolation.admit(job, screen(this.disque, job, task.options, 'standalone')) : {};
   }
@@ -421,6 +421,7 @@ class Worker extends EventEmitter {
   }
 
   async #call(handler, job) {
+    if (this.#around.length === 0) return refuseGenerator(await this.#callers.run(() => handler(job)));
     let result;
     const innermost = async () => (result = refuseGenerator(await handler(job)));
     await this.#callers.run(this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost));

@@ -79,7 +79,7 @@ class TaskRunner {
   /** The task's handler. @param {Job} job */
   async handle(job) {
     const data = await this.#data(job, (why) => this.#leaveToNewerWorker(job, why));
-    return this.#call(data, job, (error) => this.#context.report(error, job));
+    return await this.#call(data, job, (error) => this.#context.report(error, job));
   }
 
   /** Like `handle`, but without a server. Data that does not fit and a result that is not JSON are thrown. @param {Job} job */
