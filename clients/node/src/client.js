@@ -41,7 +41,7 @@ class Job {
     const told = new Map();
     for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
     this.#disque = disque;
-    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
+    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined };
     this.id = String(id);
     this.queue = String(queue);
     this.body = body;
@@ -110,7 +110,7 @@ class Job {
   progress(text) {
     if (text === null || text === undefined) return;
     const cut = new StringDecoder().write(Buffer.from(String(text)).subarray(0, MAX_PROGRESS_BYTES));
-    this.#state.onProgress?.(cut);
+    this.#state.lease?.report(cut);
   }
 
   #options(options) {
@@ -120,7 +120,7 @@ class Job {
   /** Tells the worker, if there is one, that the handler settles the job itself. */
   async #release(how, send) {
     this.#state.released = how;
-    this.#state.onRelease?.();
+    this.#state.lease?.stop();
     try {
       return await send();
     } catch (error) {

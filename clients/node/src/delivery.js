@@ -38,8 +38,7 @@ const { textOrBytes } = require('./words.js');
  * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
  * @property {AbortController} [controller]
  * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself, or another process will.
- * @property {() => void} [onRelease]
- * @property {(text: string) => void} [onProgress]
+ * @property {Pick<Lease, 'report' | 'stop'>} [lease]
  * @typedef {object} Context
  * @property {import('./client.js').Disque} disque
  * @property {(error: unknown, job: Job) => void} report
@@ -142,8 +141,7 @@ class Delivery {
       context.renewInterval,
       task || context.supervisor ? context.keeper : undefined,
     );
-    this.#state.onRelease = () => this.#lease.stop();
-    this.#state.onProgress = (text) => this.#lease.report(text);
+    this.#state.lease = this.#lease;
   }
 
   get node() {

@@ -20,8 +20,8 @@ class LeaseKeeper {
   #cluster;
   #table = new JobTable();
   #freeRows = Array.from({ length: ROWS }, (_, row) => row);
-  /** @type {Map<object, number>} */
-  #rows = new Map();
+  /** @type {WeakMap<object, number>} A Map would keep finished jobs in memory, as slots.js explains. */
+  #rows = new WeakMap();
   #serial = 0;
   /** @type {{ threadFile: string, grace: number } | undefined} */
   #supervision;

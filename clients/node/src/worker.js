@@ -24,6 +24,7 @@ const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
 const { isOutage } = require('./replies.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
+const { Slots } = require('./slots.js');
 const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
 const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
@@ -66,9 +67,7 @@ class Worker extends EventEmitter {
   #stopHooks = [];
   /** Whether this run fetches from a queue. */
   #isChosen;
-  /** The promise of each delivery that occupies a slot. */
-  #slots = new Map();
-  #deliveriesById = new Map();
+  #slots = new Slots();
   /** Makes the fetch loop check whether it can ask for more jobs. */
   #wake = () => {};
   #recent = { since: -Infinity, ids: new Set() };
@@ -202,7 +201,7 @@ class Worker extends EventEmitter {
       this.disque.close();
       this.#context.keeper.close();
       // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
-      await atMost(Promise.all(this.#slots.values()), CLEANUP);
+      await atMost(this.#slots.freed(), CLEANUP);
       this.#reset();
       onEnd();
     }
@@ -281,12 +280,11 @@ class Worker extends EventEmitter {
   }
 
   async #drain(grace, hurry) {
-    const ended = () => Promise.all(this.#slots.values());
-    await atMost(ended(), grace, hurry);
-    for (const delivery of this.#slots.keys()) delivery.abort('shutdown');
-    await atMost(ended(), CLEANUP);
-    for (const delivery of this.#slots.keys()) delivery.abandon('shutdown');
-    await atMost(ended(), this.disque[CLUSTER].replyTimeout);
+    await atMost(this.#slots.freed(), grace, hurry);
+    for (const delivery of this.#slots.deliveries()) delivery.abort('shutdown');
+    await atMost(this.#slots.freed(), CLEANUP);
+    for (const delivery of this.#slots.deliveries()) delivery.abandon('shutdown');
+    await atMost(this.#slots.freed(), this.disque[CLUSTER].replyTimeout);
   }
 
   async #loop(signal) {
@@ -359,20 +357,18 @@ class Worker extends EventEmitter {
   }
 
   #start(job) {
-    if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
+    if (this.#slots.latest(job.id)?.absorb(job)) return;
     const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
-    this.#deliveriesById.set(job.id, delivery);
     this.#capacity.countRunning(job.queue, 1);
-    this.#slots.set(delivery, this.#work(job, delivery));
+    this.#slots.occupy(delivery, (slot) => this.#work(job, delivery, slot));
   }
 
-  async #work(job, delivery) {
+  async #work(job, delivery, slot) {
     const hasSucceeded = await delivery.run(() => this.#prepare(job, delivery));
     this.#fetcher.record(job.queue, hasSucceeded);
     // Without backoff on the server, a job that always fails would spin.
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
-    if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
-    this.#slots.delete(delivery);
+    this.#slots.free(slot);
     this.#capacity.countRunning(job.queue, -1);
     this.#isolation.release(job);
     this.#wake();
@@ -409,8 +405,7 @@ class Worker extends EventEmitter {
   /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
     await Promise.all(this.#fetches);
-    const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
-    await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
+    await atMost(this.#slots.freed({ except: delivery }), LONGEST_SUSPECT_WAIT, this.#closing.signal);
     return this.#slots.size === 1;
   }
 

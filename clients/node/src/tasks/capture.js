@@ -124,7 +124,8 @@ class Capture {
     );
     const { batch } = unwrap(job);
     Object.assign(job, { batch: batch.members.map((member) => CAPTURE.current?.handle(...member)) });
-    Object.assign(job[STATE], { onProgress: (/** @type {string} */ text) => (entry.status.progress = text) });
+    const report = (/** @type {string} */ text) => (entry.status.progress = text);
+    Object.assign(job[STATE], { lease: { report, stop: () => {} } });
     Object.assign(entry.status, { state: 'running', attempt: 1 });
     let returned;
     try {
