@@ -53,8 +53,6 @@ function encode(word) {
 }
 
 class Connection {
-  /** Commands that wait for the handshake or for their reply. */
-  load = 0;
   /** Milliseconds since the last reply, or since the first command after an idle period. */
   silence = 0;
   /** @type {ConnectionFailed | undefined} Why the connection is closed. */
@@ -69,8 +67,10 @@ class Connection {
   #socket;
   #isReady = false;
   #connecting = new AbortController();
-  /** @type {Set<{ timeout: number, reject: (error: Error) => void }>} In the order of the replies. */
+  /** @type {Set<{ timeout: number, reject?: (error: Error) => void }>} In the order of the replies. */
   #pending = new Set();
+  /** How many commands wait for the handshake. */
+  #early = 0;
 
   /**
    * @param {Address} address
@@ -99,12 +99,16 @@ class Connection {
     this.greeting.catch(() => {});
   }
 
+  /** How many commands wait for the handshake or for their reply. */
+  get load() {
+    return this.#early + this.#pending.size;
+  }
+
   /**
    * @param {number} timeout
    * @param {string} [name]
    */
   async #handshake(timeout, name) {
-    this.load++;
     try {
       const hello = this.#connect().then(() => {
         // A refusal of the name does no harm.
@@ -118,8 +122,6 @@ class Connection {
     } catch (error) {
       this.close(describe(error));
       throw error instanceof Refused ? error : this.failure;
-    } finally {
-      this.load--;
     }
   }
 
@@ -141,16 +143,35 @@ class Connection {
    * @param {number} timeout Counts from the reply to the previous command.
    * @returns {Promise<any>}
    */
-  async ask(words, timeout) {
-    const encoded = words.map(encode);
-    if (this.load++ === 0) this.silence = 0;
+  ask(words, timeout) {
+    // Unlike `map`, this gives one kind of array before and after V8 optimizes it, so the library's code stays optimized.
+    const encoded = [];
+    for (const word of words) encoded.push(encode(word));
+    if (this.load === 0) this.silence = 0;
+    return this.#isReady ? this.#send(encoded, timeout) : this.#sendAfterHandshake(encoded, timeout);
+  }
+
+  /**
+   * @param {(string | Buffer)[]} words
+   * @param {number} timeout
+   */
+  async #sendAfterHandshake(words, timeout) {
+    this.#early++;
     try {
-      if (!this.#isReady) await this.greeting;
-      if (this.failure) throw this.failure;
-      return await this.#track(this.#client.sendCommand(encoded, COMMAND_OPTIONS), timeout);
+      await this.greeting;
     } finally {
-      this.load--;
+      this.#early--;
     }
+    return this.#send(words, timeout);
+  }
+
+  /**
+   * @param {(string | Buffer)[]} words
+   * @param {number} timeout
+   */
+  #send(words, timeout) {
+    if (this.failure) return Promise.reject(this.failure);
+    return this.#track(this.#client.sendCommand(words, COMMAND_OPTIONS), timeout);
   }
 
   /**
@@ -159,9 +180,12 @@ class Connection {
    */
   #track(reply, timeout) {
     return new Promise((resolve, reject) => {
+      /** @type {{ timeout: number, reject?: (error: Error) => void }} */
       const request = { timeout, reject };
       const answered = () => {
         this.#pending.delete(request);
+        // This would keep the reply in memory, as slots.js explains.
+        request.reject = undefined;
         this.silence = 0;
       };
       this.#pending.add(request);
@@ -194,7 +218,7 @@ class Connection {
     if (this.failure) return;
     this.failure = new ConnectionFailed(reason, { timedOut });
     const lost = new ConnectionFailed(reason, { timedOut, sent: true });
-    for (const { reject } of this.#pending) reject(lost);
+    for (const { reject } of this.#pending) reject?.(lost);
     this.#pending.clear();
     // After a normal close, the kernel would go on sending the request, and could deliver it minutes later.
     if (timedOut && this.#isReady && this.#socket?.destroyed === false) this.#socket.resetAndDestroy();
