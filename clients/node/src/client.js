@@ -37,20 +37,20 @@ class Job {
   #state;
   #failures;
 
-  constructor(disque, [queue, id, body, ...rest], node) {
+  constructor(disque, row, node) {
     const told = new Map();
-    for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
+    for (let n = 3; n < row.length; n += 2) told.set(row[n].toString(), row[n + 1]);
     this.#disque = disque;
     this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined };
-    this.id = String(id);
-    this.queue = String(queue);
-    this.body = body;
+    this.id = row[1].toString();
+    this.queue = row[0].toString();
+    this.body = row[2];
     this.token = Number(told.get('token') ?? 0);
     this.nacks = Number(told.get('nacks') ?? 0);
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
     this.#failures = Number(told.get('attempt') ?? deliveryNumber(this)) - 1;
-    const attributes = (told.get('attributes') ?? []).map(String);
-    this.attributes = Object.fromEntries(attributes.flatMap((name, n) => (n % 2 ? [] : [[name, attributes[n + 1]]])));
+    const attributes = told.get('attributes');
+    this.attributes = attributes?.length ? fields(attributes) : {};
     this.#state.isGrouped = isGrouped(this);
   }
 
@@ -243,7 +243,8 @@ class Disque {
       const extras = Object.keys(FETCH_EXTRAS).filter((name) => !this.#lacking.has(name));
       const words = ['COUNT', count, 'WITHCOUNTERS'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
-      words.push(...extras.flatMap((name) => FETCH_EXTRAS[name]), 'FROM', ...names);
+      for (const name of extras) words.push(...FETCH_EXTRAS[name]);
+      words.push('FROM', ...names);
       let answer;
       try {
         answer = await (now < until
@@ -255,7 +256,7 @@ class Disque {
         continue;
       }
       const { reply, node } = answer;
-      if (reply || !(performance.now() < until)) return (reply ?? []).map((row) => new Job(this, row, node));
+      if (reply || !(performance.now() < until)) return Array.from(reply ?? [], (row) => new Job(this, row, node));
     }
   }
 
@@ -284,7 +285,8 @@ class Disque {
   async complete(id, result, options) {
     warnOfUnknown(options, ['token']);
     const { token, [ROUTE]: route } = options ?? {};
-    return Number(await this.#send(['ACKJOB', id, ...fence(token), ...resultOption(result)], { repeatable: true, ...route }));
+    const words = ['ACKJOB', id, ...fence(token), ...resultOption(result)];
+    return Number((await this.#cluster.exchange(() => words, { repeatable: true, ...route })).reply);
   }
 
   async chain(id, successor, options) {

@@ -72,7 +72,7 @@ function refuseUnknown(options, known) {
  * @type {(options: object | null | undefined, known: string[]) => void}
  */
 function warnOfUnknown(options, known) {
-  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+  unknownOptions(options, known).forEach((problem) => warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`));
 }
 
 /**

@@ -343,9 +343,9 @@ class Worker extends EventEmitter {
     if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
-    if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
+    if (this.#supervisor) await this.#supervisor.hold(Array.from(timely, ({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
-    await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
+    if (late.length > 0) await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
 

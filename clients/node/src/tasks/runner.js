@@ -78,7 +78,7 @@ class TaskRunner {
 
   /** The task's handler. @param {Job} job */
   async handle(job) {
-    const data = await this.#data(job, (why) => this.#leaveToNewerWorker(job, why));
+    const data = this.#schema ? await this.#data(job, (why) => this.#leaveToNewerWorker(job, why)) : parseBody(job);
     return await this.#call(data, job, (error) => this.#context.report(error, job));
   }
 
@@ -137,12 +137,7 @@ class TaskRunner {
    * @param {(why: string) => Promise<Error>} onMismatch
    */
   async #data(job, onMismatch) {
-    let data;
-    try {
-      data = job.json();
-    } catch {
-      throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
-    }
+    const data = parseBody(job);
     if (!this.#schema) return data;
     const { value, problem, loss } = await applySchema(this.#schema, job.text);
     const why = `the body does not fit the task ${job.queue}: ${problem ?? loss}`;
@@ -188,6 +183,15 @@ class TaskRunner {
     return new Snooze(reason, {
       delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE,
     });
+  }
+}
+
+/** @param {Job} job */
+function parseBody(job) {
+  try {
+    return job.json();
+  } catch {
+    throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
   }
 }
 
