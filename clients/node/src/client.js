@@ -233,7 +233,8 @@ class Disque {
 
   async fetch(queues, options) {
     const { count = 1, timeout = 5000, lease, signal } = checked(options, ['count', 'timeout', 'lease', 'signal']);
-    const names = [queues].flat().map(queueName);
+    const names = [queues].flat();
+    names.forEach(queueName);
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
     for (;;) {

@@ -50,14 +50,14 @@ const warned = new Set();
  * @param {string[]} known
  */
 function unknownOptions(options, known) {
-  const names = typeof options === 'object' && options ? Object.keys(options) : [];
-  return names
-    .filter((name) => !known.includes(name) && Reflect.get(/** @type {object} */ (options), name) != null)
-    .map((name) => {
-      const plain = name.toLowerCase().replaceAll('_', '');
-      const meant = known.find((each) => each.toLowerCase() === plain || each === EQUIVALENTS[plain]);
-      return `unknown option '${name}'; ${meant ? `use '${meant}'` : `the options are ${known.join(', ')}`}`;
-    });
+  const problems = [];
+  for (const name of typeof options === 'object' && options ? Object.keys(options) : []) {
+    if (known.includes(name) || Reflect.get(/** @type {object} */ (options), name) == null) continue;
+    const plain = name.toLowerCase().replaceAll('_', '');
+    const meant = known.find((each) => each.toLowerCase() === plain || each === EQUIVALENTS[plain]);
+    problems.push(`unknown option '${name}'; ${meant ? `use '${meant}'` : `the options are ${known.join(', ')}`}`);
+  }
+  return problems;
 }
 
 /** @type {(options: object | null | undefined, known: string[]) => void} */
@@ -72,7 +72,7 @@ function refuseUnknown(options, known) {
  * @type {(options: object | null | undefined, known: string[]) => void}
  */
 function warnOfUnknown(options, known) {
-  unknownOptions(options, known).forEach((problem) => warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`));
+  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
 }
 
 /**
