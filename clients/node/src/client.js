@@ -17,7 +17,7 @@ const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.j
 const { exactJson } = require('./json.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
-const { end, fields, isUnknownForm, schedule } = require('./replies.js');
+const { end, fields, isUnknownForm, pairs, schedule } = require('./replies.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
@@ -50,7 +50,7 @@ class Job {
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
     this.#failures = Number(told.get('attempt') ?? deliveryNumber(this)) - 1;
     const attributes = told.get('attributes');
-    this.attributes = attributes?.length ? fields(attributes) : {};
+    this.attributes = attributes?.length ? pairs(attributes.map(String)) : {};
     this.#state.isGrouped = isGrouped(this);
   }
 
