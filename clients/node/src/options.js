@@ -92,4 +92,14 @@ function warnOnce(code, text, key = text) {
   if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
 }
 
-module.exports = { JOB_OPTIONS, ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOfUnknown, warnOnce };
+module.exports = {
+  JOB_OPTIONS,
+  ADD_OPTIONS,
+  CLIENT_OPTIONS,
+  given,
+  withCall,
+  checked,
+  refuseUnknown,
+  warnOfUnknown,
+  warnOnce,
+};
