@@ -15,9 +15,9 @@ const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
 const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
-const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
-const { end, fields, isUnknownForm, schedule } = require('./replies.js');
+const { end, fields, isUnknownForm, pairs, schedule } = require('./replies.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
@@ -37,20 +37,20 @@ class Job {
   #state;
   #failures;
 
-  constructor(disque, [queue, id, body, ...rest], node) {
+  constructor(disque, row, node) {
     const told = new Map();
-    for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
+    for (let n = 3; n < row.length; n += 2) told.set(row[n].toString(), row[n + 1]);
     this.#disque = disque;
-    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
-    this.id = String(id);
-    this.queue = String(queue);
-    this.body = body;
+    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined };
+    this.id = row[1].toString();
+    this.queue = row[0].toString();
+    this.body = row[2];
     this.token = Number(told.get('token') ?? 0);
     this.nacks = Number(told.get('nacks') ?? 0);
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
     this.#failures = Number(told.get('attempt') ?? deliveryNumber(this)) - 1;
-    const attributes = (told.get('attributes') ?? []).map(String);
-    this.attributes = Object.fromEntries(attributes.flatMap((name, n) => (n % 2 ? [] : [[name, attributes[n + 1]]])));
+    const attributes = told.get('attributes');
+    this.attributes = attributes?.length ? pairs(attributes.map(String)) : {};
     this.#state.isGrouped = isGrouped(this);
   }
 
@@ -110,7 +110,7 @@ class Job {
   progress(text) {
     if (text === null || text === undefined) return;
     const cut = new StringDecoder().write(Buffer.from(String(text)).subarray(0, MAX_PROGRESS_BYTES));
-    this.#state.onProgress?.(cut);
+    this.#state.lease?.report(cut);
   }
 
   #options(options) {
@@ -120,7 +120,7 @@ class Job {
   /** Tells the worker, if there is one, that the handler settles the job itself. */
   async #release(how, send) {
     this.#state.released = how;
-    this.#state.onRelease?.();
+    this.#state.lease?.stop();
     try {
       return await send();
     } catch (error) {
@@ -233,7 +233,8 @@ class Disque {
 
   async fetch(queues, options) {
     const { count = 1, timeout = 5000, lease, signal } = checked(options, ['count', 'timeout', 'lease', 'signal']);
-    const names = [queues].flat().map(queueName);
+    const names = [queues].flat();
+    names.forEach(queueName);
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
     for (;;) {
@@ -243,7 +244,8 @@ class Disque {
       const extras = Object.keys(FETCH_EXTRAS).filter((name) => !this.#lacking.has(name));
       const words = ['COUNT', count, 'WITHCOUNTERS'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
-      words.push(...extras.flatMap((name) => FETCH_EXTRAS[name]), 'FROM', ...names);
+      for (const name of extras) words.push(...FETCH_EXTRAS[name]);
+      words.push('FROM', ...names);
       let answer;
       try {
         answer = await (now < until
@@ -255,7 +257,7 @@ class Disque {
         continue;
       }
       const { reply, node } = answer;
-      if (reply || !(performance.now() < until)) return (reply ?? []).map((row) => new Job(this, row, node));
+      if (reply || !(performance.now() < until)) return Array.from(reply ?? [], (row) => new Job(this, row, node));
     }
   }
 
@@ -282,8 +284,10 @@ class Disque {
   }
 
   async complete(id, result, options) {
-    const { token, [ROUTE]: route } = checked(options, ['token']);
-    return Number(await this.#send(['ACKJOB', id, ...fence(token), ...resultOption(result)], { repeatable: true, ...route }));
+    warnOfUnknown(options, ['token']);
+    const { token, [ROUTE]: route } = options ?? {};
+    const words = ['ACKJOB', id, ...fence(token), ...resultOption(result)];
+    return Number((await this.#cluster.exchange(() => words, { repeatable: true, ...route })).reply);
   }
 
   async chain(id, successor, options) {

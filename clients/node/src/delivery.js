@@ -38,8 +38,7 @@ const { textOrBytes } = require('./words.js');
  * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
  * @property {AbortController} [controller]
  * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself, or another process will.
- * @property {() => void} [onRelease]
- * @property {(text: string) => void} [onProgress]
+ * @property {Pick<Lease, 'report' | 'stop'>} [lease]
  * @typedef {object} Context
  * @property {import('./client.js').Disque} disque
  * @property {(error: unknown, job: Job) => void} report
@@ -142,8 +141,7 @@ class Delivery {
       context.renewInterval,
       task || context.supervisor ? context.keeper : undefined,
     );
-    this.#state.onRelease = () => this.#lease.stop();
-    this.#state.onProgress = (text) => this.#lease.report(text);
+    this.#state.lease = this.#lease;
   }
 
   get node() {
@@ -201,7 +199,7 @@ class Delivery {
     this.#state.controller?.signal.throwIfAborted();
     if (timeLimit === undefined) {
       if (this.#task) this.#timer = startTimer(() => this.#warnOfLongRun(), LONG_RUN).unref();
-      return keeper.run(this, timeLimit, handler);
+      return await keeper.run(this, timeLimit, handler);
     }
     const limit = new TimeLimit(timeLimit, {
       extraTime: () => keeper.extraTime(this),
@@ -216,7 +214,11 @@ class Delivery {
       keeper.markPastHooks(this);
       return limit.guard(inner);
     };
-    return keeper.run(this, timeLimit, () => handler(guard)).finally(() => limit.end());
+    try {
+      return await keeper.run(this, timeLimit, () => handler(guard));
+    } finally {
+      limit.end();
+    }
   }
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */
@@ -284,13 +286,17 @@ class Delivery {
     this.#context.report(error, this.#job);
   }
 
-  #options() {
-    return { token: this.token, [ROUTE]: { prefer: this.node, signal: this.#context.closing } };
+  #options(token = this.token) {
+    return { token, [ROUTE]: { prefer: this.node, signal: this.#context.closing } };
   }
 
   /** @param {unknown} returned */
-  async #succeed(returned) {
-    if (!(returned instanceof Then)) return this.#acknowledge(this.#encode(returned));
+  #succeed(returned) {
+    return returned instanceof Then ? this.#continueWith(returned) : this.#acknowledge(this.#encode(returned));
+  }
+
+  /** @param {Then} returned */
+  async #continueWith(returned) {
     if (this.#loss === 'cancelled' || this.#state.released === 'nack') return;
     let result = this.#encode(returned.result);
     if (result !== undefined && Buffer.byteLength(result) > MAX_RESULT_BYTES) {
@@ -322,7 +328,7 @@ class Delivery {
     const until = performance.now() + SHORTAGE_PATIENCE;
     for (let pause = ACK_RETRY; ; pause = Math.min(2 * pause, SHORTAGE_PAUSE)) {
       try {
-        return await this.#settle((token) => disque.chain(this.id, successor, { ...this.#options(), token }));
+        return await this.#settle((token) => disque.chain(this.id, successor, this.#options(token)));
       } catch (error) {
         if (!isShortage(error) || performance.now() >= until || signal.aborted) throw error;
         if (pause === ACK_RETRY) this.report(error);
@@ -357,7 +363,7 @@ class Delivery {
   async #acknowledge(result) {
     const { released } = this.#state;
     if (this.#loss === 'cancelled' || released === 'nack' || (released === 'ack' && result === undefined)) return;
-    if (result === undefined) return this.#complete(undefined);
+    if (result === undefined) return await this.#complete(undefined);
     const bytes = Buffer.byteLength(result);
     let why = `it has ${bytes} bytes, and the limit is ${MAX_RESULT_BYTES}`;
     try {
@@ -372,7 +378,7 @@ class Delivery {
 
   /** @param {string | Buffer | undefined} result */
   #complete(result) {
-    return this.#settle((token) => this.#context.disque.complete(this.id, result, { ...this.#options(), token }));
+    return this.#settle((token) => this.#context.disque.complete(this.id, result, this.#options(token)));
   }
 
   /** @param {(token: number) => Promise<any>} send An acknowledgement. */

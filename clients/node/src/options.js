@@ -50,14 +50,14 @@ const warned = new Set();
  * @param {string[]} known
  */
 function unknownOptions(options, known) {
-  const names = typeof options === 'object' && options ? Object.keys(options) : [];
-  return names
-    .filter((name) => !known.includes(name) && Reflect.get(/** @type {object} */ (options), name) != null)
-    .map((name) => {
-      const plain = name.toLowerCase().replaceAll('_', '');
-      const meant = known.find((each) => each.toLowerCase() === plain || each === EQUIVALENTS[plain]);
-      return `unknown option '${name}'; ${meant ? `use '${meant}'` : `the options are ${known.join(', ')}`}`;
-    });
+  const problems = [];
+  for (const name of typeof options === 'object' && options ? Object.keys(options) : []) {
+    if (known.includes(name) || Reflect.get(/** @type {object} */ (options), name) == null) continue;
+    const plain = name.toLowerCase().replaceAll('_', '');
+    const meant = known.find((each) => each.toLowerCase() === plain || each === EQUIVALENTS[plain]);
+    problems.push(`unknown option '${name}'; ${meant ? `use '${meant}'` : `the options are ${known.join(', ')}`}`);
+  }
+  return problems;
 }
 
 /** @type {(options: object | null | undefined, known: string[]) => void} */
@@ -67,14 +67,23 @@ function refuseUnknown(options, known) {
 }
 
 /**
- * Like `given`, and warns of unknown options. An error would break programs that pass objects with other properties.
+ * An error would break programs that pass objects with other properties.
+ *
+ * @type {(options: object | null | undefined, known: string[]) => void}
+ */
+function warnOfUnknown(options, known) {
+  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+}
+
+/**
+ * Like `given`, and warns of unknown options.
  *
  * @template {object} T
  * @param {T | null | undefined} options
  * @param {string[]} known
  */
 function checked(options, known) {
-  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+  warnOfUnknown(options, known);
   return given(options);
 }
 
@@ -83,4 +92,14 @@ function warnOnce(code, text, key = text) {
   if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
 }
 
-module.exports = { JOB_OPTIONS, ADD_OPTIONS, CLIENT_OPTIONS, given, withCall, checked, refuseUnknown, warnOnce };
+module.exports = {
+  JOB_OPTIONS,
+  ADD_OPTIONS,
+  CLIENT_OPTIONS,
+  given,
+  withCall,
+  checked,
+  refuseUnknown,
+  warnOfUnknown,
+  warnOnce,
+};

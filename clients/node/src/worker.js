@@ -24,6 +24,7 @@ const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
 const { isOutage } = require('./replies.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
+const { Slots } = require('./slots.js');
 const { screen } = require('./tasks/limits.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
 const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
@@ -66,9 +67,7 @@ class Worker extends EventEmitter {
   #stopHooks = [];
   /** Whether this run fetches from a queue. */
   #isChosen;
-  /** The promise of each delivery that occupies a slot. */
-  #slots = new Map();
-  #deliveriesById = new Map();
+  #slots = new Slots();
   /** Makes the fetch loop check whether it can ask for more jobs. */
   #wake = () => {};
   #recent = { since: -Infinity, ids: new Set() };
@@ -202,7 +201,7 @@ class Worker extends EventEmitter {
       this.disque.close();
       this.#context.keeper.close();
       // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
-      await atMost(Promise.all(this.#slots.values()), CLEANUP);
+      await atMost(this.#slots.freed(), CLEANUP);
       this.#reset();
       onEnd();
     }
@@ -281,12 +280,11 @@ class Worker extends EventEmitter {
   }
 
   async #drain(grace, hurry) {
-    const ended = () => Promise.all(this.#slots.values());
-    await atMost(ended(), grace, hurry);
-    for (const delivery of this.#slots.keys()) delivery.abort('shutdown');
-    await atMost(ended(), CLEANUP);
-    for (const delivery of this.#slots.keys()) delivery.abandon('shutdown');
-    await atMost(ended(), this.disque[CLUSTER].replyTimeout);
+    await atMost(this.#slots.freed(), grace, hurry);
+    for (const delivery of this.#slots.deliveries()) delivery.abort('shutdown');
+    await atMost(this.#slots.freed(), CLEANUP);
+    for (const delivery of this.#slots.deliveries()) delivery.abandon('shutdown');
+    await atMost(this.#slots.freed(), this.disque[CLUSTER].replyTimeout);
   }
 
   async #loop(signal) {
@@ -345,9 +343,9 @@ class Worker extends EventEmitter {
     if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
-    if (this.#supervisor) await this.#supervisor.hold(timely.map(({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
+    if (this.#supervisor) await this.#supervisor.hold(Array.from(timely, ({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
     for (const job of timely) this.#start(job);
-    await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
+    if (late.length > 0) await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
 
@@ -359,20 +357,18 @@ class Worker extends EventEmitter {
   }
 
   #start(job) {
-    if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
+    if (this.#slots.latest(job.id)?.absorb(job)) return;
     const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
-    this.#deliveriesById.set(job.id, delivery);
     this.#capacity.countRunning(job.queue, 1);
-    this.#slots.set(delivery, this.#work(job, delivery));
+    this.#slots.occupy(delivery, (slot) => this.#work(job, delivery, slot));
   }
 
-  async #work(job, delivery) {
+  async #work(job, delivery, slot) {
     const hasSucceeded = await delivery.run(() => this.#prepare(job, delivery));
     this.#fetcher.record(job.queue, hasSucceeded);
     // Without backoff on the server, a job that always fails would spin.
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
-    if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
-    this.#slots.delete(delivery);
+    this.#slots.free(slot);
     this.#capacity.countRunning(job.queue, -1);
     this.#isolation.release(job);
     this.#wake();
@@ -382,7 +378,7 @@ class Worker extends EventEmitter {
   async #prepare(job, delivery) {
     const task = this.#tasks.get(job.queue);
     const { body } = job;
-    const { isSuspect, finalError } = await this.#screen(job, task);
+    const { isSuspect, finalError } = deliveryNumber(job) === 1 ? {} : await this.#screen(job, task);
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     if (isSuspect && this.#supervisor) {
@@ -401,7 +397,7 @@ class Worker extends EventEmitter {
 
   /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */
   #screen(job, task) {
-    if (deliveryNumber(job) === 1 || this.#supervisor?.isIsolator) return {};
+    if (this.#supervisor?.isIsolator) return {};
     if (this.#supervisor) return screen(this.disque, job, task?.options, 'supervised');
     return task ? this.#isolation.admit(job, screen(this.disque, job, task.options, 'standalone')) : {};
   }
@@ -409,8 +405,7 @@ class Worker extends EventEmitter {
   /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
     await Promise.all(this.#fetches);
-    const others = [...this.#slots].filter(([other]) => other !== delivery).map(([, ended]) => ended);
-    await atMost(Promise.all(others), LONGEST_SUSPECT_WAIT, this.#closing.signal);
+    await atMost(this.#slots.freed({ except: delivery }), LONGEST_SUSPECT_WAIT, this.#closing.signal);
     return this.#slots.size === 1;
   }
 
@@ -421,6 +416,7 @@ class Worker extends EventEmitter {
   }
 
   async #call(handler, job) {
+    if (this.#around.length === 0) return refuseGenerator(await this.#callers.run(() => handler(job)));
     let result;
     const innermost = async () => (result = refuseGenerator(await handler(job)));
     await this.#callers.run(this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost));
