@@ -284,6 +284,7 @@ class Disque {
   }
 
   async complete(id, result, options) {
+    // A worker calls this for every job, so it avoids the proxy of `checked` and the extra promise of `#send`.
     warnOfUnknown(options, ['token']);
     const { token, [ROUTE]: route } = options ?? {};
     const words = ['ACKJOB', id, ...fence(token), ...resultOption(result)];
