@@ -115,7 +115,9 @@ def add_job():
 
 
 def jobs():
-    return run("disque", "--raw", "JSCAN", "BUSYLOOP", "QUEUE", "mail").count("D-")
+    """Count the jobs in the queue mail. The random part of an ID can contain "D-" too, so only a line's start counts."""
+    reply = run("disque", "--raw", "JSCAN", "BUSYLOOP", "QUEUE", "mail")
+    return sum(line.startswith("D-") for line in reply.splitlines())
 
 
 def permissions():
