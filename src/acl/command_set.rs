@@ -73,6 +73,7 @@ impl Form {
     }
 
     /// Returns the subcommand among `forms` that a request names, or else the main form.
+    #[inline(never)]
     fn choose<'a>(forms: &'static [Form], mut words: impl Iterator<Item = &'a [u8]>) -> &'static Form {
         let word = match forms {
             // In PAUSE, MOVE and REPLAY, the only declared subcommand is STATE, which follows the queue's

@@ -131,17 +131,23 @@ impl User {
 
     /// Checks the permissions that depend only on a request's command and subcommand. Its queues are checked
     /// after parsing.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn may_send(&self, spec: &CommandSpec, args: &Args<'_>) -> Result<(), Denied> {
         self.may_run_form(Form::of_request(spec, args.iter()))?;
         match spec.runs {
-            // `+config|get` must work without CONFIG SET, which is what makes an operator.
-            Runs::InShell(ShellCommand::Config) if self.has_all_queues() => Ok(()),
-            Runs::InShell(command) => {
-                // The commands that run outside the engine name no jobs, so there is no queue to look up.
-                shell_needs(command, args).map_or(Ok(()), |need| self.may(need, |_| None))
-            }
+            Runs::InShell(command) => self.may_run_in_shell(command, args),
             Runs::InEngine(_) => Ok(()),
+        }
+    }
+
+    /// Checks what a command that runs outside the engine needs besides the permission for its name.
+    #[inline(never)]
+    fn may_run_in_shell(&self, command: ShellCommand, args: &Args<'_>) -> Result<(), Denied> {
+        match command {
+            // `+config|get` must work without CONFIG SET, which is what makes an operator.
+            ShellCommand::Config if self.has_all_queues() => Ok(()),
+            // These commands name no jobs, so there is no queue to look up.
+            _ => shell_needs(command, args).map_or(Ok(()), |need| self.may(need, |_| None)),
         }
     }
 
@@ -150,8 +156,14 @@ impl User {
         if self.is_on && self.commands.contains(form) {
             return Ok(());
         }
-        // The error names the subcommand only if the user may run another part of the command.
-        Err(Denied::Command(if self.commands.has_part_of(form.spec) { form.name } else { form.spec.name }))
+        Err(Denied::Command(self.name_in_denial(form)))
+    }
+
+    /// Returns the name of a forbidden form for its error. That is the subcommand only if the user may run another part
+    /// of the command.
+    #[cold]
+    fn name_in_denial(&self, form: &Form) -> &'static str {
+        if self.commands.has_part_of(form.spec) { form.name } else { form.spec.name }
     }
 
     /// Returns whether the user has all queues and CONFIG SET, even if it is disabled.

@@ -247,10 +247,19 @@ impl Server {
             Ok(request) => request,
             Err(error) => return self.connections.refuse(slot, &error.text()),
         };
-        let (client, mut spans) = (self.connections.client_mut(slot), Vec::new());
-        if may_wait && self.security.allows_unchanged(client, &request, &self.engine) {
-            return self.ask_engine(Requester { slot, listing: None }, request);
+        if may_wait
+            && self.security.allows_unchanged(self.connections.client_mut(slot), &request, &self.engine)
+        {
+            self.ask_engine(Requester { slot, listing: None }, request);
+        } else {
+            self.authorize_and_run(slot, request, may_wait);
         }
+    }
+
+    /// Makes all permission checks on a request, and passes the part that is allowed to the engine.
+    #[inline(never)]
+    fn authorize_and_run(&mut self, slot: u32, request: Request<'_>, may_wait: bool) {
+        let (client, mut spans) = (self.connections.client_mut(slot), Vec::new());
         match self.security.authorize(client, request, &mut spans, &self.engine, self.reactor.now()) {
             Ok(Authorized { request, listing }) => {
                 self.ask_engine(
