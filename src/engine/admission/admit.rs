@@ -118,7 +118,7 @@ pub(crate) fn admit(
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
         && capacity::check_queue_capacity(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
-        charge(&mut local.store, &job, &policy, origin, source, (batch, queues_per_job))?;
+        charge(&mut local.store, &job, name, &policy, origin, source, (batch, queues_per_job))?;
         policy.add_keep(&mut job.extras);
     }
     let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));
@@ -150,10 +150,11 @@ pub(crate) fn admit(
 }
 
 /// Checks that the node and the tenants have capacity for the job with all its extras, and counts it against
-/// the tenants' rates.
+/// the tenants' rates. `name` is `None` if the job's queue is new.
 fn charge(
     store: &mut Store,
     job: &AddJob<'_>,
+    name: Option<QueueId>,
     policy: &Policy,
     origin: Origin,
     source: Option<JobIndex>,
@@ -168,7 +169,7 @@ fn charge(
         let job = average.as_ref().unwrap_or(job);
         check_memory_for(store, &job.extras, usage_of(job, batch))?;
         let purpose = purpose_for_tenants(store, policy, origin);
-        check_tenants_for_records(store, policy, purpose, job, usage_of(job, batch), source)?;
+        check_tenants_for_records(store, policy, purpose, job, name, usage_of(job, batch), source)?;
     }
     if source.is_none() {
         store.tenants.charge(policy, batch.map_or(1, |batch| batch.jobs), store.now);

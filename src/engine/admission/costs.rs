@@ -13,7 +13,7 @@
 
 use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};
-use crate::engine::runtime::JobIndex;
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::is_key_promised;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
@@ -118,7 +118,7 @@ pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage)
 }
 
 /// Checks that the tenants of a queue have capacity for the records of new jobs, for their fan-out, and for
-/// the queue if it is new. The tenants that `source` belongs to are charged only for the fan-out.
+/// the queue if it is new, so that `name` is `None`. The tenants that `source` belongs to are charged only for the fan-out.
 #[cold]
 #[inline(never)]
 pub(super) fn check_tenants_for_records(
@@ -126,6 +126,7 @@ pub(super) fn check_tenants_for_records(
     policy: &Policy,
     purpose: Purpose,
     job: &AddJob<'_>,
+    name: Option<QueueId>,
     added: Usage,
     source: Option<JobIndex>,
 ) -> Result<(), Refusal> {
@@ -136,7 +137,7 @@ pub(super) fn check_tenants_for_records(
     let source_policy = source.map(|source| store.policy_of(source));
     let has_outcome = [KEEP, WINDOW].into_iter().any(|tag| job.extras.get(tag).is_some());
     let outcome = if has_outcome { growth_at_end(job.queue, &job.extras, None) } else { 0 };
-    let queue = store.queues.find(job.queue).map_or(Cost::queue(job.queue), |_| Cost::NONE);
+    let queue = name.map_or(Cost::queue(job.queue), |_| Cost::NONE);
     let record = record_bytes(&job.extras) + outcome;
     check_with_fan_out(store, &job.extras, added, |fan_out| {
         policy.tenants.iter().try_for_each(|tenant| {
@@ -187,12 +188,16 @@ fn bindings_of(store: &Store, topic: &[u8]) -> usize {
 
 /// Runs `check` with the bytes of one job's fan-out. It tries an upper bound first, which needs no lookup of
 /// the bound queues.
+#[inline(always)]
 fn check_with_fan_out(
     store: &Store,
     extras: &Extras<'_>,
     added: Usage,
     check: impl Fn(usize) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
+    if extras.get(TARGETS).is_none() {
+        return check(0);
+    }
     let body = (added.bytes / added.jobs.max(1)) as usize;
     // `Some(true)` assumes the worst for each bound queue: that it keeps outcomes, and bodies with them.
     check(fan_out_bytes(extras, body, |_| Some(true))).or_else(|_| check(store.fan_out_bytes(extras, body)))

@@ -64,7 +64,11 @@ impl Usage {
 }
 
 /// Returns the size of the extras that count as payload.
+#[inline]
 fn payload_bytes(extras: &Extras<'_>) -> usize {
+    if extras.is_empty() {
+        return 0;
+    }
     [ATTRIBUTES, PROGRESS].into_iter().filter_map(|tag| extras.get(tag)).map(<[u8]>::len).sum()
 }
 
@@ -191,6 +195,7 @@ impl Tenants {
     }
 
     /// Calls `visit` for each tenant of a queue with this policy.
+    #[inline(always)]
     fn each(&mut self, policy: &Policy, mut visit: impl FnMut(&mut Tenant)) {
         for name in &policy.tenants {
             self.by_name.get_mut(name).map(&mut visit);
@@ -238,13 +243,14 @@ impl Tenants {
     }
 
     /// Applies `change`, which adds or subtracts, to each tenant of a job whose scan has already passed the job.
+    #[inline(always)]
     fn account_for_job(
         &mut self,
         jobs: &JobTable,
         index: JobIndex,
         policy: &Policy,
         charge: u32,
-        change: fn(&mut Cost, Cost),
+        change: impl Fn(&mut Cost, Cost),
     ) {
         let cost = cost_of_job(jobs, &jobs[index], charge);
         self.each(policy, |tenant| {
@@ -303,6 +309,7 @@ impl Tenant {
     }
 
     /// Refuses a job if the tenant has used up its rate. `now` is in nanoseconds since 1970.
+    #[inline]
     fn check_rate(&self, now: u64) -> Result<(), Refusal> {
         // Capacity for one job admits a whole batch, which is paid off later. Otherwise a batch larger than the rate
         // would never pass.
@@ -331,6 +338,7 @@ fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Cost {
 impl Store {
     /// Checks a cost against one tenant's limits, for [`Store::check_capacity`]. A category refuses only requests that add
     /// to it. What can be evicted (`leftovers.rs`) does not count.
+    #[inline(always)]
     pub(crate) fn check_tenant(&self, name: &[u8], purpose: Purpose, more: Cost) -> Result<(), Refusal> {
         let Some(tenant) = self.tenants.by_name.get(name) else { return Ok(()) };
         self.check_quota(name, tenant, purpose, more)

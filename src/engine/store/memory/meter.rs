@@ -81,6 +81,7 @@ impl Cost {
         Cost { settings: bytes as u64, ..Cost::NONE }
     }
 
+    #[inline]
     pub(crate) fn gain(&mut self, more: Cost) {
         self.jobs += more.jobs;
         self.payload += more.payload;
@@ -90,6 +91,7 @@ impl Cost {
         self.settings += more.settings;
     }
 
+    #[inline]
     pub(crate) fn lose(&mut self, less: Cost) {
         self.jobs -= less.jobs;
         self.payload -= less.payload;
