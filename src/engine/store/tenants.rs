@@ -344,15 +344,19 @@ impl Store {
         self.check_quota(name, tenant, purpose, more)
     }
 
-    /// Does the checks of [`Store::check_tenant`] for a tenant that has been looked up. It is inlined so that the compiler
-    /// removes the checks of the categories that a caller leaves at zero.
+    /// Does the checks of [`Store::check_tenant`] for a tenant that has been looked up. It tries the whole usage first,
+    /// which needs no lookup of what can be evicted.
     #[inline(always)]
     fn check_quota(&self, name: &[u8], tenant: &Tenant, purpose: Purpose, more: Cost) -> Result<(), Refusal> {
-        // A result comes with an acknowledgement and an error text with a NACK, and neither command can be refused.
-        // They may use twice the quota, so that a tenant with a full backlog can finish its jobs.
-        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
-        let exceeds = |used: u64, more: u64, max: u64| max > 0 && used + more > max.saturating_mul(margin);
-        let (mut used, max) = (tenant.usage, tenant.max);
+        self.check_usage(name, tenant, tenant.usage, purpose, more).or_else(|_| {
+            self.check_usage(name, tenant, self.usage_after_eviction(name, tenant), purpose, more)
+        })
+    }
+
+    /// Returns a tenant's usage without what can be evicted.
+    #[cold]
+    fn usage_after_eviction(&self, name: &[u8], tenant: &Tenant) -> Cost {
+        let mut used = tenant.usage;
         if self.memory.evicts {
             // Saturates, because the scan of a new tenant may not have counted a job that is listed already.
             let leftovers = self.memory.leftovers.of_tenant(name);
@@ -360,6 +364,25 @@ impl Store {
             used.payload = used.payload.saturating_sub(leftovers.payload);
             used.records = used.records.saturating_sub(leftovers.records);
         }
+        used
+    }
+
+    /// Checks that `more` fits a tenant's limits beside `used`. It is inlined so that the compiler removes the checks of
+    /// the categories that a caller leaves at zero.
+    #[inline(always)]
+    fn check_usage(
+        &self,
+        name: &[u8],
+        tenant: &Tenant,
+        used: Cost,
+        purpose: Purpose,
+        more: Cost,
+    ) -> Result<(), Refusal> {
+        // A result comes with an acknowledgement and an error text with a NACK, and neither command can be refused.
+        // They may use twice the quota, so that a tenant with a full backlog can finish its jobs.
+        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
+        let exceeds = |used: u64, more: u64, max: u64| max > 0 && used + more > max.saturating_mul(margin);
+        let max = tenant.max;
         if (more.jobs > 0 && exceeds(used.jobs, more.jobs, max.jobs))
             || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, max.bytes))
         {
