@@ -171,7 +171,7 @@ fn charge(
         let purpose = purpose_for_tenants(store, policy, origin);
         check_tenants_for_records(store, policy, purpose, job, name, usage_of(job, batch), source)?;
     }
-    if source.is_none() {
+    if source.is_none() && policy.has_tenant_rate {
         store.tenants.charge(policy, batch.map_or(1, |batch| batch.jobs), store.now);
     }
     Ok(())

@@ -42,6 +42,8 @@ macro_rules! fields {
             pub(crate) purges: Vec<Purge>,
             /// The names of the tenants that the queue belongs to.
             pub(crate) tenants: Vec<Box<[u8]>>,
+            /// Whether any of those tenants has a `tenant-rate`.
+            pub(crate) has_tenant_rate: bool,
             /// Whether new jobs need extra work at admission, because their outcomes are retained, they fan
             /// out, or a tenant is charged.
             pub(crate) says_more: bool,
@@ -84,8 +86,13 @@ macro_rules! fields {
 
         impl Policy {
             /// The policy of a queue for which nothing is set.
-            pub(crate) const DEFAULT: Policy =
-                Policy { $( $field: $default, )+ purges: Vec::new(), tenants: Vec::new(), says_more: false };
+            pub(crate) const DEFAULT: Policy = Policy {
+                $( $field: $default, )+
+                purges: Vec::new(),
+                tenants: Vec::new(),
+                has_tenant_rate: false,
+                says_more: false,
+            };
 
             /// Formats the value of `field` for QCONF GET.
             pub(crate) fn show(&self, field: PolicyField) -> Vec<u8> {

@@ -10,6 +10,7 @@ use super::bindings::Bindings;
 use super::entry::Entry;
 use super::{PolicyMap, split};
 use crate::engine::api::policy::purge::KEYS_RELEASED;
+use crate::engine::api::policy::values::Rate;
 use crate::engine::api::{PauseState, Policy, PolicyField};
 use crate::types::value::Value as _;
 use crate::types::{Stamp, UnixMillis};
@@ -107,6 +108,7 @@ impl PolicyMap {
             resolved.is_topic |= has_bindings;
             resolved.has_own_bindings = has_bindings && !found.is_prefix;
             resolved.policy.tenants.extend(found.entry.is_tenant().then(|| found.name().into()));
+            resolved.policy.has_tenant_rate |= resolved.policy.tenant_rate != Rate::NONE;
         }
         let policy = &mut resolved.policy;
         self.apply_timed_pauses(queue, &mut policy.pause);
