@@ -115,7 +115,7 @@ def add_job():
 
 
 def jobs():
-    """Count the jobs in the queue mail. The random part of an ID can contain "D-" too, so only a line's start counts."""
+    """Count the jobs in the queue mail. An ID can contain "D-" a second time, so only the start of a line counts."""
     reply = run("disque", "--raw", "JSCAN", "BUSYLOOP", "QUEUE", "mail")
     return sum(line.startswith("D-") for line in reply.splitlines())
 
