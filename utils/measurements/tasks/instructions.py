@@ -1,11 +1,9 @@
 """Counts the instructions of a pipelined typed task, on three nodes with an AOF that run under callgrind."""
 
 import contextlib
-import shlex
-import subprocess
-import tempfile
 from pathlib import Path
 
+import callgrind
 import servers
 
 from resp import Client
@@ -30,29 +28,12 @@ def run_pipelines(client: Client, nodes: list[servers.Node], count: int) -> None
     servers.wait_for_jobs(nodes, 0)
 
 
-def control(nodes: list[servers.Node], option: str) -> None:
-    for node in nodes:
-        subprocess.run(["callgrind_control", option, str(node.process.pid)], check=True, capture_output=True)
-
-
-def total_of(profile: Path) -> int:
-    [line] = [line for line in profile.read_text().splitlines() if line.startswith("totals:")]
-    return int(line.split()[1])
-
-
 def count(programs: Path, profiles: Path) -> list[float]:
     """Returns the instructions per task of each node, the origin first. Their profiles are left in `profiles`."""
-    with tempfile.TemporaryDirectory() as folder:
-        wrapper = Path(folder, "disque-server")
-        words = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={profiles}/%p", f"{programs}/disque-server"]
-        wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
-        wrapper.chmod(0o700)
-        with (
-            servers.started(*[folder] * 3, options=("--appendonly", "yes")) as nodes,
-            contextlib.closing(Client(nodes[0].port)) as client,
-        ):
-            run_pipelines(client, nodes, WARM_UP_PIPELINES)
-            control(nodes, "--zero")
-            run_pipelines(client, nodes, PIPELINES)
-            control(nodes, "--dump")
-            return [total_of(profiles / f"{node.process.pid}.1") / (PIPELINES * DEPTH) for node in nodes]
+    with (
+        callgrind.started(programs, profiles, 3, ("--appendonly", "yes")) as nodes,
+        contextlib.closing(Client(nodes[0].port)) as client,
+    ):
+        run_pipelines(client, nodes, WARM_UP_PIPELINES)
+        totals = callgrind.count(nodes, profiles, lambda: run_pipelines(client, nodes, PIPELINES))
+        return [total / (PIPELINES * DEPTH) for total in totals]
