@@ -118,7 +118,7 @@ pub(super) fn check_memory_for(store: &Store, extras: &Extras<'_>, added: Usage)
 }
 
 /// Checks that the tenants of a queue have capacity for the records of new jobs, for their fan-out, and for
-/// the queue if it is new, which `name` says by being `None`. The tenants that `source` belongs to are charged
+/// the queue if it is new. `name` is `None` for a new queue. The tenants that `source` belongs to are charged
 /// only for the fan-out.
 #[cold]
 #[inline(never)]
