@@ -1,4 +1,4 @@
-"""A value arrives equal to what was sent, or its enqueue raises."""
+"""What an annotation accepts is sent, unless its meaning would change. tests/clients/values has ordinary values."""
 
 import dataclasses
 import datetime
@@ -14,11 +14,14 @@ import zoneinfo
 from collections.abc import Iterable
 
 import disque
+import disque.asyncio
 import pydantic
 import typing_extensions
 from disque.testing import capture
 from pydantic import BaseModel, Field
+from servers import PATIENCE, eventually
 from support import ServerTest
+from workers import WorkerTest
 
 
 class Patch(BaseModel):
@@ -36,6 +39,10 @@ class Refund(BaseModel):
 
 class Tip(Charge):
     waiter: str
+
+
+class Chargeback(Charge):
+    pass
 
 
 class Price(BaseModel):
@@ -97,10 +104,24 @@ class Examples(ConversionTest):
             (Charge | Refund, Refund(cents=1), "as Charge, not as Refund"),
             (list[Charge], [Tip(cents=1, waiter="a")], r"\[0\] would arrive as Charge, not as Tip"),
             (Price, Price(cents=5), "cents would arrive changed"),
-            (Charge, {"cents": 1, "waiter": "a"}, "no field 'waiter'"),
-            (dict[uuid.UUID, typing.Any], {uuid.UUID(int=1): decimal.Decimal(1)}, "as str, not as Decimal"),
+            (Charge | Chargeback, Chargeback(cents=1), "as Charge, not as Chargeback"),
+            (Colour | (light := enum.Enum("Light", {"RED": "red"})), light.RED, "as Colour, not as Light"),
         ):
             self.assertRaisesRegex(TypeError, message, self.send, annotation, value)
+
+    def test_a_change_of_representation_is_logged_once(self):
+        task = self.task(dict[int, typing.Any])
+        with self.assertLogs("disque.worker") as logs:
+            handles = [task.enqueue({1: each}) for each in (decimal.Decimal(1), Colour.RED)]
+            self.tasks.run()
+        self.assertEqual(([each.result() for each in handles], len(logs.output)), ([{1: "1"}, {1: "red"}], 1))
+
+    def test_a_task_without_the_annotation_sees_no_marker(self):
+        self.send(Event, event := Event())
+        expected = event.model_dump(mode="json", exclude_none=True)
+        for value in (self.receive(dict), self.tasks.enqueued[-1]._job.json()["value"]):
+            self.assertEqual((value, set(map(type, value))), (expected, {str}))
+        self.assertEqual(self.send(dict, own := {"$disque.unset": ["mine"]}), own)
 
     def test_a_result_that_would_change_is_discarded(self):
         @disque.Worker("disque://nowhere.invalid").task
@@ -111,7 +132,7 @@ class Examples(ConversionTest):
         with self.assertLogs("disque.worker") as logs:
             self.tasks.run()
         self.assertIn("not as Refund", logs.output[0])
-        self.assertRaises(disque.NoResult, handle.result)
+        self.assertRaisesRegex(disque.NoResult, "not as Refund", handle.result)
 
     def test_values_that_equality_alone_would_refuse(self):
         class Guarded(BaseModel):
@@ -174,6 +195,53 @@ class Examples(ConversionTest):
         self.assertEqual(self.tasks.calls(names["task"]), [{"a": 1, "b": [2], "c": [Colour.RED]}])
 
 
+class Threads(WorkerTest):
+    def task(self, annotation, worker=None):
+        async def pay(charge):
+            return charge.cents
+
+        pay.__annotations__ = {"charge": annotation}
+        return (worker or disque.Worker(self.node.address)).task(pay)
+
+    def test_a_plain_job_may_have_more_fields_whatever_its_options(self):
+        self.task(Charge, self.worker)
+        self.start()
+        body = '{"charge": {"cents": 5, "more": 1}}'
+        self.assertEqual(self.disque.call("pay", body, ttl=7 * 86_400, max_deliveries=3), b"5")
+
+    def test_a_typed_job_with_more_fields_runs_after_the_deploy_window(self):
+        self.task(Charge, self.worker)
+        self.start()
+        newer, tip = self.task(Tip), Tip(cents=5, waiter="a")
+        handles = [newer.enqueue(tip), *newer.enqueue_many([(tip,)]), newer.using(key="k").after([]).enqueue(tip)]
+        eventually(lambda: all("field 'waiter'" in (each.status().error or "") for each in handles), "they wait")
+        self.worker.deploy_window = 0.001
+        self.assertEqual([each.result(PATIENCE) for each in handles], [5, 5, 5])
+
+    def test_a_result_is_filtered_or_replaced_with_the_reason(self):
+        class User(BaseModel):
+            name: typing.Annotated[str, pydantic.BeforeValidator(lambda name: name.strip())]
+
+        runs = []
+
+        @self.worker.task
+        def load(row) -> User:
+            runs.append(row)
+            return row | {"password": "hunter2"}
+
+        self.start()
+        self.assertEqual(self.disque.call("load", '{"row": {"name": "a"}}'), b'{"name":"a"}')
+        self.assertIsNone(self.disque.call("load", '{"row": {}}'))
+        for row, why in (({}, "name: Field required"), ({"name": 1}, "strip"), ({"name": "a" * 70_000}, "the limit")):
+            self.assertRaisesRegex(disque.NoResult, why, (handle := load.enqueue(row)).result)
+            self.assertNotIn("hunter2", repr(self.disque.command("SHOW", handle.id)))
+        self.assertEqual(len(runs), 5)
+
+
+class Asyncio(Threads):
+    package = disque.asyncio
+
+
 class Generator:
     """Makes random types, each with a function that makes its values.
 
@@ -182,7 +250,7 @@ class Generator:
 
     def __init__(self, seed):
         self.random = random.Random(seed)
-        self.is_risky = False
+        self.is_risky = self.has_subclass = False
         self.count = 0
 
     def type(self, depth):
@@ -231,13 +299,12 @@ class Generator:
             key = self.random.choice([name, name.upper()])
             if self.is_rare() and kind is int:
                 kind = typing.Annotated[int, pydantic.AfterValidator(lambda number: 100 * number)]
-            # No sender can tell what a random factory would give the receiver for an excluded field.
-            is_excluded = "default_factory" not in default and self.is_rare()
-            fields[name] = kind | None, Field(alias=key, exclude=is_excluded, **default)
+            fields[name] = kind | None, Field(alias=key, **default)
             makers[key] = make, not default
         config = {"extra": self.random.choice([None, "forbid", "allow"])}
         made = declared = pydantic.create_model(self.name(), __config__=config, **fields)
         if self.is_rare():
+            self.has_subclass = True
             made = pydantic.create_model(self.name(), __base__=declared, more=(int, 1))
 
         def instance():
@@ -283,7 +350,9 @@ class Property(ConversionTest):
                     refused += 1
                     continue
                 self.tasks.run()
-                for copy in (self.tasks.enqueued[-1].arguments["value"], handle.result()):
+                copies = [self.tasks.enqueued[-1].arguments["value"], handle.result()]
+                # In a result, a subclass is filtered down to its annotation.
+                for copy in copies[:1] if generator.has_subclass else copies:
                     self.assertEqual(described(copy), described(value), f"seed {seed}")
                 arrived += 1
         self.assertGreater(arrived, 2 * refused)

@@ -10,6 +10,7 @@ from unittest import mock
 import disque
 import disque.django
 import django
+import pydantic
 from disque.django import signals
 from disque.testing import capture
 from django.conf import settings
@@ -64,6 +65,21 @@ def choose(error):
 
 
 @task
+@disque.django.options(attempts=3, backoff=0.01)
+def opaque():
+    return object()
+
+
+class Offer(pydantic.BaseModel):
+    currency: str = "EUR"
+
+
+@task(takes_context=True)
+def publish(context, offer: Offer):
+    return [context.task_result.args, sorted(offer.model_fields_set)]
+
+
+@task
 def summarize():
     return [each.status for each in disque.django.current_batch()]
 
@@ -104,6 +120,17 @@ class Backend(WorkerTest):
             self.assertEqual(len(finished(fail.enqueue()).errors), 2)
             eventually(lambda: self.disque.length("shop.default.dead"), "it is dead-lettered")
             self.disque.cancel(self.disque.dead_letters("shop.default")[0].id)
+
+    def test_a_result_that_cannot_be_stored_does_not_repeat_the_task(self):
+        self.start()
+        result = finished(opaque.enqueue())
+        self.assertEqual((result.attempts, [each.exception_class for each in result.errors]), (1, [TypeError]))
+
+    def test_the_arguments_of_a_result_have_no_marker(self):
+        result, args = publish.enqueue(Offer()), [{"currency": "EUR"}]
+        self.assertEqual((result.args, publish.get_result(result.id).args), (args, args))
+        self.start()
+        self.assertEqual(finished(result).return_value, [args, []])
 
     def test_the_type_of_an_exception_decides_about_a_retry(self):
         self.start()

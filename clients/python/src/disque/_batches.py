@@ -9,7 +9,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from . import _status
+from . import _markers, _status
 from ._after import HELD_BY_SERVER, CallbackBody
 from ._core import Core
 from ._protocol import Call
@@ -63,11 +63,17 @@ def unwrap(body: bytes) -> tuple[Batch, bytes]:
     if b'"$after"' not in body:
         return _NO_BATCH, body
     try:
-        envelope = json.loads(text := body.removesuffix(ONLY_IF_SUCCEEDED.encode()))
+        envelope = _markers.loads(text := body.removesuffix(ONLY_IF_SUCCEEDED.encode()))
         members = [Member(str(queue), str(id)) for queue, id in envelope["$after"]]
-        return Batch(members, len(text) < len(body)), json.dumps(envelope["$body"]).encode()
+        return Batch(members, len(text) < len(body)), _markers.dumps(envelope["$body"]).encode()
     except (KeyError, TypeError, ValueError):
         return _NO_BATCH, body
+
+
+def is_marked_as_typed(body: bytes) -> bool:
+    if body.startswith(b'{"$after":'):
+        body = body.removesuffix(ONLY_IF_SUCCEEDED.encode()).removesuffix(b"}")
+    return body.endswith(_markers.TYPED.encode())
 
 
 def is_barrier(body: bytes) -> bool:

@@ -6,24 +6,33 @@ A value whose annotation is missing, unknown or a JSON type is neither converted
 from __future__ import annotations
 
 import collections.abc
+import contextlib
 import functools
 import inspect
+import json
 import sys
 import types
 import typing
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
-from ._equality import ValueChanged
+from . import _markers
+from ._changes import MeaningChanged
+from ._work import NeedsNewerWorker, log
 
 if TYPE_CHECKING:
     from ._models import Converter
 
-Direction = Literal["dump", "load"]
+#: `load` raises `UnknownField` for a field that the annotation lacks, and `load-known` drops that field.
+Direction = Literal["dump", "load", "load-known"]
 
 _JSON_SCALARS = (type(None), bool, int, float, str)
 _JSON_ARRAYS = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
 _JSON_OBJECTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+
+
+class UnknownField(NeedsNewerWorker):
+    """An argument fits its annotation, but has a field that this version of its type lacks."""
 
 
 def signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
@@ -44,6 +53,19 @@ class Conversion:
         #: Whether a decorator stands before the function, and may supply some of its arguments.
         self.is_decorated = hasattr(function, "__wrapped__")
         self._function = function
+        self._has_warned = False
+
+    def parse(self, text: bytes) -> Any:
+        """Parse a body. Only the arguments that are converted keep the markers of their unset fields."""
+        named = _markers.loads_plain(text)
+        if _markers.has_unset(text) and isinstance(named, dict):
+            named.update((name, each) for name, each in _markers.loads(text).items() if name in self._converters)
+        return named
+
+    @functools.cached_property
+    def has_fields(self) -> bool:
+        """Whether the annotation of some argument selects the fields of an object."""
+        return any(each.has_fields for name, each in self._converters.items() if name != "return")
 
     def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
         """Convert `BoundArguments.arguments`, or raise `TypeError`."""
@@ -59,27 +81,47 @@ class Conversion:
                 converted[name] = convert(value)
         return converted
 
-    def result(self, direction: Direction, value: Any) -> Any:
-        """A result that does not fit its annotation stays as it is, since the task has done its work.
-
-        Raises `TypeError` for one that fits, but would arrive changed.
-        """
+    def dump_result(self, value: Any) -> Any:
+        """Return the result as its annotation filters it, or raise `TypeError`."""
         if (converter := self._converters.get("return")) is None:
             return value
         try:
-            return converter.dump(value) if direction == "dump" else converter.load_known(value)
-        except ValueChanged as error:
+            return self._dump("return", value)
+        except MeaningChanged as error:
             raise TypeError(f"the result cannot be sent: {error}") from None
-        except ValueError:
-            return value
+        except (TypeError, ValueError) as error:
+            if converter.has_fields and not isinstance(value, _JSON_SCALARS):
+                raise TypeError(f"the result does not fit its annotation: {error}") from None
+            return value  # There are no fields to filter out.
+
+    def load_result(self, data: Any) -> Any:
+        """A result that does not fit, as one of another version of the task, is returned as plain JSON."""
+        with contextlib.suppress(TypeError, ValueError):
+            if converter := self._converters.get("return"):
+                return converter.load(data)
+        return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
 
     def _convert(self, direction: Direction, name: str, value: Any) -> Any:
         try:
-            return getattr(self._converters[name], direction)(value)
-        except ValueChanged as error:
+            if direction == "dump":
+                return self._dump(name, value)
+            loaded = self._converters[name].load(value)
+        except MeaningChanged as error:
             raise TypeError(f"the argument {name!r} cannot be sent: {error}") from None
         except ValueError as error:
             raise TypeError(f"the argument {name!r} does not fit its annotation: {error}") from None
+        if direction == "load" and (field := self._converters[name].unknown_field(loaded, value)):
+            raise UnknownField(f"the argument {name!r} has the unexpected field {field!r}")
+        return loaded
+
+    def _dump(self, name: str, value: Any) -> Any:
+        data, changes = self._converters[name].dump(value, is_result=name == "return")
+        if changes and not self._has_warned:
+            self._has_warned = True
+            task = getattr(self._function, "__name__", self._function)
+            what = "the result" if name == "return" else f"the argument {name!r}"
+            log.warning("task %s: %s is sent as pydantic converts it, although %s", task, what, changes[0])
+        return data
 
     @functools.cached_property
     def _converters(self) -> dict[str, Converter]:

@@ -34,8 +34,6 @@ FIRST_RENEWAL = 0.4
 RENEWAL_INTERVAL = 2.0
 #: New progress brings a renewal forward, to this long after the last one.
 PROGRESS_INTERVAL = 0.4
-#: The server's limit for ACKJOB's RESULT.
-LONGEST_RESULT = 64 * 1024
 #: The server's limit for NACK's REASON.
 LONGEST_REASON = 4096
 #: Seconds between attempts to settle a job during an outage.
@@ -280,8 +278,7 @@ class Delivery:
     def _result(self, returned: object) -> bytes | None:
         try:
             result = _results.encode(returned)
-            if result and len(result) > LONGEST_RESULT:
-                raise ValueError(f"it has {len(result)} bytes, and the limit is {LONGEST_RESULT}")
+            _results.check_length(result or b"")
         except Exception as error:
             if isinstance(returned, (str, bytes, bytearray, memoryview)):
                 log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)

@@ -28,3 +28,8 @@ def of_dead_letter(id: str) -> str:
 def is_at_most_once(id: str) -> bool:
     """The ID of a job with `retry=0` ends in an even number."""
     return int(id[-1], 16) % 2 == 0
+
+
+def has_long_ttl(id: str) -> bool:
+    """Whether the TTL is above the server's default of a day. An ID ends with its minutes, rounded to odd or even."""
+    return int(id[-4:], 16) > 24 * 60 + 1

@@ -1,28 +1,31 @@
-"""Converts values of one annotated type with pydantic, and checks that each arrives equal to what was sent.
+"""Converts values of one annotated type with pydantic, and checks that none changes its meaning.
 
 Importing pydantic takes a tenth of a second, so this module is imported only for a type that needs it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import itertools
 import json
-from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping, Set
 from typing import Any
 
 import pydantic  # type: ignore[import-not-found, unused-ignore]
+import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 
-from ._equality import ValueChanged, check_equal, is_record
+from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
+from ._markers import UNSET, UnsetKey
 
-#: In the JSON object of a model, this lists the fields that have a value although they were never set.
-UNSET = "$disque.unset"
 #: What pydantic writes instead of a `SecretStr`.
 _MASKED = '"**********"'
 
 #: Decides whether a field that is unset is left out of the JSON, given its `FieldInfo` and its value.
 Omission = Callable[[Any, Any], bool]
-#: The first of these with which a value arrives unchanged is used. A default other than `None` is sent if possible,
+#: The first of these with which a value keeps its meaning is used. A default other than `None` is sent if possible,
 #: since the receiver may compute another. A union may need every field, and a validator may change a default.
 _OMISSIONS: tuple[Omission, ...] = (
     lambda field, value: value is None and field.default is None,
@@ -37,77 +40,136 @@ class Converter:
     def __init__(self, annotation: object) -> None:
         self._adapter: Any = pydantic.TypeAdapter(annotation)
 
-    def dump(self, value: Any) -> Any:
-        """Return plain JSON. It is read back here, so that the caller sees the error if the value would change."""
+    def dump(self, value: Any, *, is_result: bool) -> tuple[Any, list[Change]]:
+        """Return plain JSON, and the parts whose representation changes. It reads the JSON back to find those."""
         if value is None:
-            return None
+            return None, []
         valid = _briefly(self._adapter.validate_python, value)
-        is_lazy = isinstance(valid, Iterator)
-        sent = _briefly(list, valid) if is_lazy else value if is_record(value) else valid
-        if unknown := next(_unknown_fields(sent, value), None):
-            raise ValueError(f"it has no field {unknown!r}")
-        options = {"by_alias": True, "round_trip": True, "warnings": "error"}
-        text = self._adapter.dump_json(iter(sent) if is_lazy else valid, **options).decode()
+        if is_lazy := isinstance(valid, Iterator):
+            valid = _briefly(list, valid)
+        text = self._to_json(iter(valid) if is_lazy else valid)
+        # Validation may have converted an instance already, if its model has `revalidate_instances`.
+        sent = value if is_record(value) and isinstance(value, class_of(valid)) else valid
         errors = []
-        for omits in _OMISSIONS:
-            _mark_unset(sent, data := json.loads(text), omits)
+        for uses_validation_keys, omits in itertools.product((False, True), _OMISSIONS):
+            data = json.loads(text)
+            models = [pair for pair in _objects(valid, data) if isinstance(pair[0], pydantic.BaseModel)]
+            for model, fields in models:
+                _rewrite_keys(model, fields, omits, uses_validation_keys=uses_validation_keys)
             try:
                 copy = self.load(data)
-                check_equal(sent, _briefly(list, copy) if is_lazy else copy)
+                changes = list(find_changes(sent, _briefly(list, copy) if is_lazy else copy))
+                self._check_meaning(changes, text, data, is_result=is_result)
             except ValueError as error:
                 errors.append(error)
-            else:
-                return data
-        if _MASKED in text and isinstance(errors[0], ValueChanged):
-            raise ValueChanged("a secret would arrive as asterisks")
+                continue
+            for model, fields in () if is_result else models:
+                _list_unset(model, fields)
+            return data, changes
         raise errors[0]
 
     def load(self, data: Any) -> Any:
-        """Like `load_known`, but a field that this version of the type lacks is an error."""
-        value = self.load_known(data)
-        if unknown := next(_unknown_fields(value, data), None):
-            raise ValueError(f"unexpected field {unknown!r}")
-        return value
-
-    def load_known(self, data: Any) -> Any:
         if data is None:
             return None
-        if UNSET not in (text := json.dumps(data)):
-            return _briefly(self._adapter.validate_json, text)
-        value = _briefly(self._adapter.validate_json, json.dumps(_without_marks(data)))
+        value = _briefly(self._adapter.validate_json, json.dumps(data))
         for part, fields in _objects(value, data):
-            if isinstance(part, pydantic.BaseModel):
-                unset = _marked(fields)
+            if isinstance(part, pydantic.BaseModel) and (unset := _unset_keys(fields)):
                 part.model_fields_set.difference_update(name for name, keys in _keys(part).items() if keys & unset)
         return value
 
+    def unknown_field(self, value: Any, data: Any) -> str | None:
+        """Return a key of `data` that `load` has dropped as it made `value`, unless the type writes that key itself."""
+        if unknown := set(_dropped_keys(value, data)):
+            with contextlib.suppress(ValueError):
+                copy = self.load(data)  # Writing `value` would use up its iterators.
+                unknown -= set(_dropped_keys(copy, json.loads(self._to_json(copy))))
+        return min(unknown, default=None)
 
-def _mark_unset(value: Any, data: Any, omits: Omission) -> None:
-    """Remove each unset field of each model in `value` from `data`, or else list it under `UNSET`."""
-    for model, fields in list(_objects(value, data)):
-        if not isinstance(model, pydantic.BaseModel):
+    @functools.cached_property
+    def has_fields(self) -> bool:
+        """Whether the annotation selects the fields of some object."""
+        return any(each.get("type") in ("model", "dataclass", "typed-dict") for each in self._schemas)
+
+    @functools.cached_property
+    def _schemas(self) -> list[dict[str, Any]]:
+        return list(_nested_dicts(self._adapter.core_schema))
+
+    @functools.cached_property
+    def _classes(self) -> set[type]:
+        return {each["cls"] for each in self._schemas if isinstance(each.get("cls"), type)}
+
+    def _to_json(self, value: Any, warnings: str = "error") -> str:
+        try:
+            return str(self._adapter.dump_json(value, by_alias=True, round_trip=True, warnings=warnings).decode())
+        except ValueError as error:  # The rest of its message quotes the value.
+            raise ValueError(
+                " ".join(re.split(", input_value| with value|.input_value", str(error))[0].split())
+            ) from None
+
+    def _check_meaning(self, changes: list[Change], text: str, data: Any, *, is_result: bool) -> None:
+        for change in changes:
+            # The annotation of a result is a filter, so there a subclass may lose fields.
+            if change.is_other_class(self._classes) or (change.loses_fields() and not is_result):
+                advice = "annotate it with its own class, and give the members of a union a Literal field"
+                raise MeaningChanged(f"{change}: {advice}")
+            if _MASKED in text and _MASKED.strip('"') in repr(change.copy):
+                raise MeaningChanged("a secret would arrive as asterisks")
+        changes = [each for each in changes if not each.is_upcast()]
+        # If only the representation has changed, the copy has the same JSON as the value.
+        if changes and _unordered(json.loads(self._to_json(self.load(data), "none"))) != _unordered(json.loads(text)):
+            change = next((each for each in changes if type(each.sent) is type(each.copy)), changes[0])
+            raise MeaningChanged(f"{change}: does a validator or a serializer convert it a second time?")
+
+
+def _rewrite_keys(model: Any, fields: dict[str, Any], omits: Omission, *, uses_validation_keys: bool) -> None:
+    """Remove or mark the unset fields in the JSON object of a model. The others keep their order.
+
+    `uses_validation_keys` is for a model that cannot read the aliases that it writes.
+    """
+    names = {field.serialization_alias or name: name for name, field in type(model).model_fields.items()}
+    written = dict(fields)
+    fields.clear()
+    for key, each in written.items():
+        if (name := names.get(key)) is None:
+            fields[key] = each
             continue
-        for name, field in type(model).model_fields.items():
-            key = field.serialization_alias or name
-            if name in model.model_fields_set or key not in fields:
-                continue
-            if omits(field, getattr(model, name)):
-                del fields[key]
-            else:
-                fields.setdefault(UNSET, []).append(key)
+        field = type(model).model_fields[name]
+        new_key = next(_alias_keys(field.validation_alias), name) if uses_validation_keys else key
+        # The ORM fills a row of SQLModel without setting its fields, but a required field is never unset.
+        if name in model.model_fields_set or field.is_required():
+            fields[new_key] = each
+        elif not omits(field, getattr(model, name)):
+            fields[UnsetKey(new_key)] = each
 
 
-def _marked(fields: Mapping[str, Any]) -> set[str]:
-    return set(map(str, names)) if isinstance(names := fields.get(UNSET), list) else set()
+def _list_unset(model: Any, fields: dict[str, Any]) -> None:
+    """Name the unset fields in the only way that workers of 0.7.0 read, unless those of 0.6.0 would see the key."""
+    if model.model_config.get("extra") in (None, "ignore") and (unset := _unset_keys(fields)):
+        plain = {str(key): each for key, each in fields.items()}
+        fields.clear()
+        fields.update(plain, **{UNSET: [key for key in plain if key in unset]})
 
 
-def _without_marks(data: Any) -> Any:
+def _unset_keys(fields: Mapping[str, Any]) -> set[str]:
+    return {key for key in fields if type(key) is UnsetKey}
+
+
+def _unordered(data: Any) -> Any:
+    """Return JSON in a hashable form without the order of arrays, which may be sets, and without null fields."""
     if isinstance(data, dict):
-        return {key: _without_marks(each) for key, each in data.items() if key != UNSET}
-    return [_without_marks(each) for each in data] if isinstance(data, list) else data
+        return frozenset((key, _unordered(each)) for key, each in data.items() if each is not None)
+    return frozenset(Counter(map(_unordered, data)).items()) if isinstance(data, list) else data
 
 
-def _unknown_fields(value: Any, data: Any) -> Iterator[str]:
+def _nested_dicts(data: Any) -> Iterator[dict[str, Any]]:
+    if isinstance(data, dict):
+        yield data
+    if isinstance(data, (dict, list, tuple)):
+        for each in data.values() if isinstance(data, dict) else data:
+            yield from _nested_dicts(each)
+
+
+def _dropped_keys(value: Any, data: Any) -> Iterator[str]:
     """The keys in `data` that validation has dropped as it made `value`. One that the sender never set is no loss."""
     for part, fields in _objects(value, data):
         if isinstance(part, Mapping):  # Only a TypedDict drops keys.
@@ -116,7 +178,7 @@ def _unknown_fields(value: Any, data: Any) -> Iterator[str]:
             continue
         else:
             known = set().union(*_keys(part).values())  # type: ignore[assignment]
-        yield from sorted(map(str, fields.keys() - known - _marked(fields) - {UNSET}))
+        yield from fields.keys() - known - _unset_keys(fields)
 
 
 @functools.lru_cache(1024)
@@ -135,6 +197,10 @@ def _objects(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
         pairs = [(value.root, data)]
     elif isinstance(data, list) and isinstance(value, (list, tuple, deque)) and len(value) == len(data):
         pairs = zip(value, data, strict=True)
+    elif isinstance(data, list) and isinstance(value, Set):
+        write = functools.partial(pydantic_core.to_jsonable_python, by_alias=True, round_trip=True)
+        models = {_unordered(write(each)): each for each in value if isinstance(each, pydantic.BaseModel)}
+        pairs = [(models.get(_unordered(each)), each) for each in data] if models else ()
     elif isinstance(data, dict) and isinstance(value, Mapping):
         yield value, data
         if len(value) == len(data) and value.keys() != data.keys():  # The keys were converted.
@@ -167,9 +233,12 @@ def _keys_of_class(kind: Any) -> Mapping[str, set[Any]]:
 
 def _aliases(field: Any) -> Iterator[Any]:
     for attribute in ("alias", "serialization_alias", "validation_alias"):
-        if (alias := getattr(field, attribute, None)) is not None:
-            for choice in getattr(alias, "choices", [alias]):
-                yield choice.path[0] if isinstance(choice, pydantic.AliasPath) else choice
+        yield from _alias_keys(getattr(field, attribute, None))
+
+
+def _alias_keys(alias: Any) -> Iterator[Any]:
+    for choice in () if alias is None else getattr(alias, "choices", [alias]):
+        yield choice.path[0] if isinstance(choice, pydantic.AliasPath) else choice
 
 
 def _briefly(validate: Callable[[Any], Any], value: object) -> Any:

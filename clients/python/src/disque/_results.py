@@ -7,12 +7,15 @@ import json
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from . import _tracing
+from . import _markers, _tracing
 from ._options import AddOptions, Duration, add_timeout, check_options
 from ._protocol import Call
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+#: The server's limit for ACKJOB's RESULT.
+LONGEST_RESULT = 64 * 1024
 
 
 class Then:
@@ -59,6 +62,11 @@ def encode(result: object) -> bytes | None:
     return JsonResult(json.dumps(result, default=_fields, allow_nan=False, separators=(",", ":")).encode())
 
 
+def check_length(result: str | bytes) -> None:
+    if len(result) > LONGEST_RESULT:
+        raise ValueError(f"it has {len(result)} bytes, and the limit is {LONGEST_RESULT}")
+
+
 def _fields(value: object) -> dict[str, Any]:
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
@@ -68,12 +76,14 @@ def _fields(value: object) -> dict[str, Any]:
 def exact_json(value: object) -> str:
     """JSON that reads back as `value`, except that tuples become lists."""
     text = json.dumps(value, allow_nan=False, separators=(",", ":"))
-    pending = [value]
+    pending, has_unset = [value], False
     while pending:
         if isinstance(each := pending.pop(), Mapping):
-            if not all(isinstance(key, str) for key in each):
-                raise TypeError("the keys of a JSON object must be text")
+            for key in each:
+                if not isinstance(key, str):
+                    raise TypeError("the keys of a JSON object must be text")
+                has_unset |= type(key) is _markers.UnsetKey
             pending += each.values()
         elif isinstance(each, (list, tuple)):
             pending += each
-    return text
+    return _markers.dumps(value) if has_unset else text

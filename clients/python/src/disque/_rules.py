@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
-from . import _status
+from . import _batches, _ids, _resending, _status
 from ._core import Core
 from ._options import JobOptions, parse_duration, seconds
 from ._protocol import Call, to_fields
 from ._retry_rule import RetryRule
-from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS
+from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS, warn
 from ._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
 from .errors import OUTAGES, AccessDenied, DisqueError, ProcessDied, Refused
 from .jobs import Job
@@ -169,6 +169,26 @@ def has_lost_its_lease(job: Job, shown: Shown) -> bool:
     history = [to_fields(entry) for entry in shown.get("history", ())]
     # A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
     return bool(history and history[-1]["cause"] == b"timeout" and history[-1]["attempt"] >= job.failures - 1)
+
+
+def allow_unknown_field(
+    core: Core, job: Job, error: NeedsNewerWorker, window: float, *, is_typed: bool = False
+) -> Call[None]:
+    """Raise `Snooze` while a newer worker may come that knows the field. Otherwise the job is to run without it."""
+    try:
+        is_typed = is_typed or _batches.is_marked_as_typed(job.body) or (yield from _has_generated_key(core, job))
+        verdict = (yield from leave_for_newer_worker(core, job, error, window)) if is_typed else None
+    except OUTAGES:
+        raise Snooze from None
+    if isinstance(verdict, Snooze):
+        raise verdict
+    warn(job.queue, "a job runs without a field of its body, because the annotation lacks that field")
+
+
+def _has_generated_key(core: Core, job: Job) -> Call[bool]:
+    """If the job cannot be shown, the long default TTL of tasks stands for the key."""
+    shown = yield from show(core, job)
+    return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode())) if shown else _ids.has_long_ttl(job.id)
 
 
 def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:

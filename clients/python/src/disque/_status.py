@@ -156,7 +156,7 @@ def _of_unfinished(fields: Mapping[str, Any]) -> Snapshot:
 
 def _of_end(core: Core, end: End) -> Call[Snapshot]:
     """A dead letter has the error of a failed job, and outlives its outcome."""
-    snapshot = Snapshot(_END_STATES.get(end.reason, "failed" if end.reason else "unknown"), end.reason, end.result)
+    snapshot = Snapshot(_END_STATES.get(end.reason, "failed" if end.reason else "unknown"), end.reason, end._stored)
     if end.reason not in ("dead", "") or not _ids.is_id(end.id):
         return snapshot
     try:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, cast
 
-from . import _capture, _status
+from . import _capture, _markers, _status
 from ._options import Duration, seconds
 from ._producer import Producer, deadline
 from ._status import Snapshot, State
@@ -126,8 +125,10 @@ class TaskHandle(Generic[R_co]):
                 f"job {self.id} is done, but its result was not stored: the nodes evicted it because they were "
                 "short of memory (see maxmemory), or the worker's log says why"
             )
-        value = json.loads(job.result)
-        return cast(R_co, self._load(value) if self._load else value)
+        if job.result.startswith(_markers.NO_RESULT):
+            why = job.result.removeprefix(_markers.NO_RESULT).decode(errors="replace")
+            raise NoResult(f"job {self.id} is done, but its result was not stored: {why}")
+        return cast(R_co, self._load(_markers.loads(job.result)) if self._load else _markers.loads_plain(job.result))
 
 
 def _public(job: Snapshot) -> TaskStatus:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from . import _markers
 from .cancellation import Cancellation
 
 #: The server's limit for WORKING's PROGRESS.
@@ -24,6 +24,15 @@ class End:
     reason: str = ""
     #: What its worker said came out.
     result: bytes | None = None
+
+    def __post_init__(self) -> None:
+        if isinstance(self.result, bytes) and self.result.startswith(_markers.NO_RESULT):
+            self.__dict__.update(result=None, _marker=self.result)
+
+    @property
+    def _stored(self) -> bytes | None:
+        """The result, or else the marker that says why a task has none."""
+        return self.__dict__.get("_marker") or self.result
 
 
 @dataclass(frozen=True)
@@ -92,4 +101,4 @@ class Job:
 
     def json(self) -> Any:
         """The body as JSON."""
-        return json.loads(self.body)
+        return _markers.loads_plain(self.body)

@@ -6,19 +6,18 @@ import contextlib
 import copy
 import functools
 import inspect
-import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 from weakref import WeakKeyDictionary
 
-from . import _batches, _task_options
+from . import _batches, _capture, _markers, _resending, _rules, _task_options
 from ._batches import Batch, Member
-from ._conversion import Conversion, signature
+from ._conversion import Conversion, Direction, UnknownField, signature
 from ._core import Core
 from ._options import ADD_TIMEOUT, AddOptions, JobOptions
 from ._producer import Producer, deadline
 from ._protocol import Call
-from ._results import Then, exact_json
+from ._results import Then, check_length, exact_json
 from ._task_options import DEFAULTS, TaskOptions
 from ._threads import threads
 from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
@@ -59,6 +58,7 @@ class Task(Generic[P, R_co]):
         self._batch: Batch | None = None
         #: All tasks of its worker, by queue.
         self._siblings: Mapping[str, Task[..., Any]] = {}
+        self._deploy_window: Callable[[], float] = lambda: 0.0
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Run the function here and now."""
@@ -85,13 +85,13 @@ class Task(Generic[P, R_co]):
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        body, options = self._body(args, kwargs), self._add_options()
+        body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
             body = self._wrap(body, self._add_barriers(options))
             return self.handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        body, options = self._body(args, kwargs), self._add_options()
+        body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
             body = self._wrap(body, await self._aadd_barriers(options))
             return self.handle(await self._producer.aadd(self, self.queue, body, options))
@@ -124,18 +124,25 @@ class Task(Generic[P, R_co]):
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
-        load = functools.partial(self._conversion.result, "load")
+        load = self._conversion.load_result
         is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
         return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
 
     def _add_options(self) -> dict[str, Any]:
         return _task_options.for_add(self.options, self._declared)
 
+    def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+        """Return the body and the options. A job that gets a generated key needs no other sign that it is typed."""
+        body, options = self._body(args, kwargs), self._add_options()
+        if body.endswith(_markers.TYPED) and _resending.window_for(self.options, {}):
+            body = body.removesuffix(_markers.TYPED)
+        return body, options
+
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         bind = self._signature.bind_partial if self._conversion.is_decorated else self._signature.bind
         arguments = self._conversion.arguments("dump", bind(*args, **kwargs).arguments)
         try:
-            return exact_json(arguments)
+            return exact_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
         except (TypeError, ValueError) as error:
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
@@ -176,9 +183,9 @@ class Task(Generic[P, R_co]):
         """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
         return {"group": self.options["group"], "barrier": True, "keep": 3600, "ttl": _task_options.DEFAULT_TTL}
 
-    def _named_arguments(self, job: Job) -> dict[str, Any]:
+    def _named_arguments(self, job: Job, direction: Direction = "load") -> dict[str, Any]:
         try:
-            named = json.loads(_batches.unwrap(job.body)[1])
+            named = self._conversion.parse(_batches.unwrap(job.body)[1])
             if named is None:  # Node.js sends this for a task without data.
                 named = {}
             if not isinstance(named, dict):
@@ -188,10 +195,10 @@ class Task(Generic[P, R_co]):
         with self._fitting():
             if unknown := named.keys() - self._signature.parameters.keys():
                 raise TypeError(f"unexpected argument {min(unknown)!r}")
-            return self._conversion.arguments("load", named)
+            return self._conversion.arguments(direction, named)
 
-    def _arguments(self, job: Job) -> inspect.BoundArguments:
-        named = self._named_arguments(job)
+    def _arguments(self, job: Job, direction: Direction = "load") -> inspect.BoundArguments:
+        named = self._named_arguments(job, direction)
         given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
         if len(named) == len(self._signature.parameters) and not self._is_variadic:
             return given  # Nothing is missing, and binding is slow.
@@ -200,6 +207,12 @@ class Task(Generic[P, R_co]):
                 return given  # A default would collide with an argument that the decorator supplies.
             given.apply_defaults()
             return self._signature.bind(*given.args, **given.kwargs)
+
+    def _known_arguments(self, job: Job, error: UnknownField) -> inspect.BoundArguments:
+        """Return the arguments without their unknown fields, or raise `Snooze`. It blocks while it asks the server."""
+        client = self._producer.blocking()
+        client._run(_rules.allow_unknown_field(client._core, job, error, self._deploy_window()))
+        return self._arguments(job, "load-known")
 
     def _decorator_takes(self, given: inspect.BoundArguments) -> bool:
         try:
@@ -225,15 +238,27 @@ class Task(Generic[P, R_co]):
 
     def _run(self, job: Job) -> object:
         """The handler in a thread worker."""
-        arguments = self._arguments(job)
+        try:
+            arguments = self._arguments(job)
+        except UnknownField as error:
+            arguments = self._known_arguments(job, error)
+        return self._call(job, arguments)
+
+    async def _run_async(self, job: Job) -> object:
+        """The handler in an asyncio worker, whose event loop a plain function would block."""
+        if self._needs_thread:
+            return await threads.run(lambda: self._run(job))
+        try:
+            arguments = self._arguments(job)
+        except UnknownField as error:
+            arguments = await threads.run(functools.partial(self._known_arguments, job, error))
+        return self._call(job, arguments)
+
+    def _call(self, job: Job, arguments: inspect.BoundArguments) -> object:
         _running_tasks[job.cancellation] = self
         with _final_if_not_retried(job):
             returned = self.function(*arguments.args, **arguments.kwargs)
         return self._finish(job, returned) if inspect.isawaitable(returned) else self._encode(job, returned)
-
-    async def _run_async(self, job: Job) -> object:
-        """The handler in an asyncio worker, whose event loop a plain function would block."""
-        return await threads.run(lambda: self._run(job)) if self._needs_thread else self._run(job)
 
     async def _finish(self, job: Job, returned: object) -> object:
         with _final_if_not_retried(job):
@@ -246,11 +271,13 @@ class Task(Generic[P, R_co]):
             return returned  # The worker refuses it.
         try:
             value = returned.result if isinstance(returned, Then) else returned
-            result = exact_json(self._conversion.result("dump", value))
-        except (TypeError, ValueError) as error:
+            result = exact_json(self._conversion.dump_result(value))
+            if not _capture.active:
+                check_length(result)
+        except Exception as error:
             # The function has done its work, so the job must not run again.
             log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
-            result = None
+            result = _markers.NO_RESULT.decode() + f"{type(error).__name__}: {error}"[:1000]
         if not isinstance(returned, Then):
             return result
         then = copy.copy(returned)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -18,7 +19,7 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from .. import _batches, _capture, _ids, _resending, _status
+from .. import _batches, _capture, _ids, _markers, _resending, _status
 from .._batches import Batch, Member
 from .._defaults import Default
 from .._nodes import Tls
@@ -80,7 +81,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(f"the OPTIONS of the task backend {alias!r} are invalid: {error}") from None
         self._producer = Producer(lambda: self.disque)
         self._records = _records.Records(self.disque, f"{settings.queue_prefix}django.results")
-        self._runner = Runner(type(self), alias, settings, self._records)
+        self._runner = Runner(type(self), alias, settings, self._records, self.disque)
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         return self._enqueue(task, args, kwargs, None)
@@ -102,9 +103,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             if job.state == "unknown":
                 raise TaskResultDoesNotExist(result_id)
             _apply(job, result)
-        _records.update(
-            result, _return_value=_arguments.conversion(result.task.func).result("load", result._return_value)
-        )
+        _records.update(result, _return_value=_arguments.conversion(result.task.func).load_result(result._return_value))
         return result
 
     def status(self, result_id: str) -> TaskStatus:
@@ -136,7 +135,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         autodiscover_modules("tasks")
         for name, limit in _concurrency.by_queue(self.alias, names).items():
             worker._concurrency[settings.queue_prefix + name] = limit
-        self._runner.limited_queues = worker._concurrency
+        self._runner.limited_queues, self._runner.deploy_window = worker._concurrency, worker.deploy_window
         if not queues:
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker
@@ -201,7 +200,11 @@ class _Outbox:
 
     def __init__(self, backend: DisqueBackend, result: TaskResult, batch: ResultBatch | None) -> None:
         self._backend = backend
-        self._result = result
+        # The body needs the markers in the arguments, and the application must not see them.
+        self._result = copy.copy(result)
+        if _arguments.conversion(result.task.func).has_fields:
+            args, kwargs = _markers.loads_plain(_markers.dumps([result.args, result.kwargs]).encode())
+            _records.update(result, args=args, kwargs=kwargs)
         self._batch = batch
         self._timeout = backend._settings.of(result.task).enqueue_timeout
         self._is_legacy = False

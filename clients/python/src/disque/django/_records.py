@@ -12,9 +12,9 @@ from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.utils.module_loading import import_string
 
-from .. import _batches, _capture, _ids
-from .._delivery import LONGEST_RESULT
+from .. import _batches, _capture, _ids, _markers
 from .._protocol import Word, to_fields, to_text
+from .._results import LONGEST_RESULT
 from ..client import Disque
 from ..errors import DisqueError
 
@@ -49,11 +49,11 @@ def encode(result: TaskResult, *, is_legacy: bool = False) -> str:
     }
     if not is_legacy:
         fields["format"] = FORMAT
-    return json.dumps(fields | {name: each and each.isoformat() for name, each in times.items()}, separators=(",", ":"))
+    return _markers.dumps(fields | {name: each and each.isoformat() for name, each in times.items()})
 
 
 def fields_of(data: bytes) -> dict[str, Any]:
-    fields: dict[str, Any] = json.loads(_batches.unwrap(data)[1])
+    fields: dict[str, Any] = _markers.loads(_batches.unwrap(data)[1])
     return fields
 
 

@@ -18,15 +18,17 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from .. import _rules
+from .._conversion import UnknownField
 from .._core import Core
-from .._delivery import LONGEST_RESULT
 from .._options import seconds
 from .._pool import process_name
 from .._protocol import Call
+from .._results import LONGEST_RESULT
 from .._rules import Shown, TaskRules, Verdict
 from .._task_options import warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
+from ..client import Disque
 from ..errors import DisqueError
 from ..jobs import Job
 from . import _arguments, _records
@@ -44,6 +46,8 @@ class Attempt:
     expired_leases: int = 0
     #: Set once the task has started.
     result: TaskResult | None = None
+    #: Whether the task has returned a value that cannot be stored. It must not run again for that.
+    has_bad_result: bool = False
     #: Whether an earlier state is on record, which the final one makes obsolete.
     has_record: bool = False
     #: Failures that the server has counted, and whose record could not be stored.
@@ -64,12 +68,14 @@ class Runner(TaskRules):
 
     records_results = True
 
-    def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
+    def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records, disque: Disque) -> None:
         super().__init__({})
         self._sender = sender
         self._alias = alias
         self._settings = settings
         self._records = records
+        self._disque = disque
+        self.deploy_window = 0.0
         #: The queues for which the worker has a `concurrency`. `None` without a worker.
         self.limited_queues: Collection[str] | None = None
 
@@ -90,7 +96,7 @@ class Runner(TaskRules):
             raise GiveUp("it has failed before")
         try:
             _arguments.check(result.task, result.args, result.kwargs)
-            args, kwargs = _arguments.convert("load", result.task, result.args, result.kwargs)
+            args, kwargs = self._load_arguments(job, result)
         except TypeError as error:
             raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
         if concurrency_of(result.task) and self.limited_queues is not None and job.queue not in self.limited_queues:
@@ -99,10 +105,16 @@ class Runner(TaskRules):
         self._begin(result, process_name())
         self._attempt(job).result = result
         task_started.send(self._sender, task_result=result)
-        value = _arguments.conversion(result.task.func).result("dump", _call(result, args, kwargs))
-        _records.update(result, _return_value=normalize_json(value), finished_at=timezone.now())
-        _records.update(result, status=TaskResultStatus.SUCCESSFUL)
-        return data if len(data := _records.encode(result)) <= LONGEST_RESULT else None
+        returned = _call(result, args, kwargs)
+        try:
+            value = normalize_json(_arguments.conversion(result.task.func).dump_result(returned))
+            _records.update(result, _return_value=value, finished_at=timezone.now(), status=TaskResultStatus.SUCCESSFUL)
+            data = _records.encode(result)
+        except Exception:
+            _records.update(result, _return_value=None)
+            self._attempt(job).has_bad_result = True
+            raise
+        return data if len(data) <= LONGEST_RESULT else None
 
     def time_limit(self, job: Job) -> float | None:
         # The handler reports a body or a module that is broken.
@@ -112,8 +124,8 @@ class Runner(TaskRules):
         return None
 
     def gives_up(self, job: Job, error: BaseException) -> bool:
-        result = self._attempt(job).result
-        return result is not None and retry_rule_of(result.task).gives_up(error)
+        attempt = self._attempt(job)
+        return attempt.has_bad_result or bool(attempt.result and retry_rule_of(attempt.result.task).gives_up(error))
 
     def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
         self._attempt(job).expired_leases = _rules.expired_leases(shown)
@@ -209,6 +221,14 @@ class Runner(TaskRules):
         result.worker_ids.extend([UNKNOWN_WORKER] * missing)
         return result
 
+    def _load_arguments(self, job: Job, result: TaskResult) -> _arguments.Arguments:
+        try:
+            return _arguments.convert("load", result.task, result.args, result.kwargs)
+        except UnknownField as error:
+            client = self._disque
+            client._run(_rules.allow_unknown_field(client._core, job, error, self.deploy_window, is_typed=True))
+        return _arguments.convert("load-known", result.task, result.args, result.kwargs)
+
     def _begin(self, result: TaskResult, worker: str) -> None:
         now = timezone.now()
         _records.update(result, started_at=result.started_at or now, last_attempted_at=now)
@@ -216,9 +236,7 @@ class Runner(TaskRules):
         result.worker_ids.append(worker)
 
     def _announce(self, result: TaskResult) -> None:
-        _records.update(
-            result, _return_value=_arguments.conversion(result.task.func).result("load", result._return_value)
-        )
+        _records.update(result, _return_value=_arguments.conversion(result.task.func).load_result(result._return_value))
         task_finished.send_robust(self._sender, task_result=result)
 
 

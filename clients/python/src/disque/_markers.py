@@ -1,0 +1,60 @@
+"""Reads and writes the markers in the JSON of tasks. docs/internals/workers.md specifies them."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+#: In the JSON object of a model, this key lists the fields that have a value although they were never set.
+UNSET = "$disque.unset"
+#: Follows the data of a typed job that has no generated key, by which a worker could tell it from a plain job.
+TYPED = "  "
+#: Begins what is stored instead of a result that cannot be. The reason follows.
+NO_RESULT = b"$disque.no-result "
+
+#: How the key of an unset field ends if it is marked with white space, which other readers of JSON ignore.
+_UNSET_KEY_END = '" \t :'
+#: Stands for that white space while the `json` module has the key.
+_SUFFIX = "\0" + UNSET
+_SUFFIX_KEY_END = json.dumps(_SUFFIX)[1:] + ":"
+
+
+class UnsetKey(str):
+    """The key of an unset field, in parsed JSON."""
+
+
+def dumps(data: Any) -> str:
+    """Return compact JSON, in which white space marks each `UnsetKey`."""
+    return json.dumps(_with_suffixes(data), separators=(",", ":")).replace(_SUFFIX_KEY_END, _UNSET_KEY_END)
+
+
+def loads(text: bytes) -> Any:
+    """Parse JSON. Both kinds of marker for an unset field become an `UnsetKey`."""
+    if not has_unset(text):
+        return json.loads(text)
+    return json.loads(text.replace(_UNSET_KEY_END.encode(), _SUFFIX_KEY_END.encode()), object_hook=_with_unset_keys)
+
+
+def loads_plain(text: bytes) -> Any:
+    """Parse JSON for an application, which gets no trace of a marker."""
+    return json.loads(json.dumps(loads(text)) if isinstance(text, bytes) and has_unset(text) else text)
+
+
+def has_unset(text: bytes) -> bool:
+    return UNSET.encode() in text or _UNSET_KEY_END.encode() in text
+
+
+def _with_suffixes(data: Any) -> Any:
+    if isinstance(data, dict):
+        return {key + _SUFFIX if type(key) is UnsetKey else key: _with_suffixes(each) for key, each in data.items()}
+    return [_with_suffixes(each) for each in data] if isinstance(data, (list, tuple)) else data
+
+
+def _with_unset_keys(fields: dict[str, Any]) -> dict[str, Any]:
+    names = fields.get(UNSET)
+    is_marker = names and isinstance(names, list) and all(isinstance(name, str) and name in fields for name in names)
+    unset = fields.pop(UNSET) if is_marker else ()
+    return {
+        UnsetKey(key.removesuffix(_SUFFIX)) if key in unset or key.endswith(_SUFFIX) else key: each
+        for key, each in fields.items()
+    }
