@@ -15,6 +15,7 @@ const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
 const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
+const { parseData, withoutMarker } = require('./markers.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
 const { end, fields, isUnknownForm, pairs, schedule } = require('./replies.js');
@@ -85,7 +86,7 @@ class Job {
   }
 
   json() {
-    return JSON.parse(this.text);
+    return parseData(this.text);
   }
 
   ack() {
@@ -316,7 +317,7 @@ class Disque {
     for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
       const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
       const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
-      for (const [at, id] of open.entries()) ends.set(id, { ...end(reply[at]), id });
+      for (const [at, id] of open.entries()) ends.set(id, withoutMarker({ ...end(reply[at]), id }));
       if (!(performance.now() < until)) break;
     }
     return names.map((id) => ends.get(id));
@@ -332,7 +333,7 @@ class Disque {
     // Without KEEP, a job that succeeded is unknown too.
     const hasFailed = state === 'done' ? !['acknowledged', 'distributed'].includes(reason) : state === 'unknown' && keep > 0;
     if (hasFailed) throw new JobFailed(id, reason ?? state);
-    return json && result ? JSON.parse(result) : result;
+    return json && result ? parseData(String(result)) : result;
   }
 
   cancel(...ids) {

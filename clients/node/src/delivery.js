@@ -16,7 +16,7 @@ const { failureText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, ROUTE, STATE } = require('./internal.js');
-const { dataJson } = require('./json.js');
+const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
 const { warnOnce } = require('./options.js');
 const { isOutage, isUnknownForm } = require('./replies.js');
@@ -49,8 +49,6 @@ const { textOrBytes } = require('./words.js');
  * @property {import('./processes/link.js').SupervisorLink} [supervisor]
  */
 
-/** The limit of ACKJOB RESULT. */
-const MAX_RESULT_BYTES = 64 * 1024;
 /** The wait before an acknowledgement is sent again. */
 const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */

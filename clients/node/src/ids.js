@@ -24,4 +24,7 @@ function deadLetterId(id) {
   return `D-${node}-${hash.subarray(0, 18).toString('base64')}-${isAtLeastOnce(id) ? 'ffff' : 'fffe'}`;
 }
 
-module.exports = { isJobId, isAtLeastOnce, deadLetterId };
+/** Whether the TTL is above the server's default of a day. An ID ends with its minutes, rounded to odd or even. @param {string} id */
+const hasLongTtl = (id) => Number.parseInt(id.slice(-4), 16) > 24 * 60 + 1;
+
+module.exports = { hasLongTtl, isJobId, isAtLeastOnce, deadLetterId };

@@ -401,7 +401,7 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
   concurrency?: number;
   /** How long handlers may go on after `stop`; what is under way then is given back. */
   grace?: number;
-  /** How long a job whose data the schema rejects, or does not know in full, waits for a newer worker before it is dead-lettered; an hour by default. */
+  /** How long a job waits for a newer worker; an hour by default. Data that the schema rejects is then dead-lettered, and an unknown field is dropped. */
   deployWindow?: number;
   /** Goes before the queue of each task, such as `shop:`. The queues of `handle` stay as they are written. */
   queuePrefix?: string;
@@ -442,7 +442,7 @@ export class Worker extends EventEmitter {
   /** Works until `stop`, the signal, SIGTERM or SIGINT. It can run again afterwards. `only` and `exclude` choose among its queues. */
   run(options?: { signal?: AbortSignal; only?: string[]; exclude?: string[] }): Promise<void>;
   /** Resolves when `run` has ended, and never rejects. In a handler or hook it resolves at once, since the worker waits for those. */
-  stop<Marker>(): Replaceable<Marker, Promise<void>, void>;
+  stop<Marker>(): Replaceable<Marker, Promise<void> & void, void>;
   stop<Marker>(): Replaceable<Marker, void, void>;
 }
 

@@ -4,6 +4,9 @@
 
 const { types } = require('node:util');
 
+/** The limit of ACKJOB RESULT. */
+const MAX_RESULT_BYTES = 64 * 1024;
+
 /** @param {any} value */
 const kindOf = (value) => value?.constructor?.name ?? typeof value;
 
@@ -48,4 +51,4 @@ function dataJson(value) {
   return exactJson(value);
 }
 
-module.exports = { isPlain, refuseOpaque, exactJson, dataJson };
+module.exports = { MAX_RESULT_BYTES, isPlain, refuseOpaque, exactJson, dataJson };

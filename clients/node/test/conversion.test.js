@@ -1,4 +1,4 @@
-// A task's data arrives equal to what was sent, or its enqueue says what would change.
+// What a schema accepts is sent, unless its meaning would change. tests/clients/values has ordinary values.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -76,7 +76,7 @@ function generator(seed) {
   return () => object(below(3));
 }
 
-test('generated data arrives equal, or its enqueue throws or warns', async (t) => {
+test('generated data arrives as its schema parses it, or its enqueue throws or warns', async (t) => {
   const next = generator(11);
   const counts = { equal: 0, refused: 0, warned: 0 };
   for (let round = 0; round < 600; round++) {
@@ -86,13 +86,11 @@ test('generated data arrives equal, or its enqueue throws or warns', async (t) =
     if (error) assert.equal(error.name, 'TypeError');
     else if (warnings.length === 0)
       assert.deepEqual(received, checked?.safeParse(data).data ?? data, inspect(data, { depth: null }));
-    if (!error && checked) assert.deepEqual(Object.keys(received).sort(), Object.keys(data));
+    if (!error && checked) assert.deepEqual(Object.keys(received).sort(), Object.keys(checked.parse(data)).sort());
+    if (error && checked) assert.match(error.message, /member of the union|Invalid input/);
     counts[error ? 'refused' : warnings.length > 0 ? 'warned' : 'equal']++;
   }
-  assert.ok(
-    Object.values(counts).every((count) => count > 100),
-    inspect(counts),
-  );
+  assert.ok(counts.equal > 100 && counts.warned > 100 && counts.refused > 0, inspect(counts));
 });
 
 test('a value whose content JSON drops is refused, and one whose type it changes causes a warning', async (t) => {
@@ -119,16 +117,59 @@ test('a value whose content JSON drops is refused, and one whose type it changes
   }
 });
 
-test('a field that the schema would drop is refused', async (t) => {
+test('data that would arrive as a narrower member of a union is refused', async (t) => {
   const [charge, refund] = [z.object({ cents: z.number() }), z.object({ cents: z.number(), of: z.string() })];
   const cases = [
     [z.union([charge, refund]), { cents: 5, of: 'order' }, /would drop of\./],
-    [z.object({}), { locale: 'de' }, /would drop locale\./],
-    [z.object({ lines: z.array(charge) }), { lines: [{ cents: 5, tax: 1 }] }, /would drop lines\.0\.tax\./],
-    [charge.transform(({ cents }) => cents), { cents: 5, currency: 'CHF' }, /would drop currency\./],
+    [
+      z.array(z.union([charge, charge.partial(), refund])),
+      [{ cents: 1 }, { cents: 5, of: 'order' }],
+      /would drop 1\.of\./,
+    ],
+    [z.union([z.object({ note: z.string().optional() }), refund]), { cents: 5, of: 'order' }, /would drop cents\./],
+    [z.union([charge, refund]).transform((each) => [each]), { cents: 5, of: 'order' }, /would drop of\./],
   ];
   for (const [schema, data, message] of cases)
     await assert.rejects(deliver(t, schema, data), { name: 'TypeError', message });
+});
+
+test('the server does not get the fields that the schema drops', async (t) => {
+  const { disque } = await single(t);
+  const { id } = await disque.task('q', { schema: z.object({ id: z.number() }) }).enqueue({ id: 1, password: 'x' });
+  assert.equal((await disque.show(id)).body, '{"id":1}');
+});
+
+test('a row that fits two members of a union equally well arrives as the first', async (t) => {
+  const schema = z.union([z.object({ email: z.string() }), z.object({ phone: z.string() })]);
+  assert.deepEqual((await deliver(t, schema, { email: 'a', phone: 'b' })).received, { email: 'a' });
+});
+
+test('a missing field is not coerced from null', async (t) => {
+  const { address, disque } = await single(t);
+  const worker = new Worker(address);
+  worker.task('q', (data) => data, { schema: z.object({ cents: z.coerce.number() }) });
+  serve(t, worker);
+  await assert.rejects(disque.call('q', {}), { name: 'JobFailed' });
+});
+
+test('the reader learns why a result was not stored', async (t) => {
+  const { address, disque } = await single(t);
+  const worker = new Worker(address);
+  const task = worker.task('q', ({ length }) => (length ? 'x'.repeat(length) : new Map()));
+  serve(t, worker);
+  await assert.rejects((await task.enqueue({})).result(), { name: 'NoResult', message: /a Map cannot/ });
+  await assert.rejects((await task.enqueue({ length: 65_535 })).result(), { name: 'NoResult', message: /65537 bytes/ });
+  assert.equal(await disque.call('q', {}, { json: true }), undefined);
+});
+
+test('a job with an unknown field runs without it after the deploy window', async (t) => {
+  const { address, disque } = await single(t);
+  const worker = new Worker(address, { deployWindow: 1000 });
+  worker.task('q', (data, job) => [data, job.additionalDeliveries > 0], { schema: z.object({}) });
+  serve(t, worker);
+  const [newer, data] = [disque.task('q', { schema: z.object({ to: z.string() }) }), { to: 'a' }];
+  const handles = [...(await newer.enqueueMany([data])), await newer.enqueue(data, { key: 'k', after: [] })];
+  for (const handle of handles) assert.deepEqual(await handle.result(), [{}, true]);
 });
 
 test('a transform applies once, and may rename or remove fields', async (t) => {

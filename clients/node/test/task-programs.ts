@@ -119,6 +119,9 @@ export class QuietWorker extends Worker {
   }
 }
 export const stopped: Promise<void> = worker.stop();
+export const stop = (): void => worker.stop();
+export const stopLater = async (): Promise<void> => worker.stop();
+export const stopAndCount: Promise<number> = worker.stop().then(() => 1);
 worker.stop = () => {};
 mock.method(worker, 'stop', () => {});
 export class PlainClient extends Disque {

@@ -9,6 +9,7 @@
 
 const { isJobId } = require('../ids.js');
 const { exactJson } = require('../json.js');
+const { TYPED } = require('../markers.js');
 const { warnOnce } = require('../options.js');
 
 /** @typedef {[queue: string, id: string]} Member */
@@ -57,6 +58,11 @@ function warnOfRoundedInteger(json) {
   }
 }
 
+/** @param {string} body */
+function isMarkedAsTyped(body) {
+  return body.endsWith(TYPED, body.startsWith('{"$after":') ? body.lastIndexOf('}') : undefined);
+}
+
 /** @param {unknown} value */
 const isMember = (value) => Array.isArray(value) && typeof value[0] === 'string' && isJobId(value[1]);
 
@@ -76,4 +82,4 @@ function batchOf({ after: handles, onlyIfSucceeded }) {
   return { members: /** @type {Member[]} */ (members), onlyIfSucceeded };
 }
 
-module.exports = { BARRIER_BODY, encodeBody, decodeBody, batchOf };
+module.exports = { BARRIER_BODY, encodeBody, decodeBody, batchOf, isMarkedAsTyped };

@@ -2,11 +2,13 @@
 
 'use strict';
 
+const { types } = require('node:util');
+
 const { isPlain } = require('../json.js');
 
 /**
  * @typedef {PropertyKey[]} Path
- * @typedef {{ path: Path, kind: string }} Change A value that keeps its content in JSON, but not its type.
+ * @typedef {{ path: Path, kind: string, loss?: string }} Change A value whose type JSON changes. With `loss`, its content is dropped too.
  */
 
 /** @param {Path} path */
@@ -19,7 +21,7 @@ const describePath = (path) => (path.length > 0 ? path.map(String).join('.') : '
 const valueAt = (root, path) => path.reduce((value, key) => value?.[key], root);
 
 /**
- * Returns the values whose type JSON changes, and throws a `TypeError` for one whose content it drops.
+ * Returns the values whose type JSON changes.
  *
  * @param {any} value Data that `exactJson` has accepted, so that it has no cycle.
  * @param {Path} [path]
@@ -30,14 +32,12 @@ function findChanges(value, path = [], changes = []) {
   const hasOwnJson = typeof value.toJSON === 'function';
   if (hasOwnJson || !isPlain(value)) {
     const kind = value.constructor?.name || 'object';
-    if (kind === 'Date' && Number.isNaN(Number(value))) throw new TypeError(`${describePath(path)} is an invalid Date`);
-    if (!hasOwnJson && hasHiddenContent(value)) {
-      throw new TypeError(
-        `${describePath(path)} is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`,
-      );
-    }
-    changes.push({ path: [...path], kind });
-    if (hasOwnJson) return changes;
+    let loss;
+    if (kind === 'Date' && Number.isNaN(Number(value))) loss = 'is an invalid Date';
+    else if (!hasOwnJson && hasHiddenContent(value))
+      loss = `is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`;
+    changes.push({ path: [...path], kind, loss });
+    if (hasOwnJson || loss) return changes;
   }
   for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
     path.push(key);
@@ -50,9 +50,15 @@ function findChanges(value, path = [], changes = []) {
 
 /** Whether an instance is built in, such as an `Error` or a `Uint8Array`, or shows its content only through getters. @param {object} value */
 function hasHiddenContent(value) {
-  if (!['[object Object]', '[object Array]'].includes(Object.prototype.toString.call(value))) return true;
+  if (types.isNativeError(value) || ArrayBuffer.isView(value)) return true;
+  if (types.isBoxedPrimitive(value) || Object.keys(value).length > 0) return false;
   const members = Object.values(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(value)));
-  return Object.keys(value).length === 0 && members.some(({ get }) => get);
+  return Symbol.toStringTag in value || members.some(({ get }) => get);
 }
 
-module.exports = { describePath, valueAt, findChanges };
+/** @param {Change} change */
+function refuseLoss({ path, loss }) {
+  if (loss) throw new TypeError(`${describePath(path)} ${loss}`);
+}
+
+module.exports = { describePath, valueAt, findChanges, refuseLoss };

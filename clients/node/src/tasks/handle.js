@@ -6,6 +6,7 @@ const { Deadline } = require('../deadline.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
+const { parseData, whyNoResult } = require('../markers.js');
 const { refuseUnknown, withCall } = require('../options.js');
 const { fields } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
@@ -57,14 +58,16 @@ class TaskHandle {
   async result(options) {
     refuseUnknown(options, ['timeout', 'signal']);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, Number(options?.timeout ?? DEFAULT_WAIT));
-    const [{ state, reason, result }] = await this.#disque.wait(this.id, withCall(options, { deadline }));
+    const [end] = await this.#disque.wait(this.id, withCall(options, { deadline }));
+    const { state, reason, result } = end;
     // The queues of a topic have their own copies, each with its own result.
     if (reason === 'distributed') return null;
     if (reason === 'acknowledged') {
       if (result === undefined) {
-        throw new NoResult(`job ${this.id} is done, but its result was not stored, or was evicted at maxmemory`);
+        const why = whyNoResult.has(end) ? `: ${whyNoResult.get(end)}` : ', or was evicted at maxmemory';
+        throw new NoResult(`job ${this.id} is done, but its result was not stored${why}`);
       }
-      return JSON.parse(String(result));
+      return parseData(String(result));
     }
     if (state === 'done')
       throw new JobFailed(

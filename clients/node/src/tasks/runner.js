@@ -6,16 +6,17 @@ const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
 const { headline } = require('../failure-text.js');
 const { refuseGenerator } = require('../handlers.js');
-const { isAtLeastOnce } = require('../ids.js');
+const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
-const { exactJson } = require('../json.js');
+const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
+const { NO_RESULT } = require('../markers.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
 const { checkBatch } = require('./batch.js');
-const { decodeBody } = require('./body.js');
+const { decodeBody, isMarkedAsTyped } = require('./body.js');
 const { TaskHandle } = require('./handle.js');
 const { hasOwnOptions, showJob } = require('./limits.js');
-const { applySchema } = require('./schema.js');
+const { applySchema, describeLoss } = require('./schema.js');
 
 /**
  * @typedef {import('../client.js').Job} Job
@@ -109,11 +110,13 @@ class TaskRunner {
     let result;
     try {
       result = exactJson(returned instanceof Then ? returned.result : returned);
+      const bytes = job[STATE].node ? Buffer.byteLength(result) : 0;
+      if (bytes > MAX_RESULT_BYTES) throw new RangeError(`it has ${bytes} bytes, and the limit is ${MAX_RESULT_BYTES}`);
     } catch (error) {
       // The function has done its work, so the job must not run again.
-      report(
-        new ResultDiscarded(`the job is acknowledged without its result: ${/** @type {Error} */ (error).message}`),
-      );
+      const why = error instanceof Error ? error.message : headline(error);
+      report(new ResultDiscarded(`the job is acknowledged without its result: ${why}`));
+      result = NO_RESULT + why.slice(0, 1000);
     }
     if (!(returned instanceof Then)) return result;
     const prepare = /** @type {any} */ (returned)[PREPARE];
@@ -139,19 +142,23 @@ class TaskRunner {
   async #data(job, onMismatch) {
     const data = parseBody(job);
     if (!this.#schema) return data;
-    const { value, problem, loss } = await applySchema(this.#schema, job.text);
-    const why = `the body does not fit the task ${job.queue}: ${problem ?? loss}`;
-    if (problem || (loss && (await this.#wasEnqueuedAsTask(job)))) throw await onMismatch(why);
-    // The body of a plain job, such as a webhook's, often has more fields than its task wants.
-    if (loss)
-      warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a plain job, although ${loss}`, `dropped ${job.queue}`);
+    const { value, problem, unknown, findShadowed } = await applySchema(this.#schema, job.text, 'worker');
+    const mismatch = (/** @type {string} */ why) => onMismatch(`the body does not fit the task ${job.queue}: ${why}`);
+    if (problem) throw await mismatch(problem);
+    if (!unknown?.length) return value;
+    // A newer worker may know the field. The body of a plain job, such as a webhook's, often has more than its task wants.
+    const loss = describeLoss(unknown);
+    const verdict = (await this.#wasEnqueuedAsTask(job)) && (await mismatch(loss));
+    if (verdict && (verdict instanceof Snooze || (await findShadowed?.()))) throw verdict;
+    warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a job, although ${loss}`, `dropped ${job.queue}`);
     return value;
   }
 
-  /** This wants clear signs, since a plain job would otherwise be kept from running. @param {Job} job */
+  /** If the job cannot be shown, the long default TTL of tasks stands for their other signs. @param {Job} job */
   async #wasEnqueuedAsTask(job) {
     const shown = job[STATE].node && (await showJob(this.#context.disque, job));
-    return !shown || String(shown.key).startsWith(RESEND_PREFIX) || signsOfTask(shown) > 1;
+    if (!shown) return hasLongTtl(job.id);
+    return String(shown.key).startsWith(RESEND_PREFIX) || isMarkedAsTyped(String(shown.body));
   }
 
   /**
@@ -172,7 +179,7 @@ class TaskRunner {
     // A task leaves its options to a policy that sets them.
     const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
     const isPlainJob =
-      shown && signsOfTask({ ...shown, keep: undefined }) === 0 && policy?.['max-deliveries'] === undefined;
+      shown && shown.ttl <= ONE_DAY && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded)
       report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
@@ -207,10 +214,6 @@ function errorClasses(name, option) {
     throw new TypeError(`${name} must be an error class or a list of them`);
   return types;
 }
-
-/** Counts the options of a job that a task would have given it. @param {import('./handle.js').Shown} shown */
-const signsOfTask = (shown) =>
-  [shown['max-deliveries'] !== undefined, shown.keep !== undefined, shown.ttl > ONE_DAY].filter(Boolean).length;
 
 /**
  * Replaces the body of a callback with its data, which hooks and `job.json()` expect there.

@@ -3,7 +3,9 @@
 'use strict';
 
 const { isPlain } = require('../json.js');
+const { parseData } = require('../markers.js');
 const { describePath, valueAt } = require('./data.js');
+const { findShadowedField, findUnknownFields } = require('./unknown-fields.js');
 
 /**
  * @typedef {import('../index.d.ts').Schema} Schema
@@ -11,7 +13,8 @@ const { describePath, valueAt } = require('./data.js');
  * @typedef {object} Reading What a schema makes of a task's JSON.
  * @property {unknown} [value] The schema's output.
  * @property {string} [problem] Why the schema rejects the data.
- * @property {string} [loss] Which fields the schema drops, because it does not know them.
+ * @property {Path[]} [unknown] The fields that the schema drops, because it does not know them.
+ * @property {() => Promise<Path | undefined>} [findShadowed] Finds one of those that a later member of a union would keep.
  * @property {Path[]} [guessedDates] Where text became a `Date` although the schema did not ask for one at that very path.
  */
 
@@ -32,32 +35,47 @@ function checkSchema(schema) {
  *
  * @param {Schema} schema
  * @param {string} json
+ * @param {'producer' | 'worker'} side A worker offers `null` for a missing field, because Python leaves out a `None` that was never set.
  * @returns {Promise<Reading>}
  */
-async function applySchema(schema, json) {
+async function applySchema(schema, json, side) {
+  /** @type {Path[]} */
+  const nulls = [];
   /** @type {Path[]} */
   const dates = [];
   /** @type {Path[]} */
   const guessedDates = [];
   // A transform may change its argument in place, so each validation gets data of its own.
-  const parse = () => withDates(JSON.parse(json), dates);
+  const parse = () =>
+    replaceAt(
+      replaceAt(parseData(json), dates, (text) => new Date(text)),
+      nulls,
+      () => null,
+    );
   let firstProblem;
   for (;;) {
     const result = await schema['~standard'].validate(parse());
-    if (!result.issues)
-      return { value: result.value, guessedDates, loss: await describeLoss(schema, parse(), result.value) };
-    const [data, known] = [parse(), dates.length];
+    if (!result.issues) {
+      const { value } = result;
+      // A coercion would turn a missing number into 0.
+      if (nulls.some((path) => valueAt(value, path) !== null)) return { problem: firstProblem };
+      const unknown = await findUnknownFields(schema, parse(), value);
+      return { value, guessedDates, unknown, findShadowed: () => findShadowedField(schema, parse, unknown) };
+    }
+    const [data, known] = [parse(), dates.length + nulls.length];
     const problems = [];
     for (const { message, path } of result.issues) {
       const keys = Array.from(path ?? [], (segment) => (typeof segment === 'object' ? segment.key : segment));
       const times = findTimes(valueAt(data, keys), keys);
       dates.push(...times);
+      const isMissing = valueAt(data, keys) === undefined && isPlain(valueAt(data, keys.slice(0, -1)));
+      if (isMissing && side === 'worker') nulls.push(keys);
       guessedDates.push(...times.filter((time) => time.length > keys.length));
       if (times.length === 0) problems.push(keys.length > 0 ? `${describePath(keys)}: ${message}` : message);
     }
     if (problems.length > 0) firstProblem ??= problems.slice(0, NAMED_FIELDS).join('; ');
-    // A library may report only its first issue, so this repeats until no time is left to convert.
-    if (dates.length === known) return { problem: firstProblem ?? 'the schema rejects it' };
+    // A library may report only its first issue, so this repeats until nothing is left to convert.
+    if (dates.length + nulls.length === known) return { problem: firstProblem ?? 'the schema rejects it' };
   }
 }
 
@@ -75,106 +93,29 @@ function findTimes(value, path) {
 
 /**
  * @param {unknown} data
- * @param {Path[]} dates
+ * @param {Path[]} paths
+ * @param {(value: any) => unknown} replace
  */
-function withDates(data, dates) {
+function replaceAt(data, paths, replace) {
   const root = { data };
-  for (const path of dates) {
+  for (const path of paths) {
     const keys = ['data', ...path];
     const [parent, key] = [valueAt(root, keys.slice(0, -1)), keys[keys.length - 1]];
-    parent[key] = new Date(parent[key]);
+    parent[key] = replace(parent[key]);
   }
   return root.data;
 }
 
-/**
- * Names the fields that the schema drops without reading them. A field that a transform renames or removes is missing from the
- * output too, but the schema has read it.
- *
- * @param {Schema} schema
- * @param {unknown} data
- * @param {unknown} output
- */
-async function describeLoss(schema, data, output) {
-  const missing = findMissing(data, output, []);
-  const reads = missing.length > 0 ? await recordReads(schema, data) : undefined;
-  if (!reads) return undefined;
-  const unknown = missing.filter(({ parent, path, isOutputPlain }) => {
-    const read = reads.get(parent);
-    // The schema may have kept an object that it has not looked into, as in a private field.
-    return read ? !read.has(path[path.length - 1]) : isOutputPlain;
-  });
-  if (unknown.length === 0) return undefined;
-  return `the schema would drop ${unknown
-    .slice(0, NAMED_FIELDS)
-    .map(({ path }) => describePath(path))
-    .join(', ')}`;
-}
+/** @param {Path[]} unknown */
+const describeLoss = (unknown) =>
+  `the schema would drop ${unknown.slice(0, NAMED_FIELDS).map(describePath).join(', ')}`;
 
 /**
- * Returns the fields of the data that the output lacks.
- *
- * @param {unknown} data
- * @param {any} output
- * @param {Path} path
- * @param {{ parent: object, path: Path, isOutputPlain: boolean }[]} [missing]
+ * @param {string} json
+ * @param {Path[]} paths
  */
-function findMissing(data, output, path, missing = []) {
-  if (!isPlain(data)) return missing;
-  for (const [key, value] of Object.entries(data)) {
-    const isKept = typeof output === 'object' && output !== null && Object.hasOwn(output, key);
-    if (!isKept && !Array.isArray(data))
-      missing.push({ parent: data, path: [...path, key], isOutputPlain: isPlain(output) });
-    if (typeof value === 'object') findMissing(value, isKept ? output[key] : undefined, [...path, key], missing);
-  }
-  return missing;
+function withoutFields(json, paths) {
+  return paths.length === 0 ? json : JSON.stringify(replaceAt(JSON.parse(json), [...paths].reverse(), () => undefined));
 }
 
-/**
- * Validates the data through proxies, and resolves to the keys that the schema reads of each object. A Standard Schema has no
- * other way to tell which fields it knows. Resolves to nothing if the schema cannot work with proxies.
- *
- * @param {Schema} schema
- * @param {unknown} data
- */
-async function recordReads(schema, data) {
-  /** @type {Map<object, Set<PropertyKey>>} */
-  const reads = new Map();
-  /** @type {Map<object, object>} */
-  const proxies = new Map();
-  /** @type {(value: unknown) => unknown} */
-  const watch = (value) => {
-    if (!isPlain(value)) return value;
-    if (!proxies.has(value)) proxies.set(value, new Proxy(value, { get }));
-    return proxies.get(value);
-  };
-  /** @type {(target: any, key: PropertyKey) => unknown} */
-  const get = (target, key) => {
-    if (!Object.hasOwn(target, key)) return target[key];
-    reads.set(target, (reads.get(target) ?? new Set()).add(key));
-    return watch(target[key]);
-  };
-  try {
-    const result = await schema['~standard'].validate(watch(data));
-    if (result.issues) return undefined;
-    readDeeply(result.value, new Set());
-    return reads;
-  } catch {
-    return undefined;
-  }
-}
-
-/**
- * Reads all that an output contains, so that an object which the schema has passed on unread counts as kept.
- *
- * @param {unknown} value
- * @param {Set<unknown>} seen
- */
-function readDeeply(value, seen) {
-  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value) || seen.has(value)) return;
-  seen.add(value);
-  for (const inner of value instanceof Map || value instanceof Set ? value.values() : Object.values(value))
-    readDeeply(inner, seen);
-}
-
-module.exports = { checkSchema, applySchema };
+module.exports = { checkSchema, applySchema, describeLoss, withoutFields };

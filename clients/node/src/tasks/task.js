@@ -6,17 +6,18 @@ const { isDeepStrictEqual } = require('node:util');
 
 const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
-const { CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
+const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
 const { exactJson } = require('../json.js');
+const { TYPED } = require('../markers.js');
 const { warnOnce, withCall } = require('../options.js');
 const { Then } = require('../then.js');
 const { queueName, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
-const { describePath, findChanges, valueAt } = require('./data.js');
+const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
-const { applySchema, checkSchema } = require('./schema.js');
+const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -25,7 +26,7 @@ const { applySchema, checkSchema } = require('./schema.js');
  * @typedef {import('./body.js').Batch} Batch
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
  * @typedef {import('./data.js').Change} Change
- * @typedef {{ jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline }} Request What a caller asks to enqueue.
+ * @typedef {{ jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline, isResent?: boolean }} Request What a caller asks to enqueue.
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
@@ -68,7 +69,7 @@ class Task {
    * @param {Options} [options]
    */
   async enqueue(data, options) {
-    const { bodies, options: adding } = await this.#prepare(this.#call([data], options));
+    const { bodies, options: adding } = await this.#prepare({ ...this.#call([data], options), isResent: true });
     if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
     return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
   }
@@ -128,9 +129,13 @@ class Task {
    * @returns {Request}
    */
   #request(items, options, others = []) {
+    const jsons = items.map((data) => exactJson(data));
+    const changes = items.map((data) => findChanges(data));
+    // A schema may drop such a value, or need only what JSON keeps of it.
+    if (!this.#schema) changes.flat().forEach(refuseLoss);
     return {
-      jsons: items.map((data) => exactJson(data)),
-      changes: items.map((data) => findChanges(data)),
+      jsons,
+      changes,
       options: mergeOptions(
         this.#options,
         readOptions(this.queue, options, [...BATCH_OPTIONS, ...others]),
@@ -146,17 +151,17 @@ class Task {
    * @param {Request} request
    * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
    */
-  async #prepare({ jsons, changes, options, batch, deadline }, predecessorQueue) {
+  async #prepare({ jsons, changes, options, batch, deadline, isResent }, predecessorQueue) {
     for (const [at, json] of jsons.entries())
-      if (this.#schema || changes[at].length > 0) await this.#check(json, changes[at]);
+      if (this.#schema || changes[at].length > 0) jsons[at] = await this.#check(json, changes[at]);
     if (CAPTURE.current)
       return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
     const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
     const awaited = barriers.length > 0 ? { ...batch, members: [...(batch?.members ?? []), ...barriers] } : batch;
-    return {
-      bodies: jsons.map((json) => encodeBody(json, awaited)),
-      options: await this.#addOptions(this.queue, options, deadline, awaited),
-    };
+    const adding = await this.#addOptions(this.queue, options, deadline, awaited);
+    const hasGeneratedKey = isResent && Reflect.get(adding, CALL).window;
+    const marker = this.#schema && !hasGeneratedKey ? TYPED : '';
+    return { bodies: jsons.map((json) => encodeBody(json + marker, awaited)), options: adding };
   }
 
   /**
@@ -173,30 +178,36 @@ class Task {
   }
 
   /**
-   * Reads the data as a worker will. Throws if a part would be lost, and warns if a value would arrive as another type.
+   * Reads the data as a worker will. Resolves to its JSON without the fields that the schema drops, and warns if a value
+   * would arrive as another type.
    *
    * @param {string} json
    * @param {Change[]} changes
    */
   async #check(json, changes) {
     // The worker's schema, or a Python task, may restore the type.
-    if (!this.#schema && this.#origin === 'producer') return;
+    if (!this.#schema && this.#origin === 'producer') return json;
     /** @type {import('./schema.js').Reading} */
-    const reading = this.#schema ? await applySchema(this.#schema, json) : { value: JSON.parse(json) };
+    const reading = this.#schema ? await applySchema(this.#schema, json, 'producer') : { value: JSON.parse(json) };
     const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
     if (reading.problem) throw misfit(reading.problem);
-    if (reading.loss) throw misfit(`${reading.loss}. Add that to the schema, or leave it out of the data`);
+    const shadowed = await reading.findShadowed?.();
+    if (shadowed) throw misfit(`${describeLoss([shadowed])}. Give each member of the union a literal field`);
+    const warn = (/** @type {string} */ text) =>
+      warnOnce('DISQUE_TYPE_CHANGED', `task ${this.queue}: ${text}`, `changed ${this.queue}`);
     const sentDates = new Set(changes.map(({ path }) => describePath(path)));
     const text = reading.guessedDates?.map(describePath).find((path) => !sentDates.has(path));
-    if (text) throw misfit(`${text} is text, and would arrive as a Date`);
+    if (text) warn(`${text} is text, and arrives as a Date`);
     const parsed = changes.length > 0 ? JSON.parse(json) : undefined;
     for (const { path, kind } of changes) {
       const arrived = valueAt(reading.value, path);
       if (!isDeepStrictEqual(arrived, valueAt(parsed, path))) continue;
       const form = typeof arrived === 'string' ? 'text' : 'plain JSON';
-      const warning = `task ${this.queue}: ${describePath(path)} (${kind}) arrives as ${form}. Convert it, or give the task a schema that restores it`;
-      warnOnce('DISQUE_TYPE_CHANGED', warning, `${kind} ${this.queue}`);
+      warn(
+        `${describePath(path)} (${kind}) arrives as ${form}. Convert it, or give the task a schema that restores it`,
+      );
     }
+    return withoutFields(json, reading.unknown ?? []);
   }
 
   /**

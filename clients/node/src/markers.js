@@ -1,0 +1,38 @@
+// The markers in the bodies and results of tasks. docs/internals/workers.md specifies them.
+
+'use strict';
+
+/** In the JSON object of a Python model, this key lists the fields that have a value although they were never set. */
+const UNSET = '$disque.unset';
+/** Follows the data of a typed job that has no generated key, by which a worker could tell it from a plain job. */
+const TYPED = '  ';
+/** Begins what is stored instead of a result that cannot be. The reason follows. */
+const NO_RESULT = '$disque.no-result ';
+
+/** @type {WeakMap<object, PropertyKey[]>} The unset fields of the objects that `parseData` has returned. */
+const unsetFields = new WeakMap();
+/** @type {WeakMap<object, string>} For the ends of jobs that `Disque.wait` has returned, why a task has no result. */
+const whyNoResult = new WeakMap();
+
+/** Parses JSON, and leaves out the markers. @param {string} text */
+function parseData(text) {
+  if (!text.includes(UNSET)) return JSON.parse(text);
+  return JSON.parse(text, (_, value) => {
+    const names = value?.[UNSET];
+    if (Array.isArray(names) && names.length > 0 && names.every((name) => Object.hasOwn(value, name))) {
+      Reflect.deleteProperty(value, UNSET);
+      unsetFields.set(value, names);
+    }
+    return value;
+  });
+}
+
+/** Removes the marker of a missing result from the end of a job. @param {import('./index.d.ts').End} end */
+function withoutMarker(end) {
+  const { result, ...rest } = end;
+  if (result?.toString('latin1', 0, NO_RESULT.length) !== NO_RESULT) return end;
+  whyNoResult.set(rest, String(result).slice(NO_RESULT.length));
+  return rest;
+}
+
+module.exports = { NO_RESULT, TYPED, parseData, unsetFields, whyNoResult, withoutMarker };

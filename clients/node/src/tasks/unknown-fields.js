@@ -1,0 +1,166 @@
+// Finds the fields of a task's data that its schema does not know.
+//
+// A Standard Schema does not list its fields, so this module validates the data through proxies and sees what is read.
+
+'use strict';
+
+const { isPlain } = require('../json.js');
+const { unsetFields } = require('../markers.js');
+const { describePath, valueAt } = require('./data.js');
+
+/**
+ * @typedef {import('../index.d.ts').Schema} Schema
+ * @typedef {import('./data.js').Path} Path
+ * @typedef {Map<PropertyKey, number>} Reads How often each key of one object was read.
+ * @typedef {{ parent: object, path: Path, isOutputPlain: boolean }} Missing
+ */
+
+/** A value that makes a member of a union fail, so that the next one is tried. */
+const INVALID = Symbol('invalid');
+/** How many further members that accept the data are tried. */
+const MAX_UNION_MEMBERS = 8;
+
+/**
+ * Resolves to the paths of the fields that the schema drops without reading them. A field that a transform renames or removes
+ * is missing from the output too, but the schema has read it. A field that its sender never set is no loss.
+ *
+ * @param {Schema} schema
+ * @param {unknown} data
+ * @param {unknown} output
+ */
+async function findUnknownFields(schema, data, output) {
+  const missing = findMissing(data, output, []);
+  const watched = missing.length > 0 ? await validateWatched(schema, data) : undefined;
+  if (!watched) return [];
+  const unknown = missing.filter(({ parent, path, isOutputPlain }) => {
+    const [reads, key] = [watched.reads.get(parent), path[path.length - 1]];
+    // The schema may have kept an object that it has not looked into, as in a private field.
+    return (reads ? !reads.has(key) : isOutputPlain) && !unsetFields.get(parent)?.includes(key);
+  });
+  return unknown.map(({ path }) => path);
+}
+
+/**
+ * Resolves to one of the unknown fields if it is dropped only because an earlier, narrower member of a union fits too.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse Returns a fresh copy of the data.
+ * @param {Path[]} unknown
+ */
+async function findShadowedField(schema, parse, unknown) {
+  // One item of an array stands for all that lose the same field.
+  const samples = new Map(
+    unknown.map((path) => [describePath(path.filter((key) => !/^\d+$/.test(String(key)))), path]),
+  );
+  const parents = new Map([...samples.values()].map((path) => [describePath(path.slice(0, -1)), path.slice(0, -1)]));
+  for (const path of parents.values()) {
+    /** @type {Reads} */
+    let invalidReads = new Map();
+    /** @type {string[] | undefined} */
+    let kept;
+    for (let member = 0; member <= MAX_UNION_MEMBERS; member++) {
+      const data = parse();
+      const parent = valueAt(data, path);
+      const watched = await validateWatched(schema, data, new Map([[parent, invalidReads]]));
+      if (!watched) break;
+      // A transform may have wrapped the object, so its keys are also looked for further down.
+      const found = keysWithin(valueAt(watched.value, path) ?? watched.value);
+      const keys = Object.keys(parent).filter((key) => found.includes(key));
+      kept ??= keys;
+      const gained = keys.find((key) => !kept?.includes(key));
+      if (gained !== undefined && kept.every((key) => keys.includes(key))) return [...path, gained];
+      invalidReads = watched.reads.get(parent) ?? invalidReads;
+    }
+  }
+  return undefined;
+}
+
+/** @type {(value: unknown, depth?: number) => string[]} */
+const keysWithin = (value, depth = 3) =>
+  typeof value === 'object' && value !== null && depth > 0
+    ? Object.entries(value).flatMap(([key, inner]) => [key, ...keysWithin(inner, depth - 1)])
+    : [];
+
+/**
+ * Returns the fields of the data that the output lacks.
+ *
+ * @param {unknown} data
+ * @param {any} output
+ * @param {Path} path
+ * @param {Missing[]} [missing]
+ */
+function findMissing(data, output, path, missing = []) {
+  if (!isPlain(data)) return missing;
+  for (const [key, value] of Object.entries(data)) {
+    const isKept = typeof output === 'object' && output !== null && Object.hasOwn(output, key);
+    if (!isKept && !Array.isArray(data))
+      missing.push({ parent: data, path: [...path, key], isOutputPlain: isPlain(output) });
+    if (typeof value === 'object') findMissing(value, isKept ? output[key] : undefined, [...path, key], missing);
+  }
+  return missing;
+}
+
+/**
+ * Resolves to the schema's output and to its reads of each object, or to nothing if it rejects the data or the proxies.
+ *
+ * @param {Schema} schema
+ * @param {unknown} data
+ * @param {Map<object, Reads>} [invalidReads] So many of the first reads get an invalid value.
+ */
+async function validateWatched(schema, data, invalidReads) {
+  /** @type {Map<object, Reads>} */
+  const reads = new Map();
+  /** @type {Map<object, object>} */
+  const proxies = new Map();
+  /** @type {(value: unknown) => unknown} */
+  const watch = (value) => {
+    if (!isPlain(value)) return value;
+    if (!proxies.has(value)) proxies.set(value, new Proxy(value, { get, has, getOwnPropertyDescriptor }));
+    return proxies.get(value);
+  };
+  /** @type {(target: object, key: PropertyKey, added: number) => number} */
+  const countReads = (target, key, added) => {
+    const counts = reads.get(target) ?? new Map();
+    reads.set(target, counts.set(key, (counts.get(key) ?? 0) + added));
+    return counts.get(key);
+  };
+  /** @type {(target: object, key: PropertyKey) => boolean} */
+  const isInvalid = (target, key) => (reads.get(target)?.get(key) ?? 0) <= (invalidReads?.get(target)?.get(key) ?? -1);
+  /** @type {(target: any, key: PropertyKey) => unknown} */
+  const get = (target, key) => {
+    if (!Object.hasOwn(target, key) && (key in target || key === 'then' || typeof key === 'symbol')) return target[key];
+    countReads(target, key, 1);
+    return isInvalid(target, key) ? INVALID : watch(target[key]);
+  };
+  /** @type {(target: object, key: PropertyKey) => boolean} */
+  const has = (target, key) =>
+    getOwnPropertyDescriptor(target, key) !== undefined || key in target || isInvalid(target, key);
+  /** A schema that lists a key, or tests for it, knows it too. @type {typeof Reflect.getOwnPropertyDescriptor} */
+  const getOwnPropertyDescriptor = (target, key) => {
+    if (Object.hasOwn(target, key)) countReads(target, key, 0);
+    return Reflect.getOwnPropertyDescriptor(target, key);
+  };
+  try {
+    const result = await schema['~standard'].validate(watch(data));
+    if (result.issues) return undefined;
+    readDeeply(result.value, new Set());
+    return { value: result.value, reads };
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Reads all that an output contains, so that an object which the schema has passed on unread counts as kept.
+ *
+ * @param {unknown} value
+ * @param {Set<unknown>} seen
+ */
+function readDeeply(value, seen) {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value) || seen.has(value)) return;
+  seen.add(value);
+  for (const inner of value instanceof Map || value instanceof Set ? value.values() : Object.values(value))
+    readDeeply(inner, seen);
+}
+
+module.exports = { findShadowedField, findUnknownFields };
