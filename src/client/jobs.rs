@@ -9,6 +9,9 @@ use super::options;
 use super::options::duration;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
 
+/// Begins what a task stores instead of a result that cannot be stored. The reason follows.
+pub(super) const NO_RESULT: &str = "$disque.no-result ";
+
 /// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
@@ -394,10 +397,15 @@ pub(super) fn end(reply: &Reply) -> Option<End> {
         b"open" => Some(End::Open),
         b"done" => {
             let reason = reason.bytes().map(lossy).unwrap_or_default();
-            Some(End::Done { reason, result: result.bytes().map(<[u8]>::to_vec) })
+            Some(End::Done { reason, result: stored_result(result) })
         }
         _ => Some(End::Unknown),
     }
+}
+
+/// Returns a job's result, unless it only says why there is none.
+pub(super) fn stored_result(reply: &Reply) -> Option<Vec<u8>> {
+    reply.bytes().filter(|result| !result.starts_with(NO_RESULT.as_bytes())).map(<[u8]>::to_vec)
 }
 
 /// Parses one job: its queue, ID and body, followed by pairs of names and values.

@@ -101,14 +101,38 @@ fn the_options_of_a_call_also_win_beside_the_option_after() -> Result<(), Error>
     Ok(())
 }
 
+fn is_sent<T: Serialize + serde::de::DeserializeOwned>(data: T) -> bool {
+    match block_on(Task::<T>::new("q").enqueue(&Disque::capture(), &data)) {
+        Err(Error::Json(_)) => false,
+        outcome => outcome.map(|_| true).expect("a capture takes all else"),
+    }
+}
+
+#[test]
+fn an_untagged_enum_is_refused_if_it_would_arrive_as_another_variant() {
+    #[derive(Serialize, Deserialize)]
+    struct Notice {
+        to: String,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Event {
+        Charge { cents: u32 },
+        Refund { cents: u32 },
+        Mail(Mail),
+        Notice(Notice),
+        Credit(u32),
+        Debit(u32),
+    }
+    assert!(is_sent(vec![Event::Charge { cents: 5 }, Event::Mail(mail("a")), Event::Credit(5)]));
+    assert!(is_sent(std::borrow::Cow::Borrowed("text")));
+    assert!(!is_sent(vec![Event::Charge { cents: 5 }, Event::Refund { cents: 5 }]));
+    assert!(!is_sent(Some(Event::Notice(Notice { to: "a".to_owned() }))));
+    assert!(!is_sent(Event::Debit(5)));
+}
+
 #[test]
 fn data_that_would_arrive_changed_is_refused() {
-    fn is_sent<T: Serialize + serde::de::DeserializeOwned>(data: T) -> bool {
-        match block_on(Task::<T>::new("q").enqueue(&Disque::capture(), &data)) {
-            Err(Error::Json(_)) => false,
-            outcome => outcome.map(|_| true).expect("a capture takes all else"),
-        }
-    }
     assert!(is_sent((None::<f64>, Some(1.5), "null".to_owned(), u128::MAX, json!({ "a": null }))));
     assert!(!is_sent(f64::NAN));
     assert!(!is_sent(vec![Some(f64::INFINITY)]));

@@ -192,7 +192,22 @@ fn a_result_that_cannot_be_stored_does_not_repeat_the_job() -> Result<(), Error>
     let running =
         Running::start(worker(&disque).task(task, async |length, _| Ok::<_, Failure>("x".repeat(length))));
     assert_eq!(block_on(enqueue(task, &disque, 65_534).result())?.len(), 65_534);
-    assert!(matches!(block_on(enqueue(task, &disque, 65_535).result()), Err(Error::NoResult(_))));
+    let handle = enqueue(task, &disque, 65_535);
+    assert!(matches!(block_on(handle.result()), Err(Error::NoResult(_))));
+    assert_eq!(
+        block_on(handle.status())?.error.as_deref(),
+        Some("it has 65537 bytes, and the limit is 65536")
+    );
+    running.stop()
+}
+
+#[test]
+fn the_unset_fields_of_a_python_model_do_not_hold_its_job_back() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let running = Running::start(worker(&disque).deploy_window(Duration::ZERO).task(SEND, send));
+    let body = r#"{"to":"abc","cc":"d","$disque.unset":["to","cc"]}"#;
+    let id = client.add_job_with("mail", body, &AddOptions::new().keep(PATIENCE).max_deliveries(5))?;
+    assert_eq!(block_on(SEND.handle(&disque, id).result())?, 3);
     running.stop()
 }
 

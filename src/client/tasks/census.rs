@@ -1,22 +1,39 @@
-//! Counts the parts of a value, to find out whether JSON has dropped one.
+//! Counts the parts of a value, to find out whether JSON has dropped one or turned it into another variant.
 //!
-//! JSON writes `None`, `Some(None)` and `Some(f64::NAN)` all as `null`. Comparing the value that arrives would need
-//! `PartialEq`, and comparing its JSON would miss exactly these cases. Their numbers of parts differ.
+//! JSON writes `None`, `Some(None)` and `Some(f64::NAN)` all as `null`, and may write two variants of an untagged enum
+//! alike. Comparing the value that arrives would need `PartialEq`, and comparing its JSON would miss exactly these cases.
+
+use std::collections::BTreeMap;
+use std::panic::Location;
 
 use serde::{Serialize, Serializer, ser};
 
-/// Returns how many scalars, options and containers a value consists of.
-pub(super) fn count_parts(value: &impl Serialize) -> serde_json::Result<usize> {
-    let mut census = Census(0);
-    census.add(value)?;
-    Ok(census.0)
+#[derive(Default)]
+pub(super) struct Census {
+    /// How many scalars, options and containers the value consists of.
+    pub(super) parts: usize,
+    /// How often each field of a struct occurs. Serde does not name the variant of an untagged enum, so a field is
+    /// identified by the place in the source that serializes it. For derived code, that is its declaration.
+    fields: BTreeMap<&'static Location<'static>, usize>,
 }
 
-struct Census(usize);
-
 impl Census {
+    pub(super) fn of(value: &impl Serialize) -> serde_json::Result<Census> {
+        let mut census = Census::default();
+        census.add(value)?;
+        Ok(census)
+    }
+
+    /// Whether each of the two values has a field that the other lacks, as two variants of an enum do.
+    pub(super) fn has_other_fields(&self, other: &Census) -> bool {
+        let exceeds = |one: &Census, two: &Census| {
+            one.fields.iter().any(|(field, count)| Some(count) > two.fields.get(field))
+        };
+        exceeds(self, other) && exceeds(other, self)
+    }
+
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> serde_json::Result<()> {
-        self.0 += 1;
+        self.parts += 1;
         value.serialize(self)
     }
 }
@@ -93,6 +110,21 @@ parts! {
     SerializeTupleStruct { serialize_field() }
     SerializeTupleVariant { serialize_field() }
     SerializeMap { serialize_key() serialize_value() }
-    SerializeStruct { serialize_field(&'static str) }
     SerializeStructVariant { serialize_field(&'static str) }
+}
+
+impl ser::SerializeStruct for &mut Census {
+    type Ok = ();
+    type Error = serde_json::Error;
+
+    #[track_caller]
+    fn serialize_field<T: Serialize + ?Sized>(
+        &mut self,
+        _: &'static str,
+        value: &T,
+    ) -> serde_json::Result<()> {
+        *self.fields.entry(Location::caller()).or_default() += 1;
+        self.add(value)
+    }
+    scalars! { end() }
 }

@@ -10,7 +10,7 @@ use crate::client::{self, JobId};
 pub enum Error {
     /// The cluster could not be reached, or has refused. After [`client::Error::Lost`], the job may exist.
     Client(client::Error),
-    /// The data would not arrive as it was given, or the result does not have the task's type.
+    /// The data would change its meaning, or the result does not have the task's type.
     Json(String),
     /// The tasks or schedules of a worker contradict each other.
     Declaration(String),
@@ -26,7 +26,8 @@ pub enum Error {
     },
     /// The job has not ended within the time to wait.
     TimedOut(JobId),
-    /// The job has succeeded, but its result was not stored, or was evicted.
+    /// The job has succeeded, but its result was not stored, or was evicted. In the first case, the `error` of its
+    /// [status](super::Handle::status) says why.
     NoResult(JobId),
     /// No node remembers the job.
     ResultExpired(JobId),
@@ -47,7 +48,10 @@ impl fmt::Display for Error {
             Error::Failed { id, reason, .. } => write!(f, "job {id} ended without success: {reason}"),
             Error::TimedOut(id) => write!(f, "job {id} has not ended yet"),
             Error::NoResult(id) => {
-                write!(f, "job {id} is done, but its result was not stored, or was evicted at maxmemory")
+                write!(
+                    f,
+                    "job {id} is done, but its result was not stored (its status says why), or was evicted"
+                )
             }
             Error::ResultExpired(id) => {
                 write!(f, "no node remembers job {id}; a result is stored for the task's keep time")

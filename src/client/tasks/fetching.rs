@@ -81,7 +81,7 @@ fn start(run: &Arc<Run>, fetched: Fetched) {
     }
     match data {
         // A barrier has no function.
-        None => settling::finish(run, &job, Ending::Succeeded(Some("null".to_owned()))),
+        None => settling::finish(run, &job, Ending::Succeeded("null".to_owned())),
         // An at-most-once job cannot be requeued, so it runs even after a stop.
         Some(_) if run.stop.is_stopped() && job.id().is_at_least_once() => {
             settling::finish(run, &job, Ending::Aborted(Aborted::Shutdown));

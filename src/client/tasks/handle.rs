@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 
 use super::callbacks::Member;
-use super::{Disque, Error, State, Status, status, waiting};
+use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::options::bounded;
 use crate::client::{self, Client, End, JobId};
 
@@ -138,7 +138,8 @@ impl<R: DeserializeOwned> Handle<R> {
                 return Err(letter.map_or(Error::ResultExpired(id), |letter| dead(letter.error)));
             }
         };
-        serde_json::from_slice(&json)
+        json::decode(&json)
+            .map(|decoded| decoded.value)
             .map_err(|error| Error::Json(format!("the result of job {id} does not fit its task: {error}")))
     }
 }

@@ -20,8 +20,8 @@ use crate::client::lease::Lease;
 use crate::client::renewal::Renewal;
 use crate::client::{Aborted, Error, Failure, JobId, Stop};
 
-/// A call of a task's handler that has not begun. It yields the result as JSON, if there is one.
-pub(super) type Work = Pin<Box<dyn Future<Output = Result<Option<String>, Failure>> + Send>>;
+/// A call of a task's handler that has not begun. It yields the result as it is to be stored.
+pub(super) type Work = Pin<Box<dyn Future<Output = Result<String, Failure>> + Send>>;
 /// Reads a job's data for a task's handler.
 pub(super) type Decoder = Box<dyn Fn(&[u8], Job) -> serde_json::Result<Decoded<Work>> + Send + Sync>;
 
@@ -67,8 +67,8 @@ pub(super) struct Running {
 
 /// How an attempt has ended.
 pub(super) enum Ending {
-    /// With the result as JSON, if there is one.
-    Succeeded(Option<String>),
+    /// With the result as it is to be stored.
+    Succeeded(String),
     Failed(Failure),
     /// The data does not fit the task, for this reason.
     Misfit(String),

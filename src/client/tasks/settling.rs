@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub(super) struct Ack {
     run: Arc<Run>,
     leased: Leased,
-    result: Option<String>,
+    result: String,
 }
 
 /// One thread pipelines all acknowledgements that have come up during its last round trip.
@@ -47,7 +47,7 @@ pub(super) fn finish(run: &Arc<Run>, job: &Job, ending: Ending) {
 }
 
 fn acknowledge(client: &mut Client, acks: Vec<Ack>) -> Vec<Ack> {
-    let commands: Vec<_> = acks.iter().map(|ack| ack.command(ack.result.as_deref())).collect();
+    let commands: Vec<_> = acks.iter().map(|ack| ack.command(Some(&ack.result))).collect();
     let replies = pipeline(client, &commands).unwrap_or_default();
     for (at, ack) in acks.iter().enumerate() {
         if !matches!(replies.get(at), Some(Reply::Integer(_))) {
@@ -85,9 +85,9 @@ impl Ack {
 
     fn send_alone(&self, client: &mut Client) {
         let mut send = |result| persist(&self.run, || client.number(&self.command(result), Resend::Safe));
-        let outcome = match send(self.result.as_deref()) {
+        let outcome = match send(Some(&self.result)) {
             // A result that the server cannot store must not make the job run again.
-            Err(error @ Error::Refused { .. }) if self.result.is_some() && !is_outdated(&error) => {
+            Err(error @ Error::Refused { .. }) if !is_outdated(&error) => {
                 tracing::error!("the job is acknowledged without its result: {error}");
                 send(None)
             }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::client::jobs::{NO_RESULT, stored_result};
 use crate::client::{Client, End, Error, Fields, JobId, Reply, Resend, words};
 
 /// The server keeps the first and the last four failed attempts of a job.
@@ -61,7 +62,7 @@ pub struct Status {
     pub attempt: u64,
     /// The running attempt's latest [`Job::progress`](super::Job::progress).
     pub progress: Option<String>,
-    /// The error of the last attempt.
+    /// The error of the last attempt. For a job that has succeeded, why its result could not be stored.
     pub error: Option<String>,
 }
 
@@ -86,7 +87,7 @@ impl Found {
         let Some(shown) = &self.shown else {
             return if self.has_all_answers { End::Unknown } else { End::Open };
         };
-        let result = shown.get("result").and_then(Reply::bytes).map(<[u8]>::to_vec);
+        let result = shown.get("result").and_then(stored_result);
         shown.text("ended").map_or(End::Open, |reason| End::Done { reason, result })
     }
 }
@@ -125,8 +126,10 @@ pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
     if let Some(shown) = shown.as_ref().filter(|shown| !has_ended(shown)) {
         return Ok(open_status(shown));
     }
+    let error =
+        shown.as_ref().and_then(|shown| Some(shown.text("result")?.strip_prefix(NO_RESULT)?.to_owned()));
     Ok(match shown.and_then(|shown| shown.text("ended")).as_deref() {
-        Some("acknowledged" | "distributed") => Status::of_state(State::Succeeded),
+        Some("acknowledged" | "distributed") => Status { error, ..Status::of_state(State::Succeeded) },
         Some("cancelled" | "replaced") => Status::of_state(State::Cancelled),
         Some("expired") => Status::of_state(State::Expired),
         Some("dead") => await_dead_letter(client, id).unwrap_or(Status::of_state(State::Failed)),

@@ -16,6 +16,7 @@ use super::run::{Decoder, Run, Served, Work};
 use super::threads::{self, Threads};
 use super::{Disque, Error, Job, Periodic, Task, fetching, lock, settling, watchdog};
 use crate::client::context::MAX_RESULT_BYTES;
+use crate::client::jobs::NO_RESULT;
 use crate::client::renewal::Renewal;
 use crate::client::worker::{DEFAULT_GRACE, FIRST_RENEWAL};
 use crate::client::{self, Config, Failure, Stop};
@@ -210,15 +211,15 @@ impl Worker {
     }
 }
 
-/// Drops a result that cannot be stored. The handler has done its work, so the job must not run again.
-fn storable(result: Result<String, String>) -> Option<String> {
+/// Replaces a result that cannot be stored with the reason. The handler has done its work, so the job must not run again.
+fn storable(result: Result<String, String>) -> String {
     let why = match result {
-        Ok(json) if json.len() <= MAX_RESULT_BYTES => return Some(json),
+        Ok(json) if json.len() <= MAX_RESULT_BYTES => return json,
         Ok(json) => format!("it has {} bytes, and the limit is {MAX_RESULT_BYTES}", json.len()),
         Err(why) => why,
     };
     tracing::error!("the job is acknowledged without its result: {why}");
-    None
+    format!("{NO_RESULT}{why:.1000}")
 }
 
 /// Names the connections `HOST-RANDOM:PID`, because containers can share a host name and a process ID.
