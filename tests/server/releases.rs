@@ -143,7 +143,22 @@ fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
     });
 }
 
-fn open_with_shared_bodies(commit: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) {
+#[test]
+fn data_of_6414dd58_opens_whole_with_its_dependencies() {
+    let dir = open_with_shared_bodies("6414dd58", 46, |operator, part| {
+        assert_eq!(operator.run(&format!("QLEN {part}.callback")), Value::Int(0));
+    });
+    let server =
+        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
+    let mut operator = server.connect();
+    wait_until("the file is loaded", || info_number(&mut operator, "loading") == 0);
+    for part in ["base", "log"] {
+        operator.run(&format!("CANCEL IN {part}.members"));
+        assert_eq!(bodies(&operator.run(&format!("GETJOB FROM {part}.callback"))), ["waits"]);
+    }
+}
+
+fn open_with_shared_bodies(commit: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) -> Scratch {
     let recorded = copy_of(commit);
     assert_eq!(spill::major_version(recorded.path()), 4);
     assert_eq!(tool(recorded.path(), "disque.aof", "").code, Some(0));
@@ -156,7 +171,7 @@ fn open_with_shared_bodies(commit: &str, jobs: u64, check: impl Fn(&mut Connecti
             let waiting = bodies(&operator.run(&format!("QPEEK {part}.reader{reader} 9")));
             assert_eq!(waiting, [format!("{part}-shared-{:060}", 0)]);
         }
-    });
+    })
 }
 
 /// Starts the recorded nodes on free ports, which replace `old_ports` in their node tables.
@@ -182,6 +197,11 @@ fn a_cluster_of_b4779a2d_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_2d50b9f3_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("2d50b9f3");
+}
+
+#[test]
+fn a_cluster_of_6414dd58_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("6414dd58");
 }
 
 fn open_cluster(commit: &str) {
