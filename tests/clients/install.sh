@@ -158,12 +158,28 @@ rust_task_programs() {
     cargo build --quiet --manifest-path rust-tasks/Cargo.toml --target-dir rust-tasks/target
 }
 
+# Unpacks the packages of the releases that values/run compares with, and builds its Rust program where they have tasks.
+released_packages() {
+    local release tree
+    for release; do
+        tree=$here/.venv/releases/$release
+        mkdir -p "$tree" &&
+            git -C ../.. archive "$release" | tar --extract --directory "$tree" &&
+            ln -sfn "$here/.venv/kept/node/node_modules" "$tree/clients/node/node_modules" || return 1
+        [ -d "$tree/src/client/tasks" ] || continue
+        cp "$tree/Cargo.lock" "$tree/tests/clients/rust-tasks" &&
+            cp rust-tasks/src/bin/values.rs "$tree/tests/clients/rust-tasks/src/bin" &&
+            env --chdir "$tree/tests/clients/rust-tasks" cargo build --quiet --bin values --target-dir target || return 1
+    done
+}
+
 install_our_packages() {
     local node
     node="$(checksum ../../clients/node node-application) $REDIS_CLIENT $(node --version 2>&1 || true)"
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
+    python_sets sqlmodel
     if is_selected packages; then
         provide node-application "npm cannot install node-application" kept_folder application "$node" node_application
     fi
@@ -182,6 +198,7 @@ install_extended() {
     provide faults-worker "cargo cannot build the example faults-worker" \
         env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
     provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
+    provide released-packages "the packages of the releases cannot be built" released_packages 2d50b9f3 6414dd58
 }
 
 install_third_party() {

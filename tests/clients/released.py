@@ -18,6 +18,7 @@ import tempfile
 from pathlib import Path
 
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
+REFUSES_TOO_MUCH = "it expects a refusal where an annotation or schema drops or excludes a field, which 0.6.0 accepted"
 KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
@@ -26,6 +27,14 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
     },
     ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
+    ("6414dd58", "test_conversion.py"): {
+        "test_conversion.Examples.test_a_value_that_would_change_is_refused": REFUSES_TOO_MUCH,
+        "test_conversion.Property.test_generated_values_arrive_equal_or_are_refused": REFUSES_TOO_MUCH,
+    },
+    ("6414dd58", "conversion.test.js"): {
+        "generated data arrives equal, or its enqueue throws or warns": REFUSES_TOO_MUCH,
+        "a field that the schema would drop is refused": REFUSES_TOO_MUCH,
+    },
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.
 CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
