@@ -104,10 +104,20 @@ class Examples(ConversionTest):
             (Charge | Refund, Refund(cents=1), "as Charge, not as Refund"),
             (list[Charge], [Tip(cents=1, waiter="a")], r"\[0\] would arrive as Charge, not as Tip"),
             (Price, Price(cents=5), "cents would arrive changed"),
+            (Charge, Charge.model_construct(), "has no values"),
+            (Charge | Chargeback, pydantic.create_model("Late", __base__=Chargeback)(cents=1), "not as Late"),
             (Charge | Chargeback, Chargeback(cents=1), "as Charge, not as Chargeback"),
             (Colour | (light := enum.Enum("Light", {"RED": "red"})), light.RED, "as Colour, not as Light"),
         ):
             self.assertRaisesRegex(TypeError, message, self.send, annotation, value)
+
+    def test_a_serializer_that_sorts_makes_no_field_unset(self):
+        class Line(Charge):
+            count: int = 1
+
+        in_order = pydantic.PlainSerializer(lambda lines: sorted(lines, key=lambda line: line.cents))
+        first, _ = self.send(typing.Annotated[list[Line], in_order], [Line(cents=2), Line(cents=1, count=5)])
+        self.assertEqual(first.model_dump(exclude_unset=True), {"cents": 1, "count": 5})
 
     def test_a_change_of_representation_is_logged_once(self):
         task = self.task(dict[int, typing.Any])

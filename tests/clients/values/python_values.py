@@ -142,8 +142,7 @@ ROWS = of_own_class(
     "rounding serializer": (t.Rounded, t.Rounded(amount="1.234"), t.Rounded(amount="1.23")),
     "field serializer": (t.Stamped, t.Stamped(at=AT.replace(microsecond=5)), t.Stamped(at=AT)),
     "excluded field": (t.Hidden, t.Hidden(id=1, token="x"), t.Hidden(id=1)),
-    "serialization alias": (t.WrittenAlias, {"user_id": 1}, t.WrittenAlias(user_id=1)),
-    "validation alias": (t.ReadAlias, {"uid": 1}, t.ReadAlias(uid=1)),
+    "unset field in any": (tuple[Any], (t.Patch(name="a"),), ({"name": "a", "note": None},)),
     "stored table row": (t.Player, stored_player(), t.Player.model_construct({"name"}, id=1, name="a", score=3)),
     "table row by attributes": (t.Public, stored_player(), t.Public(id=1, name="a")),
     "django row by attributes": (t.Public, t.Author(id=1, name="a"), t.Public(id=1, name="a")),
@@ -151,6 +150,9 @@ ROWS = of_own_class(
 
 #: As arguments, these are refused.
 RESULT_ROWS = {
+    "serialization alias": (t.WrittenAlias, {"user_id": 1}, t.WrittenAlias(user_id=1)),
+    "validation alias": (t.ReadAlias, {"uid": 1}, t.ReadAlias(uid=1)),
+    "json for a strict model": (t.Exact, {"day": "2027-03-01", "password": "x"}, t.Exact(day=DAY)),
     "subclass with fields": (t.User, t.Login(id=1, password="x"), t.User(id=1)),
     "subclass serialized as any": (t.Wrapper, t.Wrapper(user=t.Login(id=1, password="x")), t.Wrapper(user={"id": 1})),
 }

@@ -30,7 +30,8 @@ class Change(NamedTuple):
         sent, copy = class_of(self.sent), class_of(self.copy)
         if sent is copy or not all(is_record(each) or isinstance(each, Enum) for each in (self.sent, self.copy)):
             return False
-        return type(self.sent) in annotated or not issubclass(sent, copy)
+        skipped = set(type(self.sent).__mro__) - set(type(self.copy).__mro__)
+        return not issubclass(sent, copy) or not skipped.isdisjoint(annotated)
 
     def is_upcast(self) -> bool:
         return is_record(self.copy) and class_of(self.copy) in class_of(self.sent).__mro__[1:]
@@ -85,6 +86,8 @@ def fields_of(record: Any) -> dict[str, Any]:
 def _are_equal(sent: Any, copy: Any) -> bool:
     if isinstance(sent, Iterator):  # Writing it has used it up.
         return True
+    if isinstance(sent, Enum) and isinstance(copy, Enum):
+        return sent is copy
     try:
         return bool(sent == copy)
     except (ArithmeticError, TypeError, ValueError):  # An array compares item by item.

@@ -90,9 +90,11 @@ class Conversion:
         except MeaningChanged as error:
             raise TypeError(f"the result cannot be sent: {error}") from None
         except (TypeError, ValueError) as error:
-            if converter.has_fields and not isinstance(value, _JSON_SCALARS):
-                raise TypeError(f"the result does not fit its annotation: {error}") from None
-            return value  # There are no fields to filter out.
+            if not converter.has_fields or isinstance(value, _JSON_SCALARS):
+                return value  # There are no fields to filter out.
+            with contextlib.suppress(TypeError, ValueError):
+                return converter.filter_json(value)
+            raise TypeError(f"the result does not fit its annotation: {error}") from None
 
     def load_result(self, data: Any) -> Any:
         """A result that does not fit, as one of another version of the task, is returned as plain JSON."""

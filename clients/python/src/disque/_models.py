@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
 import json
 import re
 from collections import Counter, deque
@@ -51,29 +50,48 @@ class Converter:
         # Validation may have converted an instance already, if its model has `revalidate_instances`.
         sent = value if is_record(value) and isinstance(value, class_of(valid)) else valid
         errors = []
-        for uses_validation_keys, omits in itertools.product((False, True), _OMISSIONS):
+        for omits in _OMISSIONS:
             data = json.loads(text)
-            models = [pair for pair in _objects(valid, data) if isinstance(pair[0], pydantic.BaseModel)]
-            for model, fields in models:
-                _rewrite_keys(model, fields, omits, uses_validation_keys=uses_validation_keys)
+            models = [(model, fields, dict(fields)) for model, fields in _models(valid, data)]
+            for model, fields, _ in models:
+                _mark_unset(model, fields, omits)
             try:
-                copy = self.load(data)
-                changes = list(find_changes(sent, _briefly(list, copy) if is_lazy else copy))
+                copy = _briefly(list, self.load(data)) if is_lazy else self.load(data)
+                changes = list(find_changes(sent, copy))
                 self._check_meaning(changes, text, data, is_result=is_result)
             except ValueError as error:
                 errors.append(error)
                 continue
-            for model, fields in () if is_result else models:
-                _list_unset(model, fields)
+            copies = {id(fields): model for model, fields in _models(copy, data)} if changes else {}
+            for model, fields, original in models:
+                if changes and not _has_same_defaults(model, copies.get(id(fields))):
+                    _replace_items(fields, original)
+                elif not is_result:
+                    _list_unset(model, fields)
             return data, changes
         raise errors[0]
+
+    def filter_json(self, value: Any) -> Any:
+        """Return a value that is JSON already, with only the annotation's fields.
+
+        This serves a type that cannot read what it writes, such as a model with a `serialization_alias`.
+        """
+        loaded = self.load(data := json.loads(json.dumps(value)))
+        for part, fields in list(_objects(loaded, data)):
+            declared = getattr(type(part), "model_fields", {})
+            excluded = [_keys(part)[name] for name, field in declared.items() if field.exclude]
+            for key in _other_keys(part, fields).union(*excluded):
+                fields.pop(key, None)
+        if _MASKED in self._to_json(self.load(data)):
+            raise ValueError("it has a secret")
+        return data
 
     def load(self, data: Any) -> Any:
         if data is None:
             return None
         value = _briefly(self._adapter.validate_json, json.dumps(data))
-        for part, fields in _objects(value, data):
-            if isinstance(part, pydantic.BaseModel) and (unset := _unset_keys(fields)):
+        for part, fields in _models(value, data):
+            if unset := _unset_keys(fields):
                 part.model_fields_set.difference_update(name for name, keys in _keys(part).items() if keys & unset)
         return value
 
@@ -109,7 +127,8 @@ class Converter:
     def _check_meaning(self, changes: list[Change], text: str, data: Any, *, is_result: bool) -> None:
         for change in changes:
             # The annotation of a result is a filter, so there a subclass may lose fields.
-            if change.is_other_class(self._classes) or (change.loses_fields() and not is_result):
+            is_filtered = is_result and type(change.copy) is not pydantic.BaseModel
+            if change.is_other_class(self._classes) or (change.loses_fields() and not is_filtered):
                 advice = "annotate it with its own class, and give the members of a union a Literal field"
                 raise MeaningChanged(f"{change}: {advice}")
             if _MASKED in text and _MASKED.strip('"') in repr(change.copy):
@@ -121,33 +140,42 @@ class Converter:
             raise MeaningChanged(f"{change}: does a validator or a serializer convert it a second time?")
 
 
-def _rewrite_keys(model: Any, fields: dict[str, Any], omits: Omission, *, uses_validation_keys: bool) -> None:
-    """Remove or mark the unset fields in the JSON object of a model. The others keep their order.
-
-    `uses_validation_keys` is for a model that cannot read the aliases that it writes.
-    """
-    names = {field.serialization_alias or name: name for name, field in type(model).model_fields.items()}
-    written = dict(fields)
-    fields.clear()
-    for key, each in written.items():
-        if (name := names.get(key)) is None:
-            fields[key] = each
-            continue
-        field = type(model).model_fields[name]
-        new_key = next(_alias_keys(field.validation_alias), name) if uses_validation_keys else key
+def _mark_unset(model: Any, fields: dict[str, Any], omits: Omission) -> None:
+    """Remove each unset field from the JSON object of a model, or else make its key an `UnsetKey`."""
+    declared, unset = type(model).model_fields, set()
+    if declared and declared.keys().isdisjoint(vars(model)):
+        raise MeaningChanged(f"a {type(model).__name__} has no values; refresh a database row after its commit")
+    for name, field in declared.items():
+        key = field.serialization_alias or name
         # The ORM fills a row of SQLModel without setting its fields, but a required field is never unset.
-        if name in model.model_fields_set or field.is_required():
-            fields[new_key] = each
-        elif not omits(field, getattr(model, name)):
-            fields[UnsetKey(new_key)] = each
+        if name in model.model_fields_set or key not in fields or field.is_required():
+            continue
+        if omits(field, getattr(model, name)):
+            del fields[key]
+        else:
+            unset.add(key)
+    _replace_items(fields, {UnsetKey(key) if key in unset else key: each for key, each in fields.items()})
+
+
+def _has_same_defaults(model: Any, copy: Any) -> bool:
+    """False if the model arrives as a dict, or if a serializer has moved another model to its place."""
+    if copy is None:
+        return False
+    unset = type(copy).model_fields.keys() - model.model_fields_set
+    changes = (each for name in unset for each in find_changes(vars(model).get(name), vars(copy).get(name)))
+    return not any(each.sent is None or type(each.sent) is type(each.copy) for each in changes)
+
+
+def _replace_items(fields: dict[str, Any], items: dict[str, Any]) -> None:
+    fields.clear()
+    fields.update(items)
 
 
 def _list_unset(model: Any, fields: dict[str, Any]) -> None:
     """Name the unset fields in the only way that workers of 0.7.0 read, unless those of 0.6.0 would see the key."""
     if model.model_config.get("extra") in (None, "ignore") and (unset := _unset_keys(fields)):
         plain = {str(key): each for key, each in fields.items()}
-        fields.clear()
-        fields.update(plain, **{UNSET: [key for key in plain if key in unset]})
+        _replace_items(fields, plain | {UNSET: [key for key in plain if key in unset]})
 
 
 def _unset_keys(fields: Mapping[str, Any]) -> set[str]:
@@ -172,13 +200,14 @@ def _nested_dicts(data: Any) -> Iterator[dict[str, Any]]:
 def _dropped_keys(value: Any, data: Any) -> Iterator[str]:
     """The keys in `data` that validation has dropped as it made `value`. One that the sender never set is no loss."""
     for part, fields in _objects(value, data):
-        if isinstance(part, Mapping):  # Only a TypedDict drops keys.
-            known = part.keys() if len(part) < len(fields) else fields.keys()
-        elif _handles_other_keys(part.__class__):
-            continue
-        else:
-            known = set().union(*_keys(part).values())  # type: ignore[assignment]
-        yield from fields.keys() - known - _unset_keys(fields)
+        if not _handles_other_keys(part.__class__):
+            yield from _other_keys(part, fields) - _unset_keys(fields)
+
+
+def _other_keys(part: Any, fields: dict[str, Any]) -> set[str]:
+    if isinstance(part, Mapping):  # Only a TypedDict drops keys.
+        return fields.keys() - part.keys() if len(part) < len(fields) else set()
+    return set(fields).difference(getattr(part, "__pydantic_extra__", None) or (), *_keys(part).values())
 
 
 @functools.lru_cache(1024)
@@ -188,6 +217,10 @@ def _handles_other_keys(kind: Any) -> bool:
     validators = getattr(getattr(kind, "__pydantic_decorators__", None), "model_validators", {})
     has_own_code = getattr(kind, "__pydantic_custom_init__", False)
     return bool(config.get("extra") or has_own_code or any(each.info.mode != "after" for each in validators.values()))
+
+
+def _models(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
+    return (pair for pair in _objects(value, data) if isinstance(pair[0], pydantic.BaseModel))
 
 
 def _objects(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
@@ -233,12 +266,9 @@ def _keys_of_class(kind: Any) -> Mapping[str, set[Any]]:
 
 def _aliases(field: Any) -> Iterator[Any]:
     for attribute in ("alias", "serialization_alias", "validation_alias"):
-        yield from _alias_keys(getattr(field, attribute, None))
-
-
-def _alias_keys(alias: Any) -> Iterator[Any]:
-    for choice in () if alias is None else getattr(alias, "choices", [alias]):
-        yield choice.path[0] if isinstance(choice, pydantic.AliasPath) else choice
+        if (alias := getattr(field, attribute, None)) is not None:
+            for choice in getattr(alias, "choices", [alias]):
+                yield choice.path[0] if isinstance(choice, pydantic.AliasPath) else choice
 
 
 def _briefly(validate: Callable[[Any], Any], value: object) -> Any:

@@ -6,6 +6,7 @@ import contextlib
 import copy
 import functools
 import inspect
+import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 from weakref import WeakKeyDictionary
@@ -17,7 +18,7 @@ from ._core import Core
 from ._options import ADD_TIMEOUT, AddOptions, JobOptions
 from ._producer import Producer, deadline
 from ._protocol import Call
-from ._results import Then, check_length, exact_json
+from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._task_options import DEFAULTS, TaskOptions
 from ._threads import threads
 from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
@@ -271,7 +272,9 @@ class Task(Generic[P, R_co]):
             return returned  # The worker refuses it.
         try:
             value = returned.result if isinstance(returned, Then) else returned
-            result = exact_json(self._conversion.dump_result(value))
+            result = exact_json(data := self._conversion.dump_result(value))
+            if len(result) > LONGEST_RESULT:  # It may fit without the markers of its unset fields.
+                result = json.dumps(data, separators=(",", ":"))
             if not _capture.active:
                 check_length(result)
         except Exception as error:
