@@ -144,11 +144,28 @@ test('a row that fits two members of a union equally well arrives as the first',
   assert.deepEqual((await deliver(t, schema, { email: 'a', phone: 'b' })).received, { email: 'a' });
 });
 
-test('a missing field is not coerced from null', async (t) => {
+test('many wide rows take no more validations than one', async (t) => {
+  const count = async (length) => {
+    const seen = t.mock.fn((data) => data);
+    const rows = Object.fromEntries(Array.from({ length }, (_, id) => [`sku-${id}`, { id, more: 1 }]));
+    await deliver(t, z.preprocess(seen, z.record(z.string(), z.object({ id: z.number() }))), rows);
+    return seen.mock.callCount();
+  };
+  assert.equal(await count(50), await count(1));
+});
+
+test('a transform may keep fields out of sight', async (t) => {
+  const schema = z.any().transform((row) => ({ id: row.id, cents: () => row.cents }));
+  assert.equal((await deliver(t, schema, { id: 1, cents: 5 })).received.cents(), 5);
+});
+
+test('a missing field counts as null, unless that would be coerced', async (t) => {
   const { address, disque } = await single(t);
   const worker = new Worker(address);
   worker.task('q', (data) => data, { schema: z.object({ cents: z.coerce.number() }) });
+  worker.task('note', (data) => data, { schema: z.object({ note: z.string().nullable() }).transform(Object.values) });
   serve(t, worker);
+  assert.deepEqual(await disque.call('note', {}, { json: true }), [null]);
   await assert.rejects(disque.call('q', {}), { name: 'JobFailed' });
 });
 

@@ -63,6 +63,7 @@ const ROWS = {
   'wider row with bytes': [user, { id: 1, at: AT, hash: Uint8Array.of(1) }, { id: 1 }],
   'wider row with a transform': [z.object({ cents }), { cents: 5, id: 1 }, { cents: 500 }],
   'wider row in a union': [z.union(payments), { kind: 'card', cents: 5, id: 1 }, { kind: 'card', cents: 5 }],
+  'wider row before a catch-all': [z.union([user, z.looseObject({})]), { id: 1, more: 1 }, { id: 1 }],
   'instance of a class': [user, new Entity(), { id: 1 }],
   'fields of an error': [user, Object.assign(new Error('no'), { id: 1 }), { id: 1 }],
   'picked fields': [offer.pick({ name: true }), OFFER, { name: 'a' }],

@@ -57,8 +57,7 @@ async function applySchema(schema, json, side) {
     const result = await schema['~standard'].validate(parse());
     if (!result.issues) {
       const { value } = result;
-      // A coercion would turn a missing number into 0.
-      if (nulls.some((path) => valueAt(value, path) !== null)) return { problem: firstProblem };
+      if (nulls.length > 0 && (await coercesNull(schema, parse, nulls, value))) return { problem: firstProblem };
       const unknown = await findUnknownFields(schema, parse(), value);
       return { value, guessedDates, unknown, findShadowed: () => findShadowedField(schema, parse, unknown) };
     }
@@ -77,6 +76,25 @@ async function applySchema(schema, json, side) {
     // A library may report only its first issue, so this repeats until nothing is left to convert.
     if (dates.length + nulls.length === known) return { problem: firstProblem ?? 'the schema rejects it' };
   }
+}
+
+/**
+ * Whether the schema accepts one of the nulls only by coercing it, which would turn a missing number into 0. Such a field
+ * accepts `false` and `0` as well.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse
+ * @param {Path[]} nulls
+ * @param {unknown} output
+ */
+async function coercesNull(schema, parse, nulls, output) {
+  const changed = nulls.filter((path) => valueAt(output, path) !== null);
+  for (const path of new Map(changed.map((each) => [each.at(-1), each])).values()) {
+    const accepts = async (/** @type {unknown} */ value) =>
+      !(await schema['~standard'].validate(replaceAt(parse(), [path], () => value))).issues;
+    if ((await accepts(false)) && (await accepts(0))) return true;
+  }
+  return false;
 }
 
 /**

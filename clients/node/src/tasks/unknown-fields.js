@@ -12,13 +12,17 @@ const { describePath, valueAt } = require('./data.js');
  * @typedef {import('../index.d.ts').Schema} Schema
  * @typedef {import('./data.js').Path} Path
  * @typedef {Map<PropertyKey, number>} Reads How often each key of one object was read.
- * @typedef {{ parent: object, path: Path, isOutputPlain: boolean }} Missing
+ * @typedef {{ parent: object, path: Path, isOutputEmpty: boolean }} Missing
  */
 
 /** A value that makes a member of a union fail, so that the next one is tried. */
 const INVALID = Symbol('invalid');
 /** How many further members that accept the data are tried. */
 const MAX_UNION_MEMBERS = 8;
+/** How many objects are checked for that, since each check validates all data. */
+const MAX_SHAPES = 16;
+/** A key that only a catch-all keeps. */
+const UNDECLARED = 'undeclared key';
 
 /**
  * Resolves to the paths of the fields that the schema drops without reading them. A field that a transform renames or removes
@@ -32,10 +36,10 @@ async function findUnknownFields(schema, data, output) {
   const missing = findMissing(data, output, []);
   const watched = missing.length > 0 ? await validateWatched(schema, data) : undefined;
   if (!watched) return [];
-  const unknown = missing.filter(({ parent, path, isOutputPlain }) => {
+  const unknown = missing.filter(({ parent, path, isOutputEmpty }) => {
     const [reads, key] = [watched.reads.get(parent), path[path.length - 1]];
-    // The schema may have kept an object that it has not looked into, as in a private field.
-    return (reads ? !reads.has(key) : isOutputPlain) && !unsetFields.get(parent)?.includes(key);
+    // The schema may have used an object without reading a key, as `util.inspect` does.
+    return (reads ? !reads.has(key) : isOutputEmpty) && !unsetFields.get(parent)?.includes(key);
   });
   return unknown.map(({ path }) => path);
 }
@@ -48,32 +52,51 @@ async function findUnknownFields(schema, data, output) {
  * @param {Path[]} unknown
  */
 async function findShadowedField(schema, parse, unknown) {
-  // One item of an array stands for all that lose the same field.
-  const samples = new Map(
-    unknown.map((path) => [describePath(path.filter((key) => !/^\d+$/.test(String(key)))), path]),
-  );
-  const parents = new Map([...samples.values()].map((path) => [describePath(path.slice(0, -1)), path.slice(0, -1)]));
-  for (const path of parents.values()) {
-    /** @type {Reads} */
-    let invalidReads = new Map();
-    /** @type {string[] | undefined} */
-    let kept;
-    for (let member = 0; member <= MAX_UNION_MEMBERS; member++) {
-      const data = parse();
-      const parent = valueAt(data, path);
-      const watched = await validateWatched(schema, data, new Map([[parent, invalidReads]]));
-      if (!watched) break;
-      // A transform may have wrapped the object, so its keys are also looked for further down.
-      const found = keysWithin(valueAt(watched.value, path) ?? watched.value);
-      const keys = Object.keys(parent).filter((key) => found.includes(key));
-      kept ??= keys;
-      const gained = keys.find((key) => !kept?.includes(key));
-      if (gained !== undefined && kept.every((key) => keys.includes(key))) return [...path, gained];
-      invalidReads = watched.reads.get(parent) ?? invalidReads;
-    }
+  if (unknown.length === 0) return undefined;
+  const data = parse();
+  // One object stands for all that have the same keys, and lose the same one.
+  const shapeOf = (/** @type {Path} */ path) =>
+    describePath([...Object.keys(valueAt(data, path.slice(0, -1))), ...path.slice(-1)]);
+  const samples = new Map(unknown.map((path) => [shapeOf(path), path.slice(0, -1)]));
+  const parents = new Map([...samples.values()].map((path) => [describePath(path), path]));
+  for (const path of [...parents.values()].slice(0, MAX_SHAPES)) {
+    const key = await findKeyOfWiderMember(schema, parse, path);
+    if (key !== undefined) return [...path, key];
   }
   return undefined;
 }
+
+/**
+ * Makes each member of a union fail in turn, by repeating the validation with invalid values for the reads so far.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse
+ * @param {Path} path That of an object.
+ */
+async function findKeyOfWiderMember(schema, parse, path) {
+  /** @type {(invalidReads?: Reads, added?: object) => Promise<{ kept: string[], reads?: Reads } | undefined>} */
+  const validate = async (invalidReads = new Map(), added = {}) => {
+    const data = parse();
+    const object = Object.assign(valueAt(data, path), added);
+    const watched = await validateWatched(schema, data, new Map([[object, invalidReads]]));
+    // A transform may have wrapped the object, so its keys are also looked for further down.
+    const found = new Set(keysWithin(valueAt(watched?.value, path) ?? watched?.value));
+    return watched && { kept: Object.keys(object).filter((key) => found.has(key)), reads: watched.reads.get(object) };
+  };
+  const first = await validate();
+  for (let member = 0, last = first; first && last && member < MAX_UNION_MEMBERS; member++) {
+    const next = await validate(last.reads);
+    const gained = next?.kept.find((key) => !first.kept.includes(key));
+    if (gained !== undefined && first.kept.every((key) => next?.kept.includes(key)))
+      return (await validate(last.reads, { [UNDECLARED]: '' }))?.kept.includes(UNDECLARED) ? undefined : gained;
+    last = next;
+  }
+  return undefined;
+}
+
+/** Whether an output may hold its input out of sight, in a private field or a closure. @param {unknown} output */
+const isOpaque = (output) =>
+  isPlain(output) ? Object.values(output).some((each) => typeof each === 'function') : Object(output) === output;
 
 /** @type {(value: unknown, depth?: number) => string[]} */
 const keysWithin = (value, depth = 3) =>
@@ -90,11 +113,11 @@ const keysWithin = (value, depth = 3) =>
  * @param {Missing[]} [missing]
  */
 function findMissing(data, output, path, missing = []) {
-  if (!isPlain(data)) return missing;
+  if (!isPlain(data) || isOpaque(output)) return missing;
+  const isOutputEmpty = isPlain(output) && Object.keys(output).length === 0;
   for (const [key, value] of Object.entries(data)) {
     const isKept = typeof output === 'object' && output !== null && Object.hasOwn(output, key);
-    if (!isKept && !Array.isArray(data))
-      missing.push({ parent: data, path: [...path, key], isOutputPlain: isPlain(output) });
+    if (!isKept && !Array.isArray(data)) missing.push({ parent: data, path: [...path, key], isOutputEmpty });
     if (typeof value === 'object') findMissing(value, isKept ? output[key] : undefined, [...path, key], missing);
   }
   return missing;
