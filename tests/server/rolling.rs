@@ -1,6 +1,8 @@
 //! Changes of a running cluster, one node after the other, while producers and workers go on.
 
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,6 +19,7 @@ type Bodies = BTreeSet<String>;
 pub struct Member {
     pub server: Server,
     dir: Scratch,
+    http_port: u16,
 }
 
 impl Member {
@@ -32,21 +35,32 @@ impl Member {
 
     /// Ends the process without a warning, and starts it again at the same port.
     pub fn kill_and_restart(self) -> Member {
-        let Member { mut server, dir } = self;
+        let Member { mut server, dir, .. } = self;
         server.child.kill().expect("the child is ours");
         server.child.wait().expect("the child is ours");
         Member::start(server.port, dir)
     }
 
     fn start(port: u16, dir: Scratch) -> Member {
-        let args = words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes --logfile log"));
+        let http_port = free_port();
+        let args = words(&format!(
+            "--port {port} --http-port {http_port} --bind 127.0.0.1 --appendonly yes --logfile log"
+        ));
         let server = launch_at(port, dir.path(), &args, b"").expect("the port is free");
-        Member { server, dir }
+        Member { server, dir, http_port }
+    }
+
+    fn is_ready(&self) -> bool {
+        let (mut stream, mut reply) =
+            (TcpStream::connect(("127.0.0.1", self.http_port)).expect("it listens"), Vec::new());
+        let request = b"GET /health/ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        stream.write_all(request).and_then(|()| stream.read_to_end(&mut reply)).expect("it answers");
+        crate::http::answer(&reply).code == 200
     }
 
     /// Ends the process as a service manager does, and starts it again at the same port.
     fn restart(self) -> Member {
-        let Member { mut server, dir } = self;
+        let Member { mut server, dir, .. } = self;
         signal(&server, "TERM");
         assert_eq!(server.wait(), Some(0));
         Member::start(server.port, dir)
@@ -129,6 +143,8 @@ fn change_under_load(rounds: usize, mut change: impl FnMut(usize, Member) -> Mem
         for (round, n) in (0..rounds).flat_map(|round| (0..3).map(move |n| (round, n))) {
             let before = done.lock().expect("nobody panics").len();
             wait_until("work goes on", || done.lock().expect("nobody panics").len() > before + 100);
+            // While a node that started empty waits for its replicas, a member that stops is suspected at once.
+            wait_until("all nodes are ready", || members.iter().all(Member::is_ready));
             let member = change(round, members.remove(n));
             members.insert(n, member);
             wait_until("the node is back", || members.iter().all(Member::is_whole));
