@@ -153,7 +153,7 @@ fn data_of_6414dd58_opens_whole_with_its_dependencies() {
     let mut operator = server.connect();
     wait_until("the file is loaded", || info_number(&mut operator, "loading") == 0);
     for part in ["base", "log"] {
-        operator.run(&format!("CANCEL IN {part}.members"));
+        assert_eq!(operator.run(&format!("CANCEL IN {part}.members STATE waiting")), Value::Int(1));
         assert_eq!(bodies(&operator.run(&format!("GETJOB FROM {part}.callback"))), ["waits"]);
     }
 }
