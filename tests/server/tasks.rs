@@ -126,7 +126,7 @@ fn an_untagged_enum_is_refused_if_it_would_arrive_as_another_variant() {
     }
     assert!(is_sent(vec![Event::Charge { cents: 5 }, Event::Mail(mail("a")), Event::Credit(5)]));
     assert!(is_sent(std::borrow::Cow::Borrowed("text")));
-    assert!(!is_sent(vec![Event::Charge { cents: 5 }, Event::Refund { cents: 5 }]));
+    assert!(!is_sent(Event::Refund { cents: 5 }));
     assert!(!is_sent(Some(Event::Notice(Notice { to: "a".to_owned() }))));
     assert!(!is_sent(Event::Debit(5)));
 }

@@ -8,13 +8,16 @@ use std::panic::Location;
 
 use serde::{Serialize, Serializer, ser};
 
+/// A field's name, with the place in the source that serializes it. For derived code, that place identifies the type.
+type Field = (&'static Location<'static>, &'static str);
+
 #[derive(Default)]
 pub(super) struct Census {
     /// How many scalars, options and containers the value consists of.
     pub(super) parts: usize,
-    /// How often each field of a struct occurs. Serde does not name the variant of an untagged enum, so a field is
-    /// identified by the place in the source that serializes it. For derived code, that is its declaration.
-    fields: BTreeMap<&'static Location<'static>, usize>,
+    /// How often each field of a struct occurs. Serde does not name the variant of an untagged enum, so only the fields
+    /// can tell two variants apart.
+    fields: BTreeMap<Field, usize>,
 }
 
 impl Census {
@@ -120,10 +123,10 @@ impl ser::SerializeStruct for &mut Census {
     #[track_caller]
     fn serialize_field<T: Serialize + ?Sized>(
         &mut self,
-        _: &'static str,
+        name: &'static str,
         value: &T,
     ) -> serde_json::Result<()> {
-        *self.fields.entry(Location::caller()).or_default() += 1;
+        *self.fields.entry((Location::caller(), name)).or_default() += 1;
         self.add(value)
     }
     scalars! { end() }

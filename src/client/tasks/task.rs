@@ -108,9 +108,8 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     /// Adds a job. If the reply is lost, the job is sent again in a way that cannot add it twice.
     ///
     /// Data that JSON cannot carry, such as `f64::NAN`, is refused with [`Error::Json`]. So is an untagged enum
-    /// that would arrive as another variant; within other data, that is noticed only for variants with named fields.
-    /// If the future is dropped, the
-    /// job may or may not be added.
+    /// that would arrive as another variant; within other data, that is noticed only if the variants hold different
+    /// structs or fields. If the future is dropped, the job may or may not be added.
     pub async fn enqueue(self, disque: &Disque, data: &A) -> Result<Handle<R>, Error> {
         self.add(disque, self.encode(data)?, &AddOptions::new(), Batch::default()).await
     }
