@@ -119,6 +119,13 @@ class Examples(ConversionTest):
         first, _ = self.send(typing.Annotated[list[Line], in_order], [Line(cents=2), Line(cents=1, count=5)])
         self.assertEqual(first.model_dump(exclude_unset=True), {"cents": 1, "count": 5})
 
+    def test_fields_stay_unset_beside_a_default_that_changes(self):
+        class Traced(Patch):
+            trace: uuid.UUID = Field(default_factory=uuid.uuid4, exclude=True)
+            count: int = 1
+
+        self.assertEqual(self.send(Traced, Traced(name="a")).model_fields_set, {"name"})
+
     def test_a_change_of_representation_is_logged_once(self):
         task = self.task(dict[int, typing.Any])
         with self.assertLogs("disque.worker") as logs:

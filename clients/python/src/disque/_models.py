@@ -64,9 +64,9 @@ class Converter:
                 continue
             copies = {id(fields): model for model, fields in _models(copy, data)} if changes else {}
             for model, fields, original in models:
-                if changes and not _has_same_defaults(model, copies.get(id(fields))):
-                    _replace_items(fields, original)
-                elif not is_result:
+                if changes:
+                    _unmark_changed(model, copies.get(id(fields)), fields, original)
+                if not is_result:
                     _list_unset(model, fields)
             return data, changes
         raise errors[0]
@@ -157,13 +157,18 @@ def _mark_unset(model: Any, fields: dict[str, Any], omits: Omission) -> None:
     _replace_items(fields, {UnsetKey(key) if key in unset else key: each for key, each in fields.items()})
 
 
-def _has_same_defaults(model: Any, copy: Any) -> bool:
-    """False if the model arrives as a dict, or if a serializer has moved another model to its place."""
+def _unmark_changed(model: Any, copy: Any, fields: dict[str, Any], original: dict[str, Any]) -> None:
+    """Undo `_mark_unset` for a model that arrives as a dict, and for each field that arrives with another value.
+
+    That happens if a serializer has moved another model to this place.
+    """
     if copy is None:
-        return False
-    unset = type(copy).model_fields.keys() - model.model_fields_set
-    changes = (each for name in unset for each in find_changes(vars(model).get(name), vars(copy).get(name)))
-    return not any(each.sent is None or type(each.sent) is type(each.copy) for each in changes)
+        return _replace_items(fields, original)
+    for name in type(model).model_fields.keys() - model.model_fields_set:
+        changes = find_changes(vars(model).get(name), vars(copy).get(name))
+        if any(each.sent is None or type(each.sent) is type(each.copy) for each in changes):
+            for key in map(str, _keys(model)[name] & fields.keys()):
+                fields[key] = fields.pop(key)  # This replaces the `UnsetKey` with plain text.
 
 
 def _replace_items(fields: dict[str, Any], items: dict[str, Any]) -> None:
