@@ -22,23 +22,18 @@ END = "--- end of output ---"
 
 PRELUDE = """
 set -e
-mkdir -p target disque-venv/bin clients/python && ln -s "$PROGRAMS" target/release && touch disque-venv/bin/activate
-# A reader leaves the server running in its own terminal.
-cargo() { [ "$*" = "run --release" ] && { target/release/disque-server >server.log 2>&1 & }; }
+mkdir -p target disque-venv/bin clients/python && ln -s "$PROGRAMS" target/debug && touch disque-venv/bin/activate
+# The server gets a terminal of its own, and the README tells the reader to wait until it is ready.
+cargo() {
+    [ "$*" != "build -q" ] || return 0
+    [ "$*" = run ]
+    target/debug/disque-server >server.log 2>&1 &
+    until grep -qs "ready to accept" server.log; do kill -0 $!; sleep 0.02; done
+}
 python3() { [ "$1 $2" = "-m venv" ]; }
 pip() { [ "$*" = "install redis ./clients/python" ]; }
-# A reader types the next command only after a new server has started, and a new member has joined.
-await_info() { until command redis-cli -p "$1" INFO 2>/dev/null | grep -q "^$2"; do sleep 0.02; done; }
-met=()
-redis-cli() {
-    local member
-    await_info "$2" loading:0
-    [ "$3 $4" = "CLUSTER MEET" ] || { command redis-cli --no-raw "$@"; return; }
-    await_info "$6" loading:0
-    command redis-cli --no-raw "$@"
-    met+=("$6")
-    for member in "$2" "${met[@]}"; do await_info "$member" "cluster_reachable_nodes:${#met[@]}"; done
-}
+# Prints replies as on a terminal.
+export FAKETTY=1
 # A reader stops the worker when it has printed a line.
 disque-worker() {
     PYTHONUNBUFFERED=1 command disque-worker "$@" >worker.log &
@@ -75,7 +70,8 @@ def follow(shell):
             for id_shown, id_printed in zip(JOB_ID.findall(shown), JOB_ID.findall(printed), strict=False):
                 ids.setdefault(id_shown, id_printed)
             expected = JOB_ID.sub(lambda found: ids.get(found[0], found[0]), shown)
-            assert printed == expected, f"`{command}` printed {printed!r}"
+            pattern = ".*".join(map(re.escape, expected.split("...\n")))
+            assert re.fullmatch(pattern, printed, re.S), f"`{command}` printed {printed!r}"
     assert ids, "the README shows jobs"
 
 
@@ -87,6 +83,7 @@ def main():
     with tempfile.TemporaryDirectory() as home:
         path = os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]])
         environment = {"PATH": path, "HOME": home, "TMPDIR": home, "PROGRAMS": str(PROGRAMS)}
+        pathlib.Path(home, "utils").symlink_to(README.parent / "utils")
         pipe = subprocess.PIPE
         shell = subprocess.Popen(
             ["bash"], cwd=home, env=environment, stdin=pipe, stdout=pipe, text=True, start_new_session=True
@@ -97,6 +94,7 @@ def main():
         finally:
             os.killpg(shell.pid, signal.SIGKILL)
             shell.wait()
+            subprocess.run(["utils/cluster", "wipe"], cwd=home, env=environment, check=True)
     print(f"ok {claim}")
 
 
