@@ -5,9 +5,8 @@ name: disque
 
 x-node: &node
   image: disque
-  build:
-    context: ../../..
-    dockerfile: utils/packaging/docker/Dockerfile
+  # The first service builds the image for all three, because Compose cannot build one name twice at once.
+  pull_policy: never
   # Passed on if they are set. Set both before you publish a port on another address than 127.0.0.1.
   environment: [DISQUE_REQUIREPASS, DISQUE_CLUSTER_SECRET]
   restart: unless-stopped
@@ -25,6 +24,9 @@ x-node: &node
 services:
   disque-1:
     <<: *node
+    build:
+      context: ../../..
+      dockerfile: utils/packaging/docker/Dockerfile
     hostname: disque-1
     ports: ["127.0.0.1:7711:7711"]
     volumes: ["disque-1:/var/lib/disque"]
