@@ -55,7 +55,7 @@ jobs:
           "$NAME/disque-server" --version
           tar --create --gzip --file "packages/$NAME.tar.gz" "$NAME"
           utils/build-wheel --out "$PWD/packages"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: programs-${{ matrix.arch }}
           path: packages
@@ -76,7 +76,7 @@ jobs:
           docker build --tag "$IMAGE" --file utils/packaging/docker/Dockerfile .
           docker run --rm "$IMAGE" --version
           docker save "$IMAGE" | gzip >"$FILE"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.arch }}
           path: ${{ env.FILE }}
@@ -87,13 +87,13 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v5
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - name: Build the chart and the clients
         run: |
           helm package utils/packaging/helm --destination packages
           pipx run build --outdir packages clients/python
           npm pack ./clients/node --pack-destination packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: portable
           path: packages
@@ -105,7 +105,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - name: Create the draft
