@@ -40,3 +40,14 @@ jobs:
           apt-get update --quiet
           apt-get install --yes --quiet python3-venv
       - run: .ci/run
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal
+      - run: cargo +1.95 test --locked --no-fail-fast
