@@ -23,7 +23,7 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("disque_build_id", "always 0"),
             ("os", "operating system and architecture"),
             ("arch_bits", "pointer width"),
-            ("multiplexing_api", "always `epoll`"),
+            ("multiplexing_api", "`epoll` on Linux, and `kqueue` on macOS"),
             ("gcc_version", "always `none`"),
             ("process_id", "process ID"),
             ("run_id", "random ID that changes at every start"),

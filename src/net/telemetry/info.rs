@@ -53,7 +53,7 @@ impl Telemetry {
         let config_file = config_path.map(|path| path.display().to_string()).unwrap_or_default();
         let server = ServerFacts {
             os: &os,
-            multiplexing_api: "epoll",
+            multiplexing_api: if cfg!(target_os = "linux") { "epoll" } else { "kqueue" },
             process_id: std::process::id(),
             run_id: &self.run_id,
             tcp_port: config.client_port(),
