@@ -8,6 +8,10 @@ const OFTEN_USED: &[Setting] = &[
     Setting::Bind,
     Setting::RequirePass,
     Setting::Dir,
+    Setting::AppendOnly,
+    Setting::HttpPort,
+    Setting::HttpPage,
+    Setting::ClusterSeeds,
     Setting::LogFile,
     Setting::LogLevel,
     Setting::MaxMemory,
@@ -37,6 +41,7 @@ pub(super) fn help() -> String {
              Examples:\n  \
              disque-server                          (the defaults: port 7711 on all addresses)\n  \
              disque-server /etc/disque/disque.conf\n  \
+             disque-server --appendonly yes --http-port 8711 --http-page yes\n  \
              disque-server --port 7712 --dir /var/lib/disque --bind 127.0.0.1 10.0.0.5\n";
     text
 }
@@ -54,7 +59,9 @@ mod tests {
     #[test]
     fn help_fits_a_screen_and_shows_defaults() {
         assert!(help().lines().all(|line| line.chars().count() <= 110));
-        assert!(help().lines().any(|line| line == "  --port 7711"));
+        for directive in ["--port 7711", "--appendonly no", "--http-port 0", "--cluster-seeds \"\""] {
+            assert!(help().lines().any(|line| line.trim() == directive), "{directive}");
+        }
     }
 
     #[test]

@@ -28,6 +28,23 @@ fn a_line_of_the_json_log_is_an_object_with_its_fields_at_the_top() {
 }
 
 #[test]
+fn the_start_up_log_names_the_build_the_persistence_and_the_dashboard() {
+    let log_with = |args: &str| {
+        let dir = Scratch::new();
+        let _server =
+            launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile log {args}")));
+        fs::read_to_string(dir.path().join("log")).expect("it is text")
+    };
+    let log = log_with(&format!("--http-port {}", free_port()));
+    assert_eq!(log.contains("debug build"), cfg!(debug_assertions), "{log}");
+    assert!(log.contains("only in memory") && !log.contains("dashboard"), "{log}");
+    let port = free_port();
+    let log = log_with(&format!("--appendonly yes --http-port {port} --http-page yes"));
+    assert!(log.contains(&format!("The dashboard is at http://127.0.0.1:{port}/\n")), "{log}");
+    assert!(!log.contains("only in memory"), "{log}");
+}
+
+#[test]
 fn the_log_goes_to_standard_error_if_that_is_its_name() {
     let dir = Scratch::new();
     let (mut child, port) = launch_piped(dir.path(), "--logfile /dev/stderr");

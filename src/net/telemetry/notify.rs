@@ -5,6 +5,7 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
@@ -76,6 +77,16 @@ impl KeepAlive {
 /// that the default user has no password of its own.
 pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     tracing::info!("Server started, Disque version {}", env!("CARGO_PKG_VERSION"));
+    if cfg!(debug_assertions) {
+        tracing::info!(
+            "This is a slow debug build. For production and benchmarks, build with cargo's --release"
+        );
+    }
+    if !config.appendonly {
+        tracing::info!(
+            "This node keeps jobs only in memory. To keep them across a restart, set appendonly yes"
+        );
+    }
     if let Some(port) = config.bus_port() {
         tracing::info!("Other nodes reach this one on port {port}");
     }
@@ -93,11 +104,25 @@ pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     }
     if config.http_port != 0 {
         tracing::info!("HTTP is served on port {}", config.http_port);
+        if config.http_page {
+            tracing::info!("The dashboard is at {}", dashboard_url(config));
+        }
     }
     if let Some(path) = &config.unixsocket {
         tracing::info!("The server is now ready to accept connections at {}", path.display());
     }
     send_state(State::Ready);
+}
+
+/// Returns a URL at which a browser on this machine reaches the dashboard.
+fn dashboard_url(config: &Configuration) -> String {
+    let ip = match config.http_bind.addresses().first().map(|address| address.ip) {
+        None | Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ipv4Addr::LOCALHOST.into(),
+        Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => Ipv6Addr::LOCALHOST.into(),
+        Some(ip) => ip,
+    };
+    let scheme = if config.tls_http { "https" } else { "http" };
+    format!("{scheme}://{}/", std::net::SocketAddr::new(ip, config.http_port))
 }
 
 /// Sends `state` to the service manager, if `NOTIFY_SOCKET` is set. A failure is only logged, because the manager will
