@@ -1,7 +1,7 @@
 //! Connects to a server: resolves its address, sets up TLS if requested, and logs in.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use rustls::{ClientConfig, ClientConnection};
 use super::connection::read_until;
 use super::fault::Fault;
 use super::options::Options;
+use crate::client::resolve::listening_address;
 use crate::client::session::{Credentials, Trust};
 use crate::resp::encode_request;
 use crate::tunnel::Tunnel;
@@ -51,10 +52,9 @@ impl Endpoint {
             url.map_or_else(|| format!("{}:{}", options.host, options.port), |url| url.address.to_string());
         let endpoint = |named: &String| {
             let fault = |error| Fault::Connect { address: named.clone(), error };
-            let address = named.to_socket_addrs().map_err(fault)?.next();
             let host = named.rsplit_once(':').map_or(named.as_str(), |(host, _)| host);
             Ok(Endpoint {
-                address: address.ok_or_else(|| fault(io::ErrorKind::NotFound.into()))?,
+                address: listening_address(named).map_err(fault)?,
                 host: host.trim_matches(['[', ']']).to_owned(),
                 tls: tls.clone(),
                 credentials: url.and_then(|url| url.credentials.clone()),

@@ -46,6 +46,8 @@ mod policy;
 mod pool;
 mod reach;
 mod renewal;
+#[cfg(feature = "tools")]
+pub(crate) mod resolve;
 mod schedules;
 #[cfg(feature = "tls")]
 mod seed_names;

@@ -1,11 +1,12 @@
 //! A connection to one node, with its cached INFO and its view of the cluster.
 
 use std::io::{self, Write};
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{Cluster, Fault, REPLY_TIMEOUT};
 use crate::client::connection::Address;
+use crate::client::resolve::listening_address;
 use crate::client::session::{ConnectError, Session, Target, Trust};
 use crate::resp::Reply;
 use crate::types::quoting::shell_word;
@@ -377,9 +378,9 @@ fn member(line: &str) -> Option<Member> {
     })
 }
 
-/// Resolves a host name to an IP address, because CLUSTER MEET accepts no names.
+/// Resolves a host name to an IP address, because the CLUSTER MEET of old nodes accepts no names.
 fn resolve_host(host: &str, port: u16) -> Result<IpAddr, Fault> {
-    let found = (host, port).to_socket_addrs().ok().and_then(|mut found| found.next());
+    let found = listening_address((host, port)).ok();
     found.map(|address| address.ip()).ok_or_else(|| Fault::Unreachable(format!("{host} has no address")))
 }
 
