@@ -1,7 +1,7 @@
 # Settings and functions that .ci/run and .ci/release share. Both source this file in the root of the repository.
 
 # A test that lacks a program fails instead of being skipped.
-export CI=true
+export CI=true DISQUE_NO_SKIPS=1
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
 # Nothing is compiled twice or debugged, so incremental state and debug information would only cost time.

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use crate::examples;
 use crate::pages::{self, Block, Exchange, Piece};
-use crate::support::{Scratch, Server, free_port};
+use crate::support::{Scratch, Server, free_port, lacks};
 
 const PROMPT: &str = "$ ";
 /// Ends the output of a command.
@@ -20,6 +20,9 @@ const PORTS: u16 = 4;
 
 #[test]
 fn every_session_of_the_manual_happens_as_shown() {
+    if lacks("bash") || lacks("ps") {
+        return;
+    }
     let mut faults = Vec::new();
     let mut ran = 0;
     let _turn = pages::turn();

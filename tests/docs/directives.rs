@@ -10,9 +10,7 @@ use crate::pages;
 fn directives(line: &str) -> Option<Vec<String>> {
     let (_, arguments) = line.split_once("disque-server ").filter(|_| !line.contains(['|', '<']))?;
     let end = |text: &str| text.find(['`', '&']).or(text.find(" #")).unwrap_or(text.len());
-    // What the shell would substitute in the README's loop.
-    let arguments = arguments[..end(arguments)].replace("$port", "7712").replace("$(mktemp -d)", "/tmp");
-    let arguments = arguments.replace(['"', ',', '[', ']'], " ");
+    let arguments = arguments[..end(arguments)].replace(['"', ',', '[', ']'], " ");
     let words: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
     let first = words.iter().position(|word| word.starts_with("--"))?;
     Some(words[first..].to_vec())

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use disque::resp::Value;
 
-use crate::support::{Connection, Scratch, Server, free_port};
+use crate::support::{Connection, Scratch, Server, free_port, lacks};
 use crate::tools::{PROGRAM, bodies, error, info, info_number, launch, signal, text, wait_until, words};
 
 const FSYNC: [&str; 3] = ["always", "everysec", "no"];
@@ -499,6 +499,9 @@ fn the_file_can_be_loaded_again() {
 /// The size that the process may give its files ends where a disk would be full, and grows again without a restart.
 #[test]
 fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
+    if lacks("prlimit") {
+        return;
+    }
     let dir = Scratch::new();
     let port = free_port();
     let arguments = words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes --appendfsync always"));

@@ -264,6 +264,8 @@ impl Tmux {
         let socket = format!("disque-test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let run = Command::new("tmux")
             .args(["-L", &socket, "-f", "/dev/null", "new-session", "-d", "-x", "140", "-y", "30", command])
+            // tmux runs the command with the user's shell, whose syntax may differ.
+            .env("SHELL", "/bin/sh")
             .output();
         run.is_ok_and(|run| run.status.success()).then_some(Tmux(socket))
     }
@@ -297,7 +299,8 @@ fn top_shows_a_cluster_on_a_terminal_and_goes_at_q() {
     (0..3).for_each(|_| drop(servers[0].connect().run("ADDJOB mail x 0 REPLICATE 1")));
     servers[1].connect().run("ADDJOB images x 0 REPLICATE 1");
     let program = env!("CARGO_BIN_EXE_disque");
-    let command = format!("'{program}' -p {} --top -i 0.1; echo it ended with $?; read", servers[0].port);
+    let command =
+        format!("'{program}' -p {} --top -i 0.1; echo it ended with $?; read line", servers[0].port);
     let Some(terminal) = Tmux::start(&command) else {
         return crate::support::skip_without("tmux");
     };

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use disque::resp::Value;
 
-use crate::support::{Connection, Scratch, Server, free_port};
+use crate::support::{Connection, Scratch, Server, free_port, lacks};
 use crate::tools::{Outcome, finish, info_number, launch_at, text, wait_until, words};
 
 /// The lines of the section on creating a cluster that begin so.
@@ -49,6 +49,9 @@ fn start_empty_node(home: &Path, port: u16, ports: [u16; 3]) -> (Server, Scratch
 
 #[test]
 fn three_nodes_started_as_the_manual_says_add_deliver_and_acknowledge_jobs() {
+    if lacks("openssl") {
+        return;
+    }
     let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
     assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
     let nodes = ports.map(|port| start_empty_node(home.path(), port, ports));
@@ -84,6 +87,9 @@ fn three_nodes_started_as_the_manual_says_add_deliver_and_acknowledge_jobs() {
 
 #[test]
 fn three_nodes_started_as_the_manual_says_lose_no_job_while_each_is_replaced_by_an_empty_one() {
+    if lacks("openssl") {
+        return;
+    }
     let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
     assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
     let mut nodes = ports.map(|port| Some(start_empty_node(home.path(), port, ports)));

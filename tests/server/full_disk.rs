@@ -12,7 +12,7 @@ use crate::aof::{self, kill};
 use crate::http::Http;
 use crate::memory_relief::{ids_of, pipeline};
 use crate::spill::{add, body, segments, take};
-use crate::support::{Connection, Scratch, Server, run_again, runs_again, skip_without};
+use crate::support::{Connection, Scratch, Server, lacks, run_again, runs_again, skip_without};
 use crate::tools::{info, info_number, text, wait_until};
 
 /// A tmpfs in this process's own mount namespace.
@@ -224,6 +224,9 @@ fn segments_with_purged_jobs_are_freed_after_a_restart_on_a_full_disk() {
 
 #[test]
 fn a_limit_on_the_size_of_files_is_survived() {
+    if lacks("prlimit") {
+        return;
+    }
     let dir = Scratch::new();
     let server = aof::start(dir.path(), "");
     let limited =
@@ -279,6 +282,9 @@ fn jobs_that_the_node_adds_itself_wait_for_room() {
 
 #[test]
 fn a_repeated_acknowledgement_that_meets_a_write_failure_is_answered() {
+    if lacks("prlimit") {
+        return;
+    }
     let dir = Scratch::new();
     let server = aof::start(dir.path(), "");
     let mut client = server.connect();

@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
-use crate::support::{PATIENCE, Server, free_port, request};
+use crate::support::{PATIENCE, Server, free_port, lacks, request};
 use crate::tools::{info_number, run_to_end, signal, wait_until};
 
 pub fn file(name: &str) -> String {
@@ -155,16 +155,16 @@ fn versions_that_were_not_asked_for_are_refused() {
     assert!(is_served(&mut connect_as(port, None, &[&rustls::version::TLS13])));
     assert_eq!(server.connect().run("CONFIG SET tls-protocols TLSv1.2"), Value::ok());
     assert!(is_served(&mut connect_as(port, None, &[&rustls::version::TLS12])));
+    if lacks("openssl") {
+        return;
+    }
     for old in ["-tls1", "-tls1_1"] {
         let address = format!("127.0.0.1:{port}");
         let openssl = Command::new("openssl")
             .args(["s_client", old, "-cipher", "ALL:@SECLEVEL=0", "-connect", &address])
             .stdin(Stdio::null())
             .output();
-        // Not all machines have it.
-        if let Ok(output) = openssl {
-            assert!(!output.status.success(), "{old}");
-        }
+        assert!(!openssl.expect("it is installed").status.success(), "{old}");
     }
 }
 

@@ -18,7 +18,7 @@ use crate::simulator::history::Scope;
 use crate::simulator::ledger::Ledger;
 use crate::simulator::plan::Kind;
 use crate::simulator::rng::Rng;
-use crate::support::{run_again, runs_again};
+use crate::support::{run_again, runs_again, skip_without};
 use cluster::Cluster;
 use nix::sys::signal::Signal;
 use people::World;
@@ -41,6 +41,9 @@ fn what_real_servers_promise_survives_their_faults() {
     if !inside && network::is_possible() {
         run_again(network::launcher(), "processes::what_real_servers_promise_survives_their_faults");
         return;
+    }
+    if !inside {
+        skip_without("root, ip and tc for its network and disk faults");
     }
     let mut cluster = Cluster::start(NODES, inside);
     let world = World {

@@ -36,10 +36,22 @@ pub fn run_again(mut launcher: Command, test: &str) {
     assert!(output.status.success() && stdout.contains("1 passed"), "{test}: {}", output.status);
 }
 
-/// Reports that a test cannot run without a program. With `CI=true` that is a failure.
-pub fn skip_without(program: &str) {
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "this test needs {program}, and CI skips nothing");
-    println!("SKIPPED: this test needs {program}");
+/// Reports that a test, or a part of it, cannot run without `need`. With `DISQUE_NO_SKIPS` set, that is a failure.
+pub fn skip_without(need: &str) {
+    assert!(std::env::var_os("DISQUE_NO_SKIPS").is_none(), "this test needs {need}");
+    let line = format!("SKIPPED: {} needs {need}\n", std::thread::current().name().unwrap_or("a test"));
+    // The test runner hides what a passing test prints with the macros, but not a direct write.
+    let _ = std::io::stderr().write_all(line.as_bytes());
+}
+
+/// Whether `program` is missing from the PATH. If so, reports that the test is skipped.
+pub fn lacks(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_missing = !std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
+    if is_missing {
+        skip_without(program);
+    }
+    is_missing
 }
 
 /// A temporary directory that is removed on drop.
@@ -103,7 +115,7 @@ impl Server {
             if let Some(status) = self.child.try_wait().expect("the child is ours") {
                 return status.code();
             }
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
         panic!("the server did not end in time");
     }
