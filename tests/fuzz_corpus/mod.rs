@@ -124,7 +124,8 @@ fn tls_records_stand_whatever_comes() {
 /// Also inserts every byte value at the start, middle and end of each input. Runs in a process of its own with 512 MiB
 /// of data, so that unbounded allocation fails one test and spares the machine.
 fn check_text_parser(target: &Target) {
-    if !runs_again() {
+    // Only Linux applies this limit to all allocations.
+    if cfg!(target_os = "linux") && !runs_again() {
         let mut launcher = Command::new("sh");
         launcher.args(["-c", "ulimit -d 524288 && exec \"$@\"", "sh"]);
         return run_again(launcher, std::thread::current().name().expect("a test's thread has its name"));

@@ -32,6 +32,7 @@ fn command_docs_has_each_command_once() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn command_info_takes_no_more_memory_than_its_reply() {
     let (server, mut client) = start();
     client.run("CLIENT ID");
@@ -44,6 +45,7 @@ fn command_info_takes_no_more_memory_than_its_reply() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn waitjob_refuses_to_repeat_a_result_beyond_the_limit() {
     let (server, mut client) = start();
     let job = text(&client.run("ADDJOB q x 0"));
@@ -61,6 +63,7 @@ fn waitjob_refuses_to_repeat_a_result_beyond_the_limit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn clients_that_wait_for_the_same_jobs_share_their_results() {
     let (server, mut client) = start();
     let Value::Array(jobs) = client.run(&format!("ADDJOBS q 0 BODIES{}", " x".repeat(51))) else { panic!() };
@@ -73,6 +76,7 @@ fn clients_that_wait_for_the_same_jobs_share_their_results() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn qconf_does_not_multiply_a_long_name_by_repeated_fields() {
     let (server, mut client) = start();
     let name = "n".repeat(50_000);
@@ -86,6 +90,7 @@ fn qconf_does_not_multiply_a_long_name_by_repeated_fields() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn replies_with_jobs_do_not_multiply_a_long_name_beyond_the_limit() {
     let (server, mut client) = start();
     let name = "n".repeat(100_000);
@@ -104,6 +109,7 @@ fn replies_with_jobs_do_not_multiply_a_long_name_beyond_the_limit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_transaction_whose_replies_exceed_the_limit_runs_whole_and_loses_its_connection() {
     let (server, mut client) = start();
     client.run(&format!("ADDJOBS {} 0 BODIES{}", "n".repeat(1000), " x".repeat(1000)));
@@ -118,6 +124,7 @@ fn a_transaction_whose_replies_exceed_the_limit_runs_whole_and_loses_its_connect
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_command_that_would_log_more_than_maxmemory_at_once_is_refused() {
     let server = Server::start(&["--maxmemory", "64mb", "--appendonly", "yes"]);
     let mut client = server.connect();
@@ -140,6 +147,7 @@ fn a_command_that_would_log_more_than_maxmemory_at_once_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_burst_of_fan_outs_copies_no_body_for_each_queue_on_its_way_to_the_aof() {
     let dir = Scratch::new();
     let (server, mut client) = spill::start(dir.path(), "--maxmemory 64mb");
@@ -168,6 +176,7 @@ fn a_topic_spills_each_body_once() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn an_http_command_with_too_many_arguments_is_refused_before_they_are_collected() {
     let http = Http::start(&["--http-commands", "yes"]);
     let answer = http.post("/", JSON, &format!(r#"["PING"{}]"#, ",0".repeat(3_000_000)));

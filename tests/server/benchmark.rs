@@ -83,6 +83,7 @@ fn every_workload_does_its_count_and_leaves_no_job() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn process_of_the_server_is_found_by_its_port() {
     let server = Server::start(&[]);
     let fields = measured(server.port, "backlog 5 --connections 1");
@@ -116,6 +117,7 @@ fn a_load_at_saturation_is_timed_and_leaves_no_job() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn stages_are_measured_each_for_itself() {
     let server = Server::start(&[]);
     let fields = measured(server.port, "stages --count 5000");
@@ -144,6 +146,7 @@ fn what_a_peer_cannot_do_is_wrong_usage() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn load_is_spread_over_all_nodes_that_are_named() {
     let servers = [Server::start(&[]), Server::start(&[]), Server::start(&[])];
     let nodes = format!("--nodes 127.0.0.1:{},localhost:{}", servers[1].port, servers[2].port);
@@ -191,6 +194,7 @@ fn jobs_are_fetched_where_they_were_not_added() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn blocked_clients_are_counted_and_measured() {
     let server = Server::start(&[]);
     let fields = measured(server.port, "blocked 20 3 --seconds 0.01");

@@ -12,6 +12,7 @@ use crate::tools::{freeze, info_number, rss_kib, text};
 const MAY_GROW_KIB: u64 = 64 * 1024;
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn announcing_much_takes_no_memory() {
     let server = Server::start(&[]);
     let mut other = server.connect();

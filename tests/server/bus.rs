@@ -210,6 +210,7 @@ fn a_link_that_stops_in_the_middle_of_a_frame_is_closed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn memory_is_taken_for_what_came_not_for_what_was_announced() {
     let _turn = alone();
     let server = Server::start(&[]);

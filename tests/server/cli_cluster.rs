@@ -6,8 +6,9 @@ use std::process::{Command, Output, Stdio};
 
 use crate::budget::is_full;
 use crate::support::{PATIENCE, Server};
-use crate::tools::wait_until;
+use crate::tools::{pid_of, wait_until};
 use disque::resp::Value;
+use nix::sys::signal::{Signal, kill};
 
 fn disque(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_disque"));
@@ -220,8 +221,7 @@ fn an_interrupted_drain_says_what_it_waits_for_and_how_to_take_it_back() {
         next(),
         format!("{waits}. The others do not take them: look for short memory there (disque --cluster info)")
     );
-    let pid = child.id().to_string();
-    assert!(Command::new("kill").args(["-INT", &pid]).status().expect("there is a kill command").success());
+    kill(pid_of(&child), Signal::SIGINT).expect("the client runs");
     let output = child.wait_with_output().expect("the client ends");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(130), "{said}");

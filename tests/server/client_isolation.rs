@@ -23,6 +23,7 @@ fn push(connection: &mut Connection, bytes: &[u8], total: usize) {
 
 /// `yes PING | head -c 15000000` on a connection that nobody reads once stopped all producers.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn connections_that_hold_memory_stop_no_producer() {
     const MB: usize = 1 << 20;
     let _alone = alone();

@@ -157,6 +157,7 @@ fn a_copy_takes_a_holder_less_than_two_turns() {
 /// Nodes that knew each other by another address than their connections come from once asked each other about that without end:
 /// tens of thousands of frames a second, at one start of four with five nodes.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "binds 127.0.0.2")]
 fn nodes_that_are_known_by_another_address_are_quiet() {
     let (starts, size) = if is_full() { (4, 5) } else { (1, 3) };
     for _ in 0..starts {

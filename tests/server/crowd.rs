@@ -30,6 +30,7 @@ fn start(size: usize) -> Server {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn ten_thousand_idle_clients_cost_nothing_and_are_served() {
     let _turn = alone();
     let size = crowd_size();
@@ -55,6 +56,7 @@ fn ten_thousand_idle_clients_cost_nothing_and_are_served() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn ten_thousand_blocked_clients_cost_nothing_and_each_gets_its_job() {
     let _turn = alone();
     let size = crowd_size();
@@ -102,6 +104,7 @@ fn ten_thousand_blocked_clients_cost_nothing_and_each_gets_its_job() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn more_clients_than_one_turn_accepts_are_accepted_without_waiting_for_another() {
     let _turn = alone();
     let backlog = std::fs::read_to_string("/proc/sys/net/core/somaxconn").expect("the limit can be read");

@@ -258,6 +258,7 @@ fn without_a_limit_a_slow_reader_gets_everything() {
 /// Too much, as it is: a client runs up to 512 requests when it is served, and is served twice in a turn if it has
 /// more, but its limit is looked at when the turn ends. So the bound is not the limit, but what 1024 requests answer.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn answers_that_nobody_reads_take_the_memory_of_one_turn_at_most() {
     let _turn = alone();
     let server = Server::start(&["--client-output-buffer-limit", "normal", "1mb", "0", "0"]);

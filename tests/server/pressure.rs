@@ -121,6 +121,7 @@ fn queues_and_evictable_jobs_vanish_without_memory_and_info_works() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn an_idle_server_without_memory_does_not_spin() {
     let _turn = crate::tools::alone();
     let server = Server::start(&["--maxmemory", "1"]);
@@ -133,6 +134,7 @@ fn an_idle_server_without_memory_does_not_spin() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn an_idle_server_with_jobs_sleeps() {
     let _turn = crate::tools::alone();
     let server = Server::start(&["--timeout", "100"]);

@@ -184,6 +184,7 @@ fn secrets_come_from_the_environment_and_an_empty_one_stops_the_start() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_core_dump_holds_no_memory_unless_that_is_asked_for() {
     let filter = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/coredump_filter")).ok();
     // Not every kernel has such a filter.

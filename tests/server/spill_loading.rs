@@ -22,6 +22,7 @@ fn write_log(dir: &Path, jobs: usize) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_load_stays_within_maxmemory() {
     let dir = Scratch::new();
     let body = |number: usize| format!("{number:05}").repeat(4000);

@@ -142,7 +142,7 @@ fn a_node_table_that_cannot_be_used_stops_the_start() {
 /// The server as a user to whom permissions apply: root may write everywhere.
 fn unprivileged(dir: &Scratch, args: &[&str]) -> Command {
     const NOBODY: u32 = 65_534;
-    if fs::metadata("/proc/self").is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) != 0) {
+    if fs::metadata(dir.path()).is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) != 0) {
         let mut command = Command::new(PROGRAM);
         command.args(args).current_dir(dir.path());
         return command;
@@ -267,6 +267,7 @@ fn a_configuration_that_was_rewritten_survives_a_restart() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "binds 127.0.0.2")]
 fn all_bound_addresses_serve_the_same_node() {
     let mut addresses = vec![("127.0.0.1", "127.0.0.1:"), ("127.0.0.2", "127.0.0."), ("::1", "[::1]:")];
     if TcpListener::bind("[::1]:0").is_err() {
@@ -357,6 +358,7 @@ fn keeps_alive(port: u16) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn keep_alive_probes_are_set_on_connections() {
     for (args, probes) in [(&["--tcp-keepalive", "100"][..], true), (&["--tcp-keepalive", "0"], false)] {
         let server = Server::start(args);

@@ -8,6 +8,9 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use disque::resp::Value;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
 
 use crate::support::{Connection, PATIENCE, Scratch, Server, free_port};
 
@@ -133,9 +136,12 @@ pub fn idle_second(server: &Server) -> u64 {
 
 /// Sends a signal by its name.
 pub fn signal(server: &Server, name: &str) {
-    let pid = server.child.id().to_string();
-    let sent = Command::new("kill").args([&format!("-{name}"), &pid]).status();
-    assert!(sent.expect("there is a kill command").success());
+    let signal: Signal = format!("SIG{name}").parse().expect("it names a signal");
+    kill(pid_of(&server.child), signal).expect("the process lives");
+}
+
+pub fn pid_of(child: &Child) -> Pid {
+    Pid::from_raw(child.id().cast_signed())
 }
 
 /// A server that is stopped while this lives: what is sent meanwhile reaches it in one turn of its loop.
@@ -143,7 +149,8 @@ pub struct Frozen<'a>(&'a Server);
 
 pub fn freeze(server: &Server) -> Frozen<'_> {
     signal(server, "STOP");
-    wait_until("the process is stopped", || stat(server.child.id())[0] == "T");
+    let status = waitpid(pid_of(&server.child), Some(WaitPidFlag::WUNTRACED));
+    assert!(matches!(status, Ok(WaitStatus::Stopped(..))), "{status:?}");
     Frozen(server)
 }
 

@@ -184,6 +184,7 @@ fn a_scan_of_queues_has_the_limit_of_other_replies() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn unfinished_uploads_share_a_limit() {
     let http = Http::start(&["--http-commands", "yes", "--maxmemory-clients", "16mb"]);
     let (before, piece) = (peak_rss_kib(&http.server), vec![b'x'; 15 << 20]);
@@ -244,6 +245,7 @@ fn a_pipeline_of_successors_waits_for_the_disk() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn repair_sends_large_jobs_a_few_at_a_time() {
     let start =
         || Server::start(&["--maxmemory", "16mb", "--appendonly", "yes", "--cluster-node-timeout", "5000"]);
@@ -270,6 +272,7 @@ fn repair_sends_large_jobs_a_few_at_a_time() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_drain_sends_large_jobs_a_few_at_a_time() {
     let (leaving, other) =
         (Server::start(&["--maxmemory", "16mb", "--appendonly", "yes"]), Server::start(&[]));
