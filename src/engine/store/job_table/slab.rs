@@ -85,9 +85,11 @@ impl Slab {
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Job)> {
         let pages = self.pages.iter().zip(0u32..);
         let pages = pages.filter_map(|(page, number)| Some((page.as_ref()?, number << PAGE_BITS)));
-        pages.flat_map(|(page, first)| {
+        let jobs = pages.flat_map(|(page, first)| {
             page.iter().zip(first..).filter_map(|(slot, number)| Some((number, slot.as_ref()?)))
-        })
+        });
+        // Stopping at the last job spares the empty slots behind it.
+        jobs.take(self.len)
     }
 
     /// Puts a job into a free slot.
