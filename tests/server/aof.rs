@@ -191,7 +191,7 @@ fn a_file_that_has_grown_is_rewritten_by_itself() {
     wait_until("it is rewritten", || {
         // What is added during a rewrite counts for the size after it, and a rewrite may take any time.
         if info(&mut client, "aof_rewrite_in_progress") == "0" {
-            let id = text(&client.run("ADDJOB q x 0"));
+            let id = text(&client.run(&format!("ADDJOB q {:01000} 0", 0)));
             client.run(&format!("ACKJOB {id}"));
         }
         info(&mut client, "aof_last_rewrite_time_sec") != "-1"

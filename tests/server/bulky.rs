@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use disque::resp::Value;
 
-use crate::support::{Server, request};
+use crate::support::{Server, request, varied_bytes};
 use crate::tools::{freeze, info_number, rss_kib, text};
 
 /// How much resident memory may grow by what clients only announce: a little for each connection.
@@ -43,7 +43,7 @@ fn bodies_of_every_size_come_back_as_they_went_in() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     for len in [0, 1, 511, 32_767, 32_768, 65_535, 65_536, 65_537, 1 << 20, 64 << 20] {
-        let body: Vec<u8> = (0..len).map(|i: u32| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+        let body = varied_bytes(len);
         client.send(&[b"ADDJOB".as_slice(), b"q", &body, b"0"]);
         assert!(matches!(client.reply(), Value::Status(_)));
         let Value::Array(jobs) = client.run("GETJOB FROM q") else { panic!("there is a job") };
@@ -62,14 +62,14 @@ fn large_and_small_requests_behind_each_other_are_all_answered_in_order() {
     let mut client = server.connect();
     let lens = [40_000, 40_000, 3, 100_000, 0, 0, 33_000, 2_000, 70_000, 5_000_000, 1, 65_536];
     let bodies = || (0..10).flat_map(|_| lens).enumerate().map(|(n, len)| vec![n as u8; len]);
-    let requests: Vec<u8> = bodies()
-        .flat_map(|body| {
+    let requests: Vec<Vec<u8>> = bodies()
+        .map(|body| {
             let head = format!("*2\r\n$4\r\nECHO\r\n${}\r\n", body.len());
             [head.as_bytes(), &body, b"\r\n"].concat()
         })
         .collect();
     let mut writing = client.stream.try_clone().expect("a socket can be cloned");
-    let writer = std::thread::spawn(move || writing.write_all(&requests));
+    let writer = std::thread::spawn(move || writing.write_all(&requests.concat()));
     for (n, body) in bodies().enumerate() {
         assert!(client.reply() == Value::Bulk(body), "request {n}");
     }

@@ -28,7 +28,7 @@ fn eventually(mut question: impl FnMut() -> bool, what: &str) {
     let until = Instant::now() + PATIENCE;
     while !question() {
         assert!(Instant::now() < until, "{what}");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use disque::resp::Value;
 use socket2::SockRef;
 
-use crate::support::{Connection, Server, request};
+use crate::support::{Connection, Server, request, varied_bytes};
 use crate::tools::{
     addr_of, alone, bodies, client_line, freeze, let_pass, peak_rss_kib, rss_kib, wait_blocked, wait_until,
 };
@@ -229,7 +229,7 @@ fn the_time_over_the_soft_limit_starts_anew_when_all_was_read() {
 fn without_a_limit_a_slow_reader_gets_everything() {
     let server = Server::start(&[]);
     let mut other = server.connect();
-    let body: Vec<u8> = (0..64 << 20).map(|i: u32| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+    let body = varied_bytes(64 << 20);
     other.send(&[b"ADDJOB".as_slice(), b"q", &body, b"0", b"RETRY", b"0"]);
     assert!(matches!(other.reply(), Value::Status(_)));
     let mut client = server.connect();

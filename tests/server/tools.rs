@@ -12,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
+pub use crate::support::words;
 use crate::support::{Connection, PATIENCE, Scratch, Server, free_port};
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_disque-server");
@@ -30,10 +31,11 @@ pub fn wait_until(what: &str, holds: impl FnMut() -> bool) {
 
 /// The same for what may take longer than a test usually waits.
 pub fn wait_within(patience: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + patience;
+    let begin = Instant::now();
     while !holds() {
-        assert!(Instant::now() < until, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(1));
+        assert!(begin.elapsed() < patience, "waited in vain until {what}");
+        // A long wait polls less often, to leave the processor to the other tests.
+        std::thread::sleep((begin.elapsed() / 10).clamp(Duration::from_millis(1), Duration::from_millis(5)));
     }
 }
 
@@ -269,9 +271,4 @@ pub fn answers(pid: u32, port: u16) -> bool {
     let reply = String::from_utf8_lossy(&reply).into_owned();
     // With a password set there is an answer, but it does not tell who gives it.
     asked.is_ok() && (reply.contains(&format!("process_id:{pid}\r\n")) || reply.starts_with("-NOAUTH"))
-}
-
-/// Words as arguments of a program.
-pub fn words(line: &str) -> Vec<String> {
-    line.split_whitespace().map(str::to_owned).collect()
 }

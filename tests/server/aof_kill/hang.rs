@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use disque::resp::Value;
 use nix::sys::signal::{Signal, kill};
@@ -13,19 +12,12 @@ use nix::unistd::Pid;
 
 use super::in_own_process;
 use super::trace::{Hang, Traced, spawn};
-use crate::support::{Connection, PATIENCE, Scratch, free_port};
+use crate::support::{Connection, Scratch, free_port};
+use crate::tools::wait_until;
 
 fn arguments(port: u16, more: &str) -> Vec<String> {
     let line = format!("--port {port} --bind 127.0.0.1 --cluster-node-timeout 1000 {more}");
     line.split(' ').map(str::to_owned).collect()
-}
-
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < until, "waited in vain until {what}");
-        std::thread::yield_now();
-    }
 }
 
 fn connect(port: u16) -> Connection {

@@ -116,7 +116,7 @@ fn local_pauses_count_against_the_node() {
 fn queues_that_workers_name_count_against_their_tenant_until_they_are_idle() {
     let mut node = Shared::start();
     let fetch = |n: usize, queues: usize| {
-        (0..queues).fold("GETJOB TIMEOUT 1 FROM".into(), |line, queue| format!("{line} a.{n}-{queue}"))
+        (0..queues).fold("GETJOB TIMEOUT 1 FROM".to_owned(), |line, queue| line + &format!(" a.{n}-{queue}"))
     };
     assert!(text(&node.tenant.run(&fetch(0, 84_000))).starts_with("FULL"));
     assert_eq!(info_number(&mut node.operator, "registered_queues"), 0, "a refused request creates nothing");

@@ -241,8 +241,8 @@ impl Connection {
     }
 
     /// Sends a command, given as words, and returns its reply.
-    pub fn run(&mut self, words: &str) -> Value {
-        self.send(&words.split_whitespace().collect::<Vec<_>>());
+    pub fn run(&mut self, line: &str) -> Value {
+        self.send(&words(line));
         self.reply()
     }
 
@@ -273,6 +273,16 @@ impl Connection {
         let _ = self.stream.read_to_end(&mut rest);
         rest
     }
+}
+
+/// Splits a line into the arguments of a command or a program.
+pub fn words(line: &str) -> Vec<String> {
+    line.split_ascii_whitespace().map(str::to_owned).collect()
+}
+
+/// Returns `len` bytes without a short period, in which a misplaced part shows.
+pub fn varied_bytes(len: u32) -> Vec<u8> {
+    (0..len).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect()
 }
 
 /// Encodes a request as a RESP array of bulk strings.
