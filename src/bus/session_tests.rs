@@ -132,7 +132,7 @@ fn altered_frames_are_rejected() {
     let (mut a, mut b, _) = after_handshake();
     a.send("queue");
     let frame = a.take();
-    for attack in 0..ATTACKS {
+    for attack in 0..testkit::budget::tries(ATTACKS) {
         let mut altered = frame.clone();
         // Flips each bit in turn, and then pairs of bits. The signature and the length are skipped, because
         // they only delimit the frame.
@@ -159,7 +159,7 @@ fn forged_frames_are_rejected() {
     greeting.send("ping");
     deceived.receive(&greeting.take());
     forger.receive(&deceived.take());
-    for attack in 0..ATTACKS {
+    for attack in 0..testkit::budget::tries(ATTACKS) {
         forger.send(&format!("forged{attack}"));
         assert!(matches!(b.receive(&forger.take())[..], [Err(_), ..]), "{attack}");
     }
@@ -171,7 +171,7 @@ fn forged_frames_are_rejected() {
 fn replayed_and_reordered_frames_are_rejected() {
     let (mut a, mut b, recorded) = after_handshake();
     let mut frames = vec![recorded];
-    for at in 0..ATTACKS {
+    for at in 0..testkit::budget::tries(ATTACKS) {
         a.send("q");
         let frame = a.take();
         assert_eq!(b.receive(&frame), accepted(&["q"]));
@@ -191,7 +191,7 @@ fn replayed_and_reordered_frames_are_rejected() {
 #[test]
 fn reflected_frames_are_rejected() {
     let (mut a, mut b, _) = after_handshake();
-    for attack in 0..ATTACKS {
+    for attack in 0..testkit::budget::tries(ATTACKS) {
         a.send("q");
         let frame = a.take();
         assert!(matches!(a.receive(&frame)[..], [Err(_)]), "{attack}");

@@ -358,7 +358,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(128))]
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(128)))]
         #[test]
         fn output_is_a_queue_of_bytes(ops in prop::collection::vec(op(), 0..40)) {
             let (mut output, mut model) = (Output::new(), Vec::new());

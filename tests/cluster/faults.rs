@@ -7,6 +7,7 @@ use disque::bus::Notice;
 use disque::internals::Message;
 use disque::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
+use crate::budget::sized;
 use crate::net::{Net, id};
 use crate::talk::job_in;
 
@@ -127,7 +128,7 @@ fn strangers_among_the_holders_take_no_rows_for_ever() {
         let node = net.add_node(n + 10, disque::engine::EngineSettings::default());
         net.meet(node, 1);
     });
-    net.run(Millis(20_000));
+    net.run(Millis(sized(200, 20_000)));
     assert_eq!(net.members(1).len(), 63);
 }
 

@@ -7,6 +7,7 @@ use disque::engine::{ClusterRequest, EngineSettings};
 use disque::internals::{Control, Message, Refusal, Reply};
 use disque::types::Millis;
 
+use crate::budget::sized;
 use crate::net::{Net, Place, id, ip};
 
 fn seeds(net: &Net, places: &[Place]) -> Control {
@@ -207,16 +208,16 @@ fn all_nodes_list_the_announced_client_port_of_a_node_that_was_met_at_its_real_o
 
 #[test]
 fn a_full_table_refuses_another_node_and_says_so() {
-    let mut net = Net::of(65);
+    let (mut net, span) = (Net::of(65), Millis(sized(200, 30_000)));
     for place in 1..64 {
         net.meet(place, 0);
     }
-    net.run(Millis(30_000));
+    net.run(span);
     assert_eq!(net.members(0).len(), 63);
     let request = ClusterRequest::Meet { ip: ip(65), port: 7711, bus_port: 17711 };
     assert!(matches!(net.ask(0, request), Reply::Refused(Refusal::TooManyNodes)));
     net.meet(64, 0);
-    net.run(Millis(30_000));
+    net.run(span);
     assert_eq!(net.members(0).len(), 63);
     net.forget(0, id(64));
     assert_eq!(net.members(0).len(), 62);

@@ -4,7 +4,7 @@ use disque::engine::Persistence;
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::budget::is_full;
+use crate::budget::{is_full, sample};
 use crate::net::Net;
 
 const MAXMEMORY: u64 = 2 << 20;
@@ -87,8 +87,8 @@ const KINDS: &[Kind] = &[
 ];
 
 /// Creates each kind for twice as long as `bytes` would last, or ten times in a full run, and adds a plain job after each use.
-fn accepts_jobs_throughout(make: impl Fn() -> Net, bytes: u64) {
-    for (kind, size, create) in KINDS {
+fn accepts_jobs_throughout(kinds: &[Kind], make: impl Fn() -> Net, bytes: u64) {
+    for (kind, size, create) in kinds {
         eprintln!("{kind}");
         let mut net = make();
         for number in 0..if is_full() { 10 } else { 2 } * bytes / size {
@@ -104,12 +104,12 @@ fn accepts_jobs_throughout(make: impl Fn() -> Net, bytes: u64) {
 
 #[test]
 fn a_small_node_accepts_jobs_whatever_was_done_before() {
-    accepts_jobs_throughout(|| small(1), MAXMEMORY);
+    accepts_jobs_throughout(KINDS, || small(1), MAXMEMORY);
 }
 
 #[test]
 fn a_small_cluster_accepts_jobs_whatever_was_done_before() {
-    accepts_jobs_throughout(|| small(3), MAXMEMORY);
+    accepts_jobs_throughout(&sample(KINDS.to_vec()), || small(3), MAXMEMORY);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_small_tenant_accepts_jobs_whatever_was_done_before() {
         run(&mut net, "QCONF SET t.* tenant-max-bytes 100kb tenant-max-jobs 100");
         net
     };
-    accepts_jobs_throughout(with_tenant, 1 << 20);
+    accepts_jobs_throughout(KINDS, with_tenant, 1 << 20);
 }
 
 fn has_result(net: &mut Net, job: &str) -> bool {

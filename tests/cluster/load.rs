@@ -3,6 +3,7 @@
 use disque::engine::ClientId;
 use disque::types::Millis;
 
+use crate::budget::is_full;
 use crate::net::Net;
 use crate::talk::job_in;
 
@@ -70,7 +71,7 @@ fn under_load(count: usize) -> (f64, f64, f64) {
 
 #[test]
 fn what_a_job_costs_does_not_grow_with_the_cluster() {
-    for count in [3, 10, 25, 50].into_iter().filter(|count| *count <= 25 || crate::budget::is_full()) {
+    for count in [3, 10, 25, 50].into_iter().filter(|count| *count <= 10 || is_full()) {
         let (messages, bytes, per_job) = under_load(count);
         println!(
             "{count} nodes, {PER_SECOND} jobs each: {messages:.0} messages and {bytes:.0} bytes per node and second, \

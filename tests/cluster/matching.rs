@@ -2,6 +2,7 @@
 
 use disque::types::Millis;
 
+use crate::budget::{sample, sized};
 use crate::net::{LEGACY, Net, Place};
 use crate::talk::job_in;
 
@@ -81,7 +82,7 @@ fn a_poll_asks_for_the_queues_in_the_order_in_which_they_are_named() {
 /// Each node has a worker that takes the next job as soon as it has done one, and producers add jobs everywhere.
 #[test]
 fn jobs_move_at_most_once_and_finding_workers_costs_the_same_in_any_cluster() {
-    for nodes in [3, 10, 40] {
+    for nodes in [3, 10, sized(15, 40)] {
         let mut net = Net::cluster(nodes);
         let before = matching(&net);
         let mut waiting: Vec<(Place, _)> =
@@ -133,7 +134,7 @@ fn when_a_meeting_point_is_gone_the_next_one_takes_its_place() {
 /// Job and worker can reach each other, but each of them another half of the others.
 #[test]
 fn they_meet_although_they_do_not_agree_on_the_meeting_point() {
-    for half in [[2, 3], [4, 5], [2, 5]] {
+    for half in sample(vec![[2, 3], [4, 5], [2, 5]]) {
         let mut net = Net::cluster(6);
         for other in 2..6 {
             let place = usize::from(half.contains(&other));

@@ -399,12 +399,16 @@ impl Net {
         }
         let mut effects = Effects::new();
         let now = self.now + self.nodes[place].skew;
+        let is_heartbeat =
+            matches!(input, Input::Message { message: Message::Ping { .. } | Message::Pong { .. }, .. });
         self.nodes[place].engine.step(now, input, &mut effects);
         self.perform(place, &effects);
         // An audit reads every job. So unless everything is tried, a node with many jobs is audited less often.
         let node = &mut self.nodes[place];
         node.steps += 1;
-        let is_due = node.steps.is_multiple_of(1 + node.engine.job_count() as u64 / 16);
+        // Most steps are heartbeats, which seldom change anything.
+        let interval = if is_heartbeat { 17 } else { 1 } * (1 + node.engine.job_count() as u64 / 16);
+        let is_due = node.steps.is_multiple_of(interval);
         if node.is_audited
             && (is_due || is_full())
             && let Err(why) = self.nodes[place].engine.audit()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use disque::types::Millis;
 
+use crate::budget::sized;
 use crate::net::{Net, Place};
 
 /// Nodes that have kept so many jobs of a queue. Their bodies are numbers.
@@ -61,7 +62,7 @@ fn every_node_reads_what_all_have_kept_in_order_and_once() {
 /// The node that replays is killed in the middle, and another one is told to go on.
 #[test]
 fn a_replay_that_is_cut_off_and_repeated_delivers_each_job_once() {
-    for span in [0, 3, 8, 15, 40] {
+    for span in sized(vec![3, 15], vec![0, 3, 8, 15, 40]) {
         let mut net = with_kept_jobs(3, 60);
         net.say(0, "REPLAY q INTO again NAME x");
         net.run(Millis(span));

@@ -3,7 +3,7 @@
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::budget::{is_full, tries};
+use crate::budget::{is_full, sized};
 use crate::net::{Net, ip};
 
 /// Frames and bytes that one node of a cluster at rest sends in a second.
@@ -35,7 +35,7 @@ fn measure(net: &mut Net) -> (f64, f64) {
 /// answered. Besides, it exchanges up to eight pings per second, of which it sends half.
 #[test]
 fn the_pings_of_a_cluster_at_rest_grow_with_its_size_and_no_faster() {
-    for count in [3, 10, 25, 50, 64].into_iter().filter(|count| *count <= 25 || is_full()) {
+    for count in [3, 10, 25, 50, 64].into_iter().filter(|count| *count <= 10 || is_full()) {
         let (frames, bytes) = at_rest(count);
         println!("{count} nodes at rest: {frames:.1} frames and {bytes:.0} bytes per node and second");
         let pings = 1.0 + (count - 1) as f64 / 7.5 + (count - 1).min(8) as f64 / 2.0;
@@ -58,7 +58,7 @@ enum Translation {
 /// Nodes whose addresses and links disagree asked each other about that without end: each question made the other ask.
 #[test]
 fn translated_addresses_do_not_make_nodes_talk_more() {
-    for (count, starts) in [(3, 20), (5, u64::from(tries(20))), (20, u64::from(tries(3)))] {
+    for (count, starts) in sized([(3, 5), (5, 2), (10, 1)], [(3, 20), (5, 20), (20, 3)]) {
         let (plain, _) = at_rest(count);
         for translation in [Translation::Outwards, Translation::BothWays] {
             for start in 0..starts {

@@ -7,6 +7,7 @@ use disque::engine::{ClientId, Persistence};
 use disque::internals::Control;
 use disque::types::{Millis, UnixMillis};
 
+use crate::budget::sized;
 use crate::combined::support::each;
 use crate::net::{Net, Place};
 
@@ -101,7 +102,7 @@ fn a_slow_rate_keeps_flowing_while_a_link_fails_every_second() {
 
 #[test]
 fn both_sides_of_repeated_partitions_together_keep_to_a_slow_rate() {
-    each([5000, 12_000, 31_000, 200_000].map(Millis), |outage| {
+    each([31_000, 5000, 12_000, 200_000].map(Millis).into_iter().take(sized(1, 4)), |outage| {
         let mut net = cluster("6/m");
         let queues = (0..6).flat_map(|number| [0, SICK].map(|place| (format!("q{number}"), place)));
         let mut backlogs =

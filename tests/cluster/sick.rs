@@ -4,6 +4,7 @@ use disque::engine::Persistence;
 use disque::internals::{Control, Message};
 use disque::types::Millis;
 
+use crate::budget::sample;
 use crate::combined::support::{each, field, pairs};
 use crate::net::{Net, Place};
 
@@ -48,7 +49,7 @@ fn job_in(answer: &str) -> Option<String> {
 #[test]
 fn only_the_first_request_waits_for_a_sick_node() {
     let options = ["RETRY 60", "DEDUP %", "GROUP g", "DEDUP % GROUP g"];
-    for nodes in [3, 5] {
+    for nodes in sample(vec![3, 5]) {
         each(pairs(&[Fault::Frozen, Fault::HungDisk, Fault::Full], &options), |(fault, options)| {
             let mut net = cluster(nodes);
             let mut number = 0;

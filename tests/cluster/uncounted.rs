@@ -2,6 +2,7 @@
 
 use disque::types::Millis;
 
+use crate::budget::is_full;
 use crate::net::{Net, Place};
 
 /// Waits for the job at a node, and returns the token of the delivery.
@@ -79,10 +80,12 @@ fn a_job_that_cannot_be_delivered_again_is_dead_lettered() {
 fn tokens_keep_growing_when_the_counters_of_rc1_are_full() {
     let mut net = Net::of(1);
     let job = net.add_job(0, "ADDJOB q x 1000 RETRY 60");
+    net.nodes[0].is_audited = is_full();
     for _ in 0..66_000 {
         assert!(net.take(0, "q").is_some());
         net.say(0, &format!("NACK {job} NOCOUNT"));
     }
+    net.nodes[0].is_audited = true;
     assert_eq!(fetch(&mut net, 0), "66001");
     let other = net.add_node(2, net.nodes[0].settings.clone());
     net.meet(other, 0);

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::budget::tries;
+use crate::budget::sized;
 use crate::support::{run_again, runs_again};
 use disque_fuzz::targets;
 use targets::{Rng, Target, mutate};
@@ -44,7 +44,7 @@ fn replay_and_mutate(target: &Target) {
     corpus.iter().for_each(|(name, input)| run(target, input, name));
     let words = (target.words)();
     let mut rng = Rng::new(0xd15_90e);
-    for number in 0..tries(MUTATIONS) {
+    for number in 0..sized(100, MUTATIONS) {
         let mut input = corpus[rng.below(corpus.len())].1.clone();
         if rng.below(4) == 0 {
             let other = &corpus[rng.below(corpus.len())].1;

@@ -13,6 +13,7 @@ use proptest::prelude::*;
 use super::arbitrary::{features, header, message, message_of_rc1, now, rich_message};
 use super::frames::NOW;
 use super::wire::{frame_for, frames, only, rc1_frame};
+use crate::budget::sized;
 
 /// Where the body of a frame begins.
 const BODY: usize = 144;
@@ -407,7 +408,7 @@ fn every_damage_within_16_bits_of_a_frame_with_a_checksum_is_noticed() {
         only(&frame, NOW).expect("a good frame");
         for first in 0..frame.len() * 8 {
             // Single bits and short bursts everywhere, all others at some places: the sum knows no places.
-            let longest = if first % 127 == 0 { u16::MAX } else { 15 };
+            let longest = if first % sized(1021, 127) == 0 { u16::MAX } else { 15 };
             assert_noticed(&mut frame, first, (1..=longest).step_by(2));
         }
     }
@@ -418,7 +419,7 @@ fn damage_that_reaches_into_the_checksum_or_its_sign_is_noticed() {
     let mut frame = sealed_frames().swap_remove(0);
     for border in [10, 12, 134, 136, 140, 141] {
         for first in border * 8 - 15..border * 8 {
-            assert_noticed(&mut frame, first, (1..=u16::MAX).step_by(2));
+            assert_noticed(&mut frame, first, (1..=u16::MAX).step_by(sized(22, 2)));
         }
     }
 }

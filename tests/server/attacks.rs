@@ -13,6 +13,7 @@ use disque::resp::Value;
 use disque::types::{JobId, NodeId, UnixMillis};
 use rustls::ALL_VERSIONS;
 
+use crate::budget::sized;
 use crate::hardened::{Hardened, SECRET};
 use crate::support::PATIENCE;
 use crate::tls::{Encrypted, connect_as, file, is_served};
@@ -102,7 +103,7 @@ fn no_frame_in_the_stolen_name_of_a_member_deletes_a_job() {
     last_words(connect_as(port, Some("server"), ALL_VERSIONS), unsealed.bytes());
     assert_eq!(operator.info("cluster_links_cut_distrusted"), 2);
     let rounds = std::env::var("DISQUE_ATTACKS")
-        .map_or(200, |rounds| rounds.parse().expect("DISQUE_ATTACKS is a number"));
+        .map_or(sized(20, 200), |rounds| rounds.parse().expect("DISQUE_ATTACKS is a number"));
     (0..rounds).for_each(|round| send_a_frame_of_each_sort(port, &header, &delete, round));
     // An altered frame may be refused for its version or its cluster before its seal is looked at.
     assert!(operator.info("cluster_links_cut_distrusted") >= 2 + 3 * rounds as u64);

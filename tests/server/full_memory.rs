@@ -3,6 +3,7 @@
 use disque::resp::Value;
 
 use crate::aof::{self, kill};
+use crate::budget::tries;
 use crate::memory_relief::{ids_of, is_oom, parts_add_up, pipeline};
 use crate::support::{Connection, Scratch, Server};
 use crate::tools::{info_number, text, wait_until};
@@ -212,7 +213,7 @@ fn chains_that_workers_keep_up_with_refuse_no_job() {
         nodes.work("first", 200, "ACKJOB ID THEN ADDJOB second x 2000");
         nodes.work("second", 200, "ACKJOB ID");
     }
-    for _ in 0..60 {
+    for _ in 0..tries(60) {
         nodes.add(200, "first x 2000");
         nodes.work("first", 200, "ACKJOB ID THEN ADDJOB second x 2000");
         nodes.work("second", 200, "ACKJOB ID");

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 
+use crate::budget::sized;
 use crate::support::Server;
 use crate::tools::{alone, text};
 
@@ -42,13 +43,15 @@ fn as_many_jobs_are_delivered_as_rows_are_committed_though_the_program_is_killed
         text.lines().map(|line| line.parse().expect("a number")).collect()
     };
     let _answers = Helper(python("answer").spawn().expect("python3 ran before"));
-    let (mut next, mut deaths) = (0, 0);
+    // Each seven orders in a row die once at every step.
+    let orders = sized(14, ORDERS);
+    let (mut next, mut deaths) = (ORDERS - orders, 0);
     while next < ORDERS {
         let output = python("sell").arg(next.to_string()).output().expect("python3 ran before");
         deaths += usize::from(!output.status.success());
         next = numbers(output).last().expect("it has begun an order") + 1;
     }
-    assert_eq!(deaths, ORDERS * 5 / 7);
+    assert_eq!(deaths, orders * 5 / 7);
 
     let mut client = server.connect();
     let (mut delivered, begin) = (Vec::new(), Instant::now());

@@ -7,6 +7,7 @@ use disque::resp::Value;
 
 use crate::acl::{all_text, log_in};
 use crate::aof::{files, kill, start};
+use crate::budget::sized;
 use crate::rolling::Member;
 use crate::support::{Connection, Scratch, Server};
 use crate::tools::{info_number, text, wait_until};
@@ -87,7 +88,7 @@ fn a_large_file_loses_no_change_when_it_is_compacted_or_its_nodes_are_replaced()
     let mut server = start(dir.path(), "");
     let changes =
         || fs::read_to_string(dir.path().join("nodes.conf")).unwrap().matches("change begin").count();
-    for round in 1..=4 {
+    for round in 1..=sized(1, 4) {
         let mut client = server.connect();
         for (command, count) in [
             (format!("ACL SETUSER u# on ~q{round} +@all"), 1100),

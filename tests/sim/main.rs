@@ -15,11 +15,11 @@ mod strict;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use budget::{is_full, tries};
+use budget::{is_full, sized, tries};
 use simulator::{Outcome, Plan, Talk, Totals, run};
 use testkit::{budget, planting, simulator, support};
 
-/// What a full run of the tests covers; others cover a tenth.
+/// What a full run of the tests covers.
 const SEEDS: u32 = 200;
 const CLUSTER_DAYS: f64 = 5.0;
 const JOB_OPERATIONS: u64 = 2_000_000;
@@ -59,8 +59,7 @@ fn no_promise_is_broken_under_the_seeds_of_every_run() {
     if let Ok(seed) = std::env::var("DISQUE_SIM_SEED") {
         return replay(seed.parse().expect("DISQUE_SIM_SEED is a number"));
     }
-    // These runs are long, so a plain `cargo test` tries only a twentieth.
-    let seeds = u64::from(if is_full() { SEEDS } else { SEEDS / 20 });
+    let seeds = sized(2, u64::from(SEEDS));
     let totals = totals(seeds);
     println!("{}", totals.summary());
     assert!(totals.failed.is_empty(), "seeds {:?}: replay with DISQUE_SIM_SEED", totals.failed);
@@ -82,7 +81,7 @@ fn replay(seed: u64) {
 #[test]
 fn the_same_seed_takes_the_same_course() {
     for seed in (0..u64::from(tries(TWICE))).map(|n| n * 11) {
-        let (first, second) = (outcome(seed), outcome(seed));
+        let [first, second] = [(); 2].map(|()| run(Plan::draw(seed, sized(3, usize::MAX)), Talk::Silent, 0));
         assert_eq!(
             (first.hash, first.events, first.messages),
             (second.hash, second.events, second.messages),

@@ -464,6 +464,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn every_value_is_kept_exactly(
             (now, ctime, expires_at, first) in (time(), time(), time(), time()),

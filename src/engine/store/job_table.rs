@@ -501,6 +501,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn own_jobs_and_others_are_found_under_their_ids(ops in prop::collection::vec((any::<bool>(), 0usize..40), 1..200)) {
             let mut jobs = JobTable::new(7);
@@ -644,7 +645,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(64)))]
         #[test]
         fn the_table_behaves_like_a_map_and_scans_show_each_lasting_job_once(
             ops in prop::collection::vec(op(), 1..60),

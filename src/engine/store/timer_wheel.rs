@@ -501,7 +501,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(512))]
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(512)))]
         #[test]
         fn the_wheel_behaves_like_a_sorted_list(ops in prop::collection::vec(op(24), 1..200)) {
             let (jobs, wheel) = world(24);

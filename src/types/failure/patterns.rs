@@ -338,7 +338,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(4096))]
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(4096)))]
         #[test]
         fn a_pattern_is_its_own_pattern_and_its_generalizations_cover_it(
             line in "(KeyError: |Err: )?(code|error|host=|http://|503| |[aAb1 :.,/()'\"*@é-]){0,16}|(code|Err|[a1 :./'\"*@é-]){190}"

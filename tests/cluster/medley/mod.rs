@@ -39,7 +39,7 @@ fn shrink(mut script: Vec<String>) -> Vec<String> {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(range) = std::env::var("DISQUE_MEDLEYS") else { return 0..u64::from(crate::budget::tries(1000)) };
+    let Ok(range) = std::env::var("DISQUE_MEDLEYS") else { return 0..crate::budget::sized(20, 1000) };
     let ends = range.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     ends.unwrap_or_else(|| panic!("DISQUE_MEDLEYS is a range such as 0..100, not {range}"))
 }

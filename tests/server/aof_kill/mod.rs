@@ -3,7 +3,7 @@
 //!
 //! The test traces the server: a run to the end counts the calls, then each of them is the last of a run of its own.
 //! Whoever is killed there is started again, and compared with what clients were told. With `DISQUE_TESTS=full` at least 500 points
-//! are tried, otherwise 50; with `DISQUE_KILL_POINTS=all` every one.
+//! are tried, otherwise 25; with `DISQUE_KILL_POINTS=all` every one.
 //!
 //! Also a server whose disk does not answer (`hang.rs`).
 //!
@@ -19,7 +19,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::budget::tries;
+use crate::budget::sized;
 use crate::support::{Scratch, free_port, run_again, runs_again};
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
@@ -40,7 +40,7 @@ fn killed_at_any_call_it_knows_what_it_answered() {
         points.extend((1..=calls).map(|call| (scenario, call)));
     }
     let all = std::env::var("DISQUE_KILL_POINTS").is_ok_and(|value| value == "all");
-    let wanted = tries(POINTS) as usize;
+    let wanted = sized(25, POINTS) as usize;
     let step = if all { 1 } else { (points.len() / wanted).max(1) };
     let tried = points.iter().step_by(step).count();
     assert!(tried >= wanted, "{tried} points of {}", points.len());

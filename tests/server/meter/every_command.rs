@@ -329,7 +329,7 @@ fn every_policy() {
     let Some(mut node) = Node::start() else { return skip_without("prlimit") };
     let settings = settings();
     assert!(settings.iter().any(|setting| setting.ends_with("overflow drop-expiring")));
-    for setting in settings {
+    for setting in sample(settings) {
         node.reset();
         node.work(&setting);
     }

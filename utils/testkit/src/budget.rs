@@ -7,6 +7,11 @@ pub fn is_full() -> bool {
     std::env::var("DISQUE_TESTS").is_ok_and(|value| value == "full")
 }
 
+/// Returns the size of a test for this run.
+pub fn sized<T>(quick: T, full: T) -> T {
+    if is_full() { full } else { quick }
+}
+
 /// Returns how many of `all` cases to try in this run.
 pub fn tries(all: u32) -> u32 {
     if is_full() { all } else { all.div_ceil(10) }

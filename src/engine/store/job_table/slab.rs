@@ -406,6 +406,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn jobs_are_put_into_the_slots_that_are_asked_for(slots in prop::collection::vec(0..5000u32, 1..300)) {
             let (mut slab, mut model) = (Slab::new(), BTreeSet::new());

@@ -282,6 +282,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn no_more_jobs_go_than_the_limits_allow(
             events in prop::collection::vec(event(), 1..200),

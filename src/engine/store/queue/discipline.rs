@@ -644,6 +644,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn the_next_job_is_the_most_urgent_and_of_equals_the_first_or_the_last(ops in prop::collection::vec(op(), 1..120)) {
             let (mut jobs, mut policy) = (JobTable::new(1), Policy::DEFAULT);

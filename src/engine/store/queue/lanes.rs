@@ -648,6 +648,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn two_lanes_behave_like_one_sorted_set(ops in prop::collection::vec(op(), 1..150)) {
             let mut world = World {
