@@ -1,256 +1,238 @@
-// An operator debugs failures in a real browser. tests/server/page.rs prepares three nodes and runs
+// An operator debugs failures on three nodes. The queue `mail` has dead letters of three causes.
 //
-//   node --experimental-websocket debugging.mjs BROWSER URL FIRST-ID SECOND-ID JOBS-PER-CAUSE
-//
-// The queue `mail` has dead letters of three causes. The IDs are what workers saw of an SMTP failure and of a timeout.
-// With SCREENSHOTS set to a directory, each step is saved there.
+// With DISQUE_TESTS=full there are 5,000 queues and 100,000 dead letters.
+/* global document, getSelection */
 
-import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { fetchJob, startCluster, stopAll } from './support/servers.js';
+import { PHONE, click, expect, expectNoOverflow, go, logIn, nextRefresh, open, shows, test } from './support/test.js';
 
-import { start } from './browser.mjs';
-import { all, helpersFor, texts } from './helpers.mjs';
+const [queues, perCause] = process.env.DISQUE_TESTS === 'full' ? [5000, 33_334] : [300, 600];
+const jobs = perCause.toLocaleString('en-US');
+const FRAME = '  File "app/mail.py", line 31, in send\n    smtp.send(render(job))\n';
+const CAUSES = [
+  (n) =>
+    `Traceback (most recent call last):\n${FRAME.repeat(n % 100 === 0 ? 80 : 2)}SMTPRecipientsRefused: no mailbox for user-${n}@example.com`,
+  () => 'TypeError: <img src=x onerror=window.hit=1> is not a function\n    at send (mail.js:3:9)',
+  (n) => `TimeoutError: the template service did not answer within ${n} ms`,
+];
 
-const [program, url, smtpId, timeoutId, perCause] = process.argv.slice(2);
-const jobs = Number(perCause).toLocaleString('en-US');
-const browser = await start(program);
-const phone = { width: 390, height: 844 };
-let tab;
-const { shows, click, go } = helpersFor(() => tab);
+/** Dead-letters new jobs, each with the reason for its number, and returns the ID of the last one. */
+async function deadLetter(run, reason) {
+  let fetched;
+  for (let first = 0; first < perCause; first += 500) {
+    const numbers = Array.from({ length: Math.min(500, perCause - first) }, (_, at) => first + at);
+    await run('ADDJOBS mail 0 BODIES', ...numbers.map((n) => `{"n":${n},"name":"M\\u00fcller-${n}"}`));
+    fetched = await run('GETJOB COUNT 500 FROM mail');
+    const replies = fetched.map(([, id], at) => run('NACK', id, 'DEAD', 'REASON', reason(first + at)));
+    expect(await Promise.all(replies)).toEqual(numbers.map(() => 1));
+  }
+  return fetched.at(-1)[1];
+}
+
+let url;
+/** For each cause, an ID that a worker would have logged. */
+const ids = [];
+test.beforeAll(async () => {
+  const nodes = await startCluster();
+  const { run } = nodes[0];
+  url = nodes[0].url;
+  await Promise.all(Array.from({ length: queues }, (_, n) => run(`ADDJOBS q-${n} 0 BODIES a b`)));
+  for (const [at, node] of nodes.entries()) ids[at] = await deadLetter(node.run, CAUSES[at]);
+  await run('ACL SETUSER viewer on >secret %R~* +@all');
+  await run('CRON SET nightly EVERY 1s QUEUE reports BODY x');
+  const scheduled = await fetchJob(run, 'reports');
+  await run('CRON PAUSE nightly');
+  await run(`NACK ${scheduled} DEAD REASON OSError`);
+  const member = await run('ADDJOB imports a 0');
+  await run(`ADDJOB callbacks {"$after":[["imports","${member}"]],"$body":1} 0`);
+  await run('PAUSE imports out FOR 1h');
+});
+test.afterAll(stopAll);
+test.afterEach(({ page }) => expectNoOverflow(page));
 
 /** Checks that the first such element lies wholly on the screen, and that none of its text is cut off. */
-async function assertOnScreen(selector) {
-  const isVisible = await tab.value(`${all(selector)}.slice(0, 1).some((element) => {
-    const { left, right, top, bottom } = element.getBoundingClientRect();
-    return left >= 0 && right <= innerWidth && top >= 0 && bottom <= innerHeight && element.scrollWidth <= Math.ceil(right - left);
-  })`);
-  assert.ok(isVisible, `${selector} is on the screen`);
+async function assertOnScreen(page, selector) {
+  const element = page.locator(selector).first();
+  await expect(element).toBeInViewport({ ratio: 1 });
+  const { width } = await element.boundingBox();
+  expect(await element.evaluate(({ scrollWidth }) => scrollWidth)).toBeLessThanOrEqual(Math.ceil(width));
 }
 
 /** Presses Tab until such an element has the focus, and then Enter. */
-async function activate(selector) {
-  await tab.until(`${all(selector)}.length > 0`);
-  for (
-    let presses = 0;
-    !(await tab.value(`document.activeElement.matches(${JSON.stringify(selector)})`));
-    presses += 1
-  ) {
-    assert.ok(presses < 40, `Tab reaches ${selector}`);
-    await tab.press('Tab');
+async function activate(page, selector) {
+  await page.locator(selector).waitFor({ timeout: 0 });
+  for (let presses = 0; (await page.locator(`${selector}:focus`).count()) === 0; presses += 1) {
+    expect(presses, `Tab reaches ${selector}`).toBeLessThan(40);
+    await page.keyboard.press('Tab');
   }
-  await tab.press('Enter');
+  await page.keyboard.press('Enter');
 }
 
-/** Waits until the page has drawn another refresh. */
-async function nextRefresh() {
-  await tab.value('delete document.body.dataset.looked');
-  await tab.until('document.body.dataset.looked === "yes"');
-}
-
-/** Waits for the result of a bulk action, for as long as the numbers of jobs in the tabs keep changing. */
-async function awaitBulkAction() {
-  while ((await tab.value(texts('#told'))) === '') {
-    const counts = JSON.stringify(await tab.value(texts('#tabs')));
-    await tab.until(`${texts('#told')} !== '' || ${texts('#tabs')} !== ${counts}`);
-  }
-}
-
-async function screenshot(name) {
-  if (process.env.SCREENSHOTS) writeFileSync(`${process.env.SCREENSHOTS}/${name}.png`, await tab.screenshot());
-}
-
-async function test(name, hash, options, body) {
-  try {
-    tab = await browser.tab(options);
-    await tab.open(url + hash);
-    await body();
-    assert.doesNotMatch(await tab.value('document.body.innerText'), /NaN|undefined|\b\d{13}\b/);
-    assert.equal(await tab.value('window.hit'), undefined);
-    assert.ok(
-      await tab.value('document.documentElement.scrollWidth <= innerWidth'),
-      'nothing is wider than the screen',
-    );
-    assert.deepEqual(
-      tab.complaints.filter((text) => !text.includes('status of 400')),
-      [],
-    );
-    console.log(`ok ${name}`);
-  } catch (error) {
-    process.exitCode = 1;
-    console.log(`FAILED ${name}\n${error.stack}`);
-  }
-  await tab.send('Page.navigate', { url: 'about:blank' });
-}
-
-await test('failing queues are visible at once, and lead to their causes', '', {}, async () => {
-  await shows('.failing-queue', `mail ${(3 * perCause).toLocaleString('en-US')} dead | reports 1 dead`);
-  await assertOnScreen('.failing-queue');
-  await screenshot('overview');
-  await click('.failing-queue');
-  await shows('#failures td:nth-child(3)', Array(3).fill(`${jobs} dead`).join(' | '));
+test('failing queues are visible at once, and lead to their causes', async ({ page }) => {
+  await open(page, url);
+  await shows(page, '.failing-queue', `mail ${(3 * perCause).toLocaleString('en-US')} dead | reports 1 dead`);
+  await assertOnScreen(page, '.failing-queue');
+  await click(page, '.failing-queue');
+  await shows(page, '#failures td:nth-child(3)', Array(3).fill(`${jobs} dead`).join(' | '));
   await shows(
+    page,
     '#failures td.name a',
     /^SMTPRecipientsRefused: no mailbox for \* \| TimeoutError: .* within \* ms \| TypeError: <img src=x /,
   );
-  await screenshot('failures');
-  await click('#failures td.name a');
-  await shows('#jobs-shown', `50 of ${jobs} jobs failing with “SMTPRecipientsRefused: no mailbox for *”`);
+  await click(page, '#failures td.name a');
+  await shows(page, '#jobs-shown', `50 of ${jobs} jobs failing with “SMTPRecipientsRefused: no mailbox for *”`);
   await shows(
+    page,
     '#queue-charts figcaption .soft',
     'Jobs | Throughput, jobs / s | Retrying and dead | Failed deliveries / s | Waiting time | Run time',
   );
-  await shows('#jobs .bad', /^SMTPRecipientsRefused: no mailbox for user-0@example.com /);
-  await screenshot('dead');
+  await shows(page, '#jobs .bad', /^SMTPRecipientsRefused: no mailbox for user-0@example.com /);
 });
 
-await test('a refresh keeps the selected text, the focus and a click', '#queue=mail&state=dead', {}, async () => {
-  await tab.value(
-    `document.querySelector('#jobs .row').focus(); getSelection().selectAllChildren(document.querySelector('#jobs .bad'))`,
-  );
-  const state = '[String(getSelection()), document.activeElement.href]';
-  const before = await tab.value(state);
-  await nextRefresh();
-  assert.deepEqual(await tab.value(state), before);
-  assert.match(before[0], /^SMTPRecipientsRefused/);
-  const { x, y } = await tab.value(
-    `document.querySelector('#tabs [data-key=Failures]').getBoundingClientRect().toJSON()`,
-  );
-  const mouse = (type) =>
-    tab.send('Input.dispatchMouseEvent', { type, x: x + 9, y: y + 9, button: 'left', clickCount: 1 });
-  await mouse('mousePressed');
-  await nextRefresh();
-  await mouse('mouseReleased');
-  await shows('#failures-title', 'Failures of mail');
+test('a refresh keeps the selected text, the focus and a click', async ({ page }) => {
+  await open(page, `${url}#queue=mail&state=dead`);
+  await page.locator('#jobs .row').first().focus();
+  await page
+    .locator('#jobs .bad')
+    .first()
+    .evaluate((error) => getSelection().selectAllChildren(error));
+  const state = () => page.evaluate(() => [String(getSelection()), document.activeElement.href]);
+  const before = await state();
+  await nextRefresh(page);
+  expect(await state()).toEqual(before);
+  expect(before[0]).toMatch(/^SMTPRecipientsRefused/);
+  await page.locator('#tabs [data-key=Failures]').hover();
+  await page.mouse.down();
+  await nextRefresh(page);
+  await page.mouse.up();
+  await shows(page, '#failures-title', 'Failures of mail');
 });
 
-await test('rows that change their order keep the focus', '', {}, async () => {
-  const order = await tab.value(`import('./patch.js').then(({ patch }) => {
+test('rows that change their order keep the focus', async ({ page }) => {
+  await open(page, url);
+  const order = await page.evaluate(async () => {
+    const { patch } = await import('./patch.js');
     const list = document.body.appendChild(document.createElement('div'));
-    const rows = (keys) => Array.from(keys, (key) => Object.assign(document.createElement('button'), { id: key, textContent: key }));
+    const rows = (keys) =>
+      Array.from(keys, (key) => Object.assign(document.createElement('button'), { id: key, textContent: key }));
     patch(list, ...rows('abcde'));
     list.children[3].focus();
-    return ['dcbae', 'aefbd', 'd'].map((keys) => (patch(list, ...rows(keys)), list.textContent + ' ' + document.activeElement.id));
-  })`);
-  assert.deepEqual(order, ['dcbae d', 'aefbd d', 'd d']);
+    return ['dcbae', 'aefbd', 'd'].map(
+      (keys) => (patch(list, ...rows(keys)), list.textContent + ' ' + document.activeElement.id),
+    );
+  });
+  expect(order).toEqual(['dcbae d', 'aefbd d', 'd d']);
 });
 
-await test(
-  'the search finds escaped text, takes a filter, and pages beyond 500 jobs',
-  '#queue=mail&state=dead',
-  {},
-  async () => {
-    await tab.press('/');
-    await tab.type('müller-599"');
-    await shows('#jobs-shown', '3 jobs matching “müller-599"”');
-    await go('#queue=mail&state=dead');
-    await tab.until('document.querySelector("#jobs-find").value === ""');
-    await tab.value('document.querySelector("#jobs-where").focus()');
-    await tab.type('BODY(n) <');
-    await tab.press('Enter');
-    await shows('#jobs [role=alert]', 'the filter lacks a value at its end');
-    await tab.type(' 200');
-    await tab.press('Enter');
-    await shows('#orders button', 'Redrive all 600 | Delete all 600');
-    for (const shown of [150, 450, 500]) {
-      await click('#jobs-more');
-      await shows('#jobs-shown', new RegExp(`^${shown} of 600 `));
-    }
-    await click('#jobs-next');
-    await shows('#jobs-shown', '501 to 600 of 600 jobs where “BODY(n) < 200”');
-    await click('#jobs-previous');
-    await shows('#jobs-shown', /^500 of 600 /);
-  },
-);
-
-await test(
-  'a user who may only read is offered no action',
-  '#state=dead',
-  { headers: { Authorization: `Basic ${btoa('viewer:secret')}` } },
-  async () => {
-    const offered = () =>
-      tab.value(
-        `${all('main :is([data-order], [data-state], [data-action], [type=checkbox]), dialog [data-order]')}.filter((element) => element.checkVisibility()).length`,
-      );
-    await click('#jobs .row');
-    await shows('#alike', /failed like this/);
-    assert.equal(await offered(), 0);
-    for (const [hash, content] of [
-      ['#queue=mail', '#queue-facts p'],
-      ['#failures', '#failures a'],
-      ['#schedules', '#schedules a'],
-      ['#queue=mail&policy', '#defaults dd'],
-    ]) {
-      await go(hash);
-      await tab.until(`${all(content)}.some((element) => element.checkVisibility())`);
-      assert.equal(await offered(), 0, hash);
-    }
-  },
-);
-
-await test('a schedule shows its dead jobs, and is deleted', '#schedules', {}, async () => {
-  await shows('#schedules td.name', /^nightly 1 dead letter, last .* ago: OSError$/);
-  await screenshot('schedules');
-  await click('#schedules td.name a');
-  await shows('#jobs-shown', "1 job where “schedule = 'nightly'”");
-  await go('#schedules');
-  await click('#schedules [data-action=delete]');
-  await click('#question .yes');
-  await shows('#schedules td', /^There are no schedules/);
+test('the search finds escaped text, takes a filter, and pages beyond 500 jobs', async ({ page, errors }) => {
+  errors.expected = /status of 400/;
+  await open(page, `${url}#queue=mail&state=dead`);
+  await page.keyboard.press('/');
+  await page.keyboard.insertText('müller-599"');
+  await shows(page, '#jobs-shown', '3 jobs matching “müller-599"”');
+  await go(page, '#queue=mail&state=dead');
+  await expect(page.locator('#jobs-find')).toHaveValue('');
+  await page.locator('#jobs-where').focus();
+  await page.keyboard.insertText('BODY(n) <');
+  await page.keyboard.press('Enter');
+  await shows(page, '#jobs [role=alert]', 'the filter lacks a value at its end');
+  await page.keyboard.insertText(' 200');
+  await page.keyboard.press('Enter');
+  await shows(page, '#orders button', 'Redrive all 600 | Delete all 600');
+  for (const shown of [150, 450, 500]) {
+    await click(page, '#jobs-more');
+    await shows(page, '#jobs-shown', new RegExp(`^${shown} of 600 `));
+  }
+  await click(page, '#jobs-next');
+  await shows(page, '#jobs-shown', '501 to 600 of 600 jobs where “BODY(n) < 200”');
+  await click(page, '#jobs-previous');
+  await shows(page, '#jobs-shown', /^500 of 600 /);
 });
 
-await test('a batch shows its progress, a pause its end, and a policy its fields', '#queue=callbacks', {}, async () => {
-  await click('#jobs .row');
-  await shows('#batch p', 'Ended: 0 of 1 member; 0 succeeded, 0 failed.');
-  await shows('#detail dt', /\| Lease \|/);
-  await screenshot('batch');
-  await go('#queue=imports');
-  await shows('#queue-facts p', /resumes in 5\d min.*, at 20\d\d-.* UTC/);
-  await go('#queue=imports&policy');
-  await click('[data-action=edit-dead-ttl]');
-  await shows('#question small', /^TTL of dead letters. \| Value: seconds, or a duration .*. Default: 7d.$/);
-  await screenshot('policy');
+test('a user who may only read is offered no action', async ({ page }) => {
+  await logIn(page, 'viewer:secret');
+  await open(page, `${url}#state=dead`);
+  const offered = page
+    .locator('main :is([data-order], [data-state], [data-action], [type=checkbox]), dialog [data-order]')
+    .filter({ visible: true });
+  await click(page, '#jobs .row');
+  await shows(page, '#alike', /failed like this/);
+  expect(await offered.count()).toBe(0);
+  for (const [hash, content] of [
+    ['#queue=mail', '#queue-facts p'],
+    ['#failures', '#failures a'],
+    ['#schedules', '#schedules a'],
+    ['#queue=mail&policy', '#defaults dd'],
+  ]) {
+    await go(page, hash);
+    await page.locator(content).first().waitFor();
+    expect(await offered.count(), hash).toBe(0);
+  }
 });
 
-await test('on a phone the failing queues and the errors are on the screen', '', phone, async () => {
-  await assertOnScreen('.failing-queue');
-  await screenshot('phone-overview');
-  await go('#failures');
-  await shows('#failures td.name a', /^SMTP/);
-  await assertOnScreen('#failures [data-order]');
-  await screenshot('phone-failures');
-  await go('#state=dead');
-  await shows('#jobs .bad', /^SMTP/);
-  await assertOnScreen('#jobs .bad');
-  await screenshot('phone-dead');
+test('a schedule shows its dead jobs, and is deleted', async ({ page }) => {
+  await open(page, `${url}#schedules`);
+  await shows(page, '#schedules td.name', /^nightly 1 dead letter, last .* ago: OSError$/);
+  await click(page, '#schedules td.name a');
+  await shows(page, '#jobs-shown', "1 job where “schedule = 'nightly'”");
+  await go(page, '#schedules');
+  await click(page, '#schedules [data-action=delete]');
+  await click(page, '#question .yes');
+  await shows(page, '#schedules td', /^There are no schedules/);
+});
+
+test('a batch shows its progress, a pause its end, and a policy its fields', async ({ page }) => {
+  await open(page, `${url}#queue=callbacks`);
+  await click(page, '#jobs .row');
+  await shows(page, '#batch p', 'Ended: 0 of 1 member; 0 succeeded, 0 failed.');
+  await shows(page, '#detail dt', /\| Lease \|/);
+  await go(page, '#queue=imports');
+  await shows(page, '#queue-facts p', /resumes in 5\d min.*, at 20\d\d-.* UTC/);
+  await go(page, '#queue=imports&policy');
+  await click(page, '[data-action=edit-dead-ttl]');
+  await shows(page, '#question small', /^TTL of dead letters. \| Value: seconds, or a duration .*. Default: 7d.$/);
+});
+
+test('on a phone the failing queues and the errors are on the screen', async ({ page }) => {
+  await page.setViewportSize(PHONE);
+  await open(page, url);
+  await assertOnScreen(page, '.failing-queue');
+  await go(page, '#failures');
+  await shows(page, '#failures td.name a', /^SMTP/);
+  await assertOnScreen(page, '#failures [data-order]');
+  await go(page, '#state=dead');
+  await shows(page, '#jobs .bad', /^SMTP/);
+  await assertOnScreen(page, '#jobs .bad');
 });
 
 // The task packages may log an ID in base64url.
 const urlSafe = (id) => id.replaceAll('+', '-').replaceAll('/', '_');
 for (const [size, id, cause, left] of [
-  [{}, smtpId, 'SMTPRecipientsRefused', /^Timeout.* \| TypeError[^|]*$/],
-  [phone, urlSafe(timeoutId), 'TimeoutError', /^TypeError[^|]*$/],
+  [null, () => ids[0], 'SMTPRecipientsRefused', /^Timeout.* \| TypeError[^|]*$/],
+  [PHONE, () => urlSafe(ids[2]), 'TimeoutError', /^TypeError[^|]*$/],
 ]) {
-  await test(`by keyboard, a log line leads to the redrive of all jobs with ${cause}`, '', size, async () => {
-    await tab.press('/');
-    await tab.type(`2026-12-29 18:07:12 ERROR job ${id} of mail failed`);
-    await tab.press('Enter');
-    await shows('#successor', /became this dead letter/);
-    await shows('#exception', new RegExp(`^${cause}`));
+  test(`by keyboard, a log line leads to the redrive of all jobs with ${cause}`, async ({ page }) => {
+    if (size) await page.setViewportSize(size);
+    await open(page, url);
+    await page.keyboard.press('/');
+    await page.keyboard.insertText(`2026-12-29 18:07:12 ERROR job ${id()} of mail failed`);
+    await page.keyboard.press('Enter');
+    await shows(page, '#successor', /became this dead letter/);
+    await shows(page, '#exception', new RegExp(`^${cause}`));
     await shows(
+      page,
       '#alike p',
       new RegExp(`^${jobs} dead letters failed like this, the first .* ago \\(20.* UTC\\) and the last .* ago.$`),
     );
-    await assertOnScreen('#alike button');
-    await screenshot(`job-${cause}`);
-    await activate('#alike button');
-    await activate('#question .yes');
-    await awaitBulkAction();
-    await shows('#told', `Redrive: ${jobs} jobs.`);
-    await go('#queue=mail&failures');
-    await shows('#failures td.name a', left);
-    await go(`#job=${encodeURIComponent(id)}`);
-    await shows('#successor', /was moved or redriven/);
+    await assertOnScreen(page, '#alike button');
+    await activate(page, '#alike button');
+    await activate(page, '#question .yes');
+    // At the full size, the redrive outlasts an ordinary wait.
+    await page.locator('#told').waitFor({ timeout: 0 });
+    await shows(page, '#told', `Redrive: ${jobs} jobs.`);
+    await go(page, '#queue=mail&failures');
+    await shows(page, '#failures td.name a', left);
+    await go(page, `#job=${encodeURIComponent(id())}`);
+    await shows(page, '#successor', /was moved or redriven/);
   });
 }
-
-await browser.stop();

@@ -1,123 +1,102 @@
-// A tenant's use of the dashboard in a real browser. tests/server/page.rs prepares the server and runs
-//
-//   node --experimental-websocket tenant.mjs BROWSER DIRECT-URL PROXIED-URL
+// A tenant uses the dashboard, directly and behind nginx.
 
-import assert from 'node:assert/strict';
+import { startNode, startProxy, stopAll } from './support/servers.js';
+import { click, eventually, expect, logIn, open, shows, test } from './support/test.js';
 
-import { start } from './browser.mjs';
+let direct, proxied, run;
+test.beforeAll(async () => {
+  const node = await startNode('--maxmemory', '64mb');
+  [direct, proxied, run] = [node.url, await startProxy(node, '127.0.0.1'), node.run];
+  await run('ACL SETUSER shop on >secret ~shop.* +@all');
+  await run('QCONF SET shop.* retry 20m');
+  await run('QBIND shop.events shop.mail WHERE total>100');
+  await run('ADDJOB shop.events published 0 ATTR total 500');
+  await run('ADDJOB other hidden 0 DELAY 3600');
+  await run('ADDJOB shop.json {"id":9007199254740993,"price":1.10,"tags":[],"s":"a,\\"{"} 0');
+  await run('PAUSE shop.json out');
+  await run('CLIENT SETNAME mailer-1');
+  await run('GETJOB FROM shop.mail');
+});
+test.afterAll(stopAll);
+test.beforeEach(({ page }) => logIn(page, 'shop:secret'));
 
-const [program, direct, proxied] = process.argv.slice(2);
-const browser = await start(program);
-const headers = { Authorization: `Basic ${btoa('shop:secret')}` };
-
-/** Runs a case in a new tab at this address. */
-async function test(name, url, body) {
-  try {
-    const tab = await browser.tab({ headers });
-    await tab.open(url);
-    const all = (selector) => `Array.from(document.querySelectorAll(${JSON.stringify(selector)}))`;
-    await body({
-      tab,
-      texts: (selector) => tab.value(`${all(selector)}.map((element) => element.innerText.trim())`),
-      waitFor: (selector, count = 1) => tab.until(`${all(selector)}.length === ${count}`),
-      click: (selector, index = 0, shiftKey = false) =>
-        tab.value(
-          `${all(selector)}[${index}].dispatchEvent(new MouseEvent('click', { bubbles: true, shiftKey: ${shiftKey} }))`,
-        ),
-    });
-    assert.deepEqual(tab.complaints, []);
-    console.log(`ok ${name}`);
-  } catch (error) {
-    process.exitCode = 1;
-    console.log(`FAILED ${name}\n${error.stack}`);
-  }
-  await browser.closeTabs();
+/** Leaves the tenant with so many delayed jobs. */
+async function setDelayed(jobs) {
+  await run('CANCEL IN shop.later STATE delayed');
+  for (let n = 0; n < jobs; n += 1) await run(`ADDJOB shop.later job-${n} 0 DELAY ${3600 + n}`);
 }
 
-await test(
-  'selected jobs are deleted, and no others',
-  `${proxied}#state=delayed`,
-  async ({ texts, click, waitFor }) => {
-    assert.deepEqual(await texts('#jobs .row > .mono'), ['job-0', 'job-1', 'job-2', 'job-3', 'job-4', 'job-5']);
-    assert.deepEqual(await texts('#orders button'), [], 'a tenant cannot act on all queues');
-    await click('#jobs input', 1);
-    await click('#jobs input', 3, true);
-    assert.deepEqual(await texts('#orders button'), ['Run 3 selected', 'Delete 3 selected']);
-    await click('#orders [data-order=end]');
-    await click('#question .yes');
-    await waitFor('#jobs .row', 3);
-    assert.deepEqual(await texts('#jobs .row > .mono'), ['job-0', 'job-4', 'job-5']);
-    await waitFor('#jobs :checked', 0);
-  },
-);
+test('selected jobs are deleted, and no others', async ({ page }) => {
+  await setDelayed(6);
+  await open(page, `${proxied}#state=delayed`);
+  await shows(page, '#jobs .row > .mono', 'job-0 | job-1 | job-2 | job-3 | job-4 | job-5');
+  await expect(page.locator('#orders button'), 'a tenant cannot act on all queues').toHaveCount(0);
+  const boxes = page.locator('#jobs input');
+  await boxes.nth(1).click();
+  await boxes.nth(3).click({ modifiers: ['Shift'] });
+  await shows(page, '#orders button', 'Run 3 selected | Delete 3 selected');
+  await click(page, '#orders [data-order=end]');
+  await click(page, '#question .yes');
+  await shows(page, '#jobs .row > .mono', 'job-0 | job-4 | job-5');
+  await expect(page.locator('#jobs :checked')).toHaveCount(0);
+});
 
-await test(
-  'one job is run, and then all that are shown',
-  `${direct}#state=delayed`,
-  async ({ tab, texts, click, waitFor }) => {
-    await click('#jobs .row');
-    await waitFor('#detail [data-order=queue]');
-    await click('#detail [data-order=queue]');
-    await click('#question .yes');
-    await waitFor('#jobs .row', 2);
-    await tab.until('location.hash === "#state=delayed"');
-    await click('#select-all');
-    await click('#orders [data-order=queue]');
-    await click('#question .yes');
-    await waitFor('#jobs .row', 0);
-    // An automatic refresh may empty the list before the action's response arrives.
-    await tab.until('!document.querySelector("#question").open');
-    assert.deepEqual(await texts('#told'), ['Run: 2 jobs.']);
-  },
-);
+test('one job is run, and then all that are shown', async ({ page }) => {
+  await setDelayed(3);
+  await open(page, `${direct}#state=delayed`);
+  await click(page, '#jobs .row');
+  await click(page, '#detail [data-order=queue]');
+  await click(page, '#question .yes');
+  await expect(page.locator('#jobs .row')).toHaveCount(2);
+  await expect(page).toHaveURL(/#state=delayed$/);
+  await click(page, '#select-all');
+  await click(page, '#orders [data-order=queue]');
+  await click(page, '#question .yes');
+  await shows(page, '#told', 'Run: 2 jobs.');
+  await expect(page.locator('#jobs .row')).toHaveCount(0);
+});
 
-await test('JSON is indented and keeps its digits', `${proxied}#queue=shop.json`, async ({ texts, click, waitFor }) => {
-  assert.deepEqual(await texts('#queue-facts .badge'), ['paused (delivery)']);
-  await click('#jobs .row');
-  await waitFor('#detail pre');
-  assert.deepEqual(await texts('#detail pre'), [
+test('JSON is indented and keeps its digits', async ({ page }) => {
+  await open(page, `${proxied}#queue=shop.json`);
+  await shows(page, '#queue-facts .badge', 'paused (delivery)');
+  await click(page, '#jobs .row');
+  expect(await page.locator('#detail pre').innerText()).toBe(
     '{\n  "id": 9007199254740993,\n  "price": 1.10,\n  "tags": [],\n  "s": "a,\\"{"\n}',
-  ]);
-});
-
-await test(
-  'a queue shows its policy, bindings and workers',
-  `${proxied}#queue=shop.mail&policy`,
-  async ({ texts, click, waitFor }) => {
-    assert.deepEqual(await texts('#policy td'), ['retry', '20m', 'set for shop.*', 'Edit']);
-    assert.deepEqual(await texts('#bindings td'), ['shop.events', 'shop.mail', 'total>100']);
-    await click('#tabs a[href$="&workers"]');
-    await waitFor('#workers td.name');
-    assert.deepEqual((await texts('#workers td')).slice(0, 3), ['mailer-1', 'busy', 'shop.mail']);
-    await click('#workers a[href^="#job="]');
-    await waitFor('#detail pre');
-    assert.deepEqual(await texts('#detail pre'), ['published']);
-  },
-);
-
-await test('topics show their traffic', `${proxied}#topics`, async ({ tab, texts }) => {
-  await tab.until('document.querySelector("#topics td.number").innerText === "0"');
-  assert.deepEqual((await texts('#topics td')).slice(0, 4), ['shop.events', '0', 'shop.mail', 'total>100']);
-});
-
-await test('nodes show their memory', `${proxied}#nodes`, async ({ texts }) => {
-  assert.match((await texts('#nodes [data-label=memory]'))[0], /B of 64\.0 MiB$/);
-});
-
-await test('charts have axes and follow the time range', proxied, async ({ tab, texts, waitFor }) => {
-  await waitFor('#numbers polyline', 5);
-  assert.equal((await texts('#numbers .y-axis span')).length, 9);
-  const minutes = `(() => {
-    const labels = document.querySelector('#numbers .x-axis').children;
-    const [first, last] = [labels[0], labels[5]].map((label) => label.innerText.match(/\\d+/g).reduce((h, m) => h * 60 + +m));
-    return (last - first + 1440) % 1440;
-  })()`;
-  assert.equal(await tab.value(minutes), 15);
-  await tab.value(
-    '{ const range = document.querySelector(".range"); range.selectedIndex = 2; range.dispatchEvent(new Event("change")); }',
   );
-  await tab.until(`${minutes} === 60`);
-  assert.ok(tab.asked.some((url) => url.endsWith('api/plots?range=3600000')));
 });
 
-await browser.stop();
+test('a queue shows its policy, bindings and workers', async ({ page }) => {
+  await open(page, `${proxied}#queue=shop.mail&policy`);
+  await shows(page, '#policy td', 'retry | 20m | set for shop.* | Edit');
+  await shows(page, '#bindings td', 'shop.events | shop.mail | total>100');
+  await click(page, '#tabs a[href$="&workers"]');
+  await shows(page, '#workers td:nth-child(-n+3)', 'mailer-1 | busy | shop.mail');
+  await click(page, '#workers a[href^="#job="]');
+  await shows(page, '#detail pre', 'published');
+});
+
+test('topics show their traffic', async ({ page }) => {
+  await open(page, `${proxied}#topics`);
+  await shows(page, '#topics td:nth-child(-n+4)', 'shop.events | 0 | shop.mail | total>100');
+});
+
+test('nodes show their memory', async ({ page }) => {
+  await open(page, `${proxied}#nodes`);
+  await shows(page, '#nodes [data-label=memory]', /B of 64\.0 MiB$/);
+});
+
+test('charts have axes and follow the time range', async ({ page }) => {
+  await open(page, proxied);
+  await expect(page.locator('#numbers polyline')).toHaveCount(5);
+  await expect(page.locator('#numbers .y-axis span')).toHaveCount(9);
+  const minutes = async () => {
+    const labels = await page.locator('#numbers .x-axis span').allInnerTexts();
+    const [first, last] = [labels[0], labels[5]].map((label) => label.match(/\d+/g).reduce((h, m) => h * 60 + +m));
+    return (last - first + 1440) % 1440;
+  };
+  expect(await minutes()).toBe(15);
+  const request = page.waitForRequest(/api\/plots\?range=3600000$/);
+  await page.locator('#queues-view .range').selectOption({ index: 2 });
+  await request;
+  await eventually(minutes).toBe(60);
+});

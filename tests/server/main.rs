@@ -67,7 +67,6 @@ mod meter;
 mod notify;
 mod orders;
 mod packaging;
-mod page;
 mod peers;
 mod policies;
 mod pressure;

@@ -1,10 +1,10 @@
-#!/usr/bin/env -S node --experimental-websocket
+#!/usr/bin/env node
 // Takes the pictures of the web page for the manual:
 //
 //   utils/page/screenshots.mjs [path of disque-server [directory for the pictures]]
 //
-// Needs Chromium and pngquant. Starts servers of its own on free ports, gives them a load, and stops them. Takes six minutes,
-// in which the charts fill.
+// Needs Chromium, pngquant and `tests/page/run --install`. Starts servers of its own on free ports, gives them a load, and
+// stops them. Takes six minutes, in which the charts fill.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ import { createConnection, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { start as startBrowser } from '../../tests/page/browser.mjs'
+import { launch } from '../../tests/page/support/chromium.js'
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '../..')
 const program = process.argv[2] ?? join(root, 'target/release/disque-server')
@@ -135,17 +135,19 @@ function workers(nodes, queues) {
   })
 }
 
-const browser = await startBrowser('chromium')
+const browser = await launch()
 async function picture(name, tab) {
   const png = execFileSync('pngquant', ['--nofs', '--strip', '-'], { input: await tab.screenshot() })
   writeFileSync(join(pictures, `${name}.png`), png)
   console.log(`${name}.png: ${png.length} bytes`)
+  await tab.close()
 }
 /** Opens a page, and lets it look twice, so that it knows rates. */
-async function show(url, hash, options) {
-  const tab = await browser.tab(options)
-  await tab.open(url + hash)
-  await tab.value('{ const range = document.querySelector(".range"); range.selectedIndex = 0; range.dispatchEvent(new Event("change")) }')
+async function show(url, hash, { scheme = 'light', ...viewport }) {
+  const tab = await browser.newPage({ viewport, colorScheme: scheme })
+  await tab.goto(url + hash)
+  await tab.locator('body[data-looked]').waitFor()
+  await tab.locator('.range').first().selectOption({ index: 0 }, { force: true })
   await pause(2600)
   return tab
 }
@@ -181,18 +183,18 @@ try {
   const size = { width: 1200, height: 800 }
   await picture('page-light', await show(url, '', size))
   const retrying = await show(url, '#state=retrying', { ...size, height: 620, scheme: 'dark' })
-  await retrying.value('Array.from(document.querySelectorAll("#jobs input")).slice(1, 4).forEach((box) => box.click())')
+  for (const row of [1, 2, 3]) await retrying.locator('#jobs input').nth(row).check()
   await picture('page-retrying', retrying)
   await picture('page-failures', await show(url, '#failures', { ...size, height: 420 }))
   await picture('page-workers', await show(url, '#workers', { ...size, height: 480 }))
   await picture('page-phone', await show(url, '', phone))
   const job = await show(url, '#queue=newsletter&state=dead', { ...size, height: 1100 })
-  await job.value('document.querySelector("#jobs .row").click()')
-  await job.until('document.querySelector("#alike button") !== null')
+  await job.locator('#jobs .row').first().click()
+  await job.locator('#alike button').waitFor()
   await picture('page-job', job)
   await stop()
 } finally {
-  await browser.stop()
+  await browser.close()
   for (const { child } of servers) child.kill('SIGKILL')
   rmSync(work, { recursive: true, force: true })
 }
