@@ -47,7 +47,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         "--start-method",
         choices=["fork", "spawn"],
         help="whether processes are copies of one that has imported the application, or each import it; "
-        "by default several are forked, unless the import has opened connections",
+        "by default several are forked, except on macOS or if the import has opened connections",
     )
 
 

@@ -21,6 +21,8 @@ from . import _fork
 #: Seconds in which a pool that connects from a background thread is expected to open its first socket.
 POOL_STARTUP = 0.5
 _SQLITE_HEADER = b"SQLite format 3\0"
+#: From netinet/tcp.h and netinet/tcp_fsm.h of macOS. The first byte of the option's value is the socket's state.
+_TCP_CONNECTION_INFO, _TCPS_LISTEN = 0x106, 1
 
 
 class _Socket(NamedTuple):
@@ -35,10 +37,18 @@ def connections() -> dict[int, object]:
     return {each.descriptor: each.peer for each in _stream_sockets() if each.peer}
 
 
+def is_listening(descriptor: int) -> bool:
+    with suppress(OSError):
+        return bool((found := _inspect(descriptor)) and found.is_listening)
+    return False
+
+
 def needs_fresh_processes() -> bool:
     """Whether worker processes should import the application themselves instead of being forked from this one."""
     if any(each.is_listening for each in _stream_sockets()):
         return False  # Only the first process could bind the port, as for a metrics server.
+    if _is_macos():
+        return True  # Its system libraries can crash in a forked process, as when urllib looks up the proxies.
     if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
         return True  # The supervisor's threads would be greenlets, which run on in a forked process.
     close_django_connections()
@@ -87,13 +97,15 @@ def _stream_sockets() -> Iterator[_Socket]:
     standard = {_inode(descriptor) for descriptor in range(3)}
     for descriptor in _descriptors():
         with suppress(OSError):
-            if descriptor in own or _inode(descriptor) in standard or not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+            if descriptor in own or _inode(descriptor) in standard:
                 continue
             if found := _inspect(descriptor):
                 yield found
 
 
 def _inspect(descriptor: int) -> _Socket | None:
+    if not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+        return None
     # With a default timeout, making a socket object would switch the application's socket to non-blocking mode.
     was_blocking = os.get_blocking(descriptor)
     with socket.socket(fileno=os.dup(descriptor)) as copy:
@@ -103,9 +115,22 @@ def _inspect(descriptor: int) -> _Socket | None:
         try:
             return _Socket(descriptor, False, copy.getpeername())
         except OSError:
-            if copy.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+            if _accepts_connections(copy):
                 return _Socket(descriptor, True, None)
             return _Socket(descriptor, False, None if copy.family == socket.AF_UNIX else "a host, still connecting")
+
+
+def _accepts_connections(unconnected: socket.socket) -> bool:
+    """macOS defines `SO_ACCEPTCONN`, but refuses to read it."""
+    if not _is_macos():
+        return bool(unconnected.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
+    if unconnected.family == socket.AF_UNIX:
+        return bool(unconnected.getsockname())
+    return unconnected.getsockopt(socket.IPPROTO_TCP, _TCP_CONNECTION_INFO, 256)[0] == _TCPS_LISTEN
+
+
+def _is_macos() -> bool:
+    return sys.platform == "darwin"
 
 
 def _inode(descriptor: int) -> tuple[int, int] | None:

@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import socket
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
-from . import _fork
+from . import _fork, _inherited
 from ._child import StopRequests
 
 #: Seconds that an application without a signal handler gets to close its servers, after its workers have stopped.
@@ -95,8 +94,4 @@ def _end_if_serving(number: int) -> None:
 def _is_serving(loop: asyncio.AbstractEventLoop) -> bool:
     # A loop does not list its servers.
     selector = getattr(loop, "_selector", None)
-    for descriptor in selector.get_map() if selector else ():
-        with suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:
-            if copy.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
-                return True
-    return False
+    return any(map(_inherited.is_listening, selector.get_map() if selector else ()))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import os
-import select
+import selectors
 import signal
 import time
 from collections.abc import Callable
@@ -124,11 +124,13 @@ class Supervisor:
         """Wait for a message, or until a process may have frozen. An exit closes the process's pipe."""
         heartbeat = min((child.table.heartbeat for child in self._children), default=0)
         timeout = max(POLL, min(heartbeat + FROZEN_AFTER - time.monotonic(), IDLE_POLL))
-        channels = select.poll()
-        for child in self._children:
-            channels.register(child.channel.reader, select.POLLIN)
-        if channels.poll(timeout * 1000):
-            time.sleep(POLL / 10)  # The pipe closes shortly before the exit status is there.
+        if not self._children:  # An empty kqueue may return at once.
+            return time.sleep(timeout)
+        with selectors.DefaultSelector() as channels:
+            for child in self._children:
+                channels.register(child.channel.reader, selectors.EVENT_READ)
+            if channels.select(timeout):
+                time.sleep(POLL / 10)  # The pipe closes shortly before the exit status is there.
 
     def _reload_if_changed(self) -> None:
         if self.has_code_changed:
