@@ -37,7 +37,7 @@ stop_background_work() {
 }
 trap stop_background_work EXIT
 
-# Installs the programs that `cargo test` and the lints need, and any further ones given as PROGRAM:DEBIAN-PACKAGE.
+# Installs the programs that the tests and the lints need, and any further ones given as PROGRAM:DEBIAN-PACKAGE.
 install_programs() {
     local pair as_root missing=()
     for pair in chromium:chromium ip:iproute2 nginx:nginx-light node:nodejs npm:npm tmux:tmux python3:python3-venv g++:g++ "$@"; do
