@@ -204,7 +204,7 @@ class Delivery {
       // Only the end of its process stops a handler that ignores the signal, and that needs a supervisor.
       onOverdue: () => (supervisor ? this.abort('time-limit') : this.abandon('time-limit')),
       onHung: () => this.#onHung(),
-      ownsSubprocesses: supervisor !== undefined,
+      subprocesses: () => keeper.subprocessesOf(this),
     });
     this.#limit = limit;
     /** @type {Guard} */

@@ -10,6 +10,7 @@ const { JobTable, ROWS, sharedNow } = require('./job-table.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
 const { warnOnce } = require('./options.js');
 const { knownNodes } = require('./portable.js');
+const { Subprocesses } = require('./processes/descendants.js');
 
 /** How often the main thread shows that its event loop runs, and the keeper checks. */
 const BEAT = 250;
@@ -29,6 +30,8 @@ class LeaseKeeper {
   #stopThread;
   /** @type {Function | undefined} */
   #stopTracking;
+  /** @type {Subprocesses | undefined} */
+  #subprocesses;
 
   /**
    * @param {import('./portable.js').Connection | undefined} connection
@@ -54,7 +57,9 @@ class LeaseKeeper {
    * the callback of a timer or an event stays unknown. These hooks cost a quarter of what AsyncLocalStorage does in Node.js 20.
    */
   trackJobs() {
-    const { running } = this.#table;
+    const { running, serials } = this.#table;
+    if (this.#supervision)
+      this.#subprocesses ??= new Subprocesses(() => (running[0] ? [running[0]] : [...serials].filter(Boolean)));
     const mark = Symbol('job');
     this.#stopTracking ??= promiseHooks.createHook({
       init: (/** @type {any} */ promise) => running[0] !== 0 && (promise[mark] = running[0]),
@@ -110,6 +115,12 @@ class LeaseKeeper {
   markPastHooks(job) {
     const row = this.#rows.get(job);
     if (row !== undefined) this.#table.pastHooks[row] = 1;
+  }
+
+  /** Returns the IDs of the processes that a job has started, under a supervisor. @param {object} job */
+  subprocessesOf(job) {
+    const row = this.#rows.get(job);
+    return row === undefined ? [] : (this.#subprocesses?.of(this.#table.serials[row]) ?? []);
   }
 
   /** Returns the milliseconds that a job has beyond its time limit, because other jobs have blocked the event loop. @param {object} job */

@@ -3,7 +3,7 @@
 'use strict';
 
 const { JobAborted } = require('./errors.js');
-const { hasSubprocessSince } = require('./processes/descendants.js');
+const { isInOwnGroup } = require('./processes/descendants.js');
 const { sleep, startTimer } = require('./timing.js');
 
 /** How long a handler has to react to its signal. */
@@ -12,7 +12,8 @@ const CLEANUP = 1000;
 const SUBPROCESS_PAUSE = 50;
 
 class TimeLimit {
-  #startedAt = performance.now();
+  /** @type {number[]} The subprocesses at the limit. The handler may then kill a shell, whose children lose their parent. */
+  #subprocesses = [];
   #timer;
   #isOverdue = false;
   #isHung = false;
@@ -24,7 +25,7 @@ class TimeLimit {
    * @param {() => number} listener.extraTime How much longer the job may run when the time is up.
    * @param {() => void} listener.onOverdue
    * @param {() => void} listener.onHung
-   * @param {boolean} listener.ownsSubprocesses Whether the process leads a group, to which only its own subprocesses belong.
+   * @param {() => number[]} listener.subprocesses The IDs of the processes that the job has started.
    */
   constructor(ms, listener) {
     this.#listener = listener;
@@ -35,6 +36,7 @@ class TimeLimit {
     const extra = this.#listener.extraTime();
     if (extra > 0) return void (this.#timer = startTimer(() => this.#expire(), extra));
     this.#isOverdue = true;
+    this.#subprocesses = this.#listener.subprocesses();
     const onHung = () => {
       this.#isHung = true;
       this.#listener.onHung();
@@ -64,8 +66,9 @@ class TimeLimit {
   }
 
   async #failOverdue() {
-    const isRunning = () => this.#listener.ownsSubprocesses && hasSubprocessSince(this.#startedAt);
-    for (let pause = SUBPROCESS_PAUSE; isRunning(); pause = Math.min(2 * pause, CLEANUP)) await sleep(pause);
+    const pids = [...this.#subprocesses, ...this.#listener.subprocesses()];
+    for (let pause = SUBPROCESS_PAUSE; pids.some(isInOwnGroup); pause = Math.min(2 * pause, CLEANUP))
+      await sleep(pause);
     if (!this.#isHung) throw new JobAborted('time-limit');
   }
 }

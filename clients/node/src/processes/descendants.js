@@ -4,11 +4,10 @@
 
 'use strict';
 
-const { readFileSync, readdirSync } = require('node:fs');
+const { subscribe } = require('node:diagnostics_channel');
+const { existsSync, readFileSync, readdirSync } = require('node:fs');
 
 const HAS_GROUPS = process.platform !== 'win32';
-/** The unit of the times in /proc, which Linux fixes for programs. */
-const MS_PER_TICK = 10;
 
 /** @param {number} pid A negative number names a group. */
 function kill(pid) {
@@ -28,39 +27,46 @@ function killOwnGroup() {
   kill(HAS_GROUPS ? -process.pid : process.pid);
 }
 
-/** Returns the other members of the group that this process leads. `startedAt` is on the clock of `performance.now()`. */
-function ownSubprocesses() {
-  if (process.platform !== 'linux') return [];
-  const uptime = 1000 * Number.parseFloat(readText('/proc/uptime'));
-  // This clock is read second, so that a delay in between cannot make a subprocess seem older than its job.
-  const bootedAt = performance.now() - uptime;
-  const pids =
-    uptime > 0
-      ? readdirSync('/proc')
-          .map(Number)
-          .filter((pid) => pid > 0 && pid !== process.pid)
-      : [];
-  return pids.flatMap((pid) => {
-    const stat = readText(`/proc/${pid}/stat`);
-    // The fields follow the program's name, which may contain anything.
-    const [state, , group, ...rest] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-    return Number(group) === process.pid
-      ? [{ isZombie: state === 'Z', startedAt: bootedAt + MS_PER_TICK * Number(rest[16]) }]
-      : [];
-  });
-}
+/** Remembers which job has started each running subprocess. */
+class Subprocesses {
+  /** @type {Map<import('node:child_process').ChildProcess, number[]>} */
+  #owners = new Map();
 
-/** @param {string} path */
-function readText(path) {
-  try {
-    return readFileSync(path, 'latin1');
-  } catch {
-    return '';
+  /** @param {() => number[]} currentJobs The serial numbers of the jobs to which the running code may belong. */
+  constructor(currentJobs) {
+    subscribe('child_process', (/** @type {any} */ { process: child }) => {
+      const owners = currentJobs();
+      child.once('spawn', () => this.#owners.set(child, owners)).once('exit', () => this.#owners.delete(child));
+    });
+  }
+
+  /** Returns the process IDs of a job's subprocesses and of their descendants. @param {number} serial */
+  of(serial) {
+    const pids = [...this.#owners].filter(([, owners]) => owners.includes(serial)).map(([{ pid }]) => Number(pid));
+    if (pids.length === 0 || !existsSync('/proc/self')) return [];
+    const parents = readdirSync('/proc').map(Number).filter(Boolean).map((pid) => [pid, status(pid).parent]);
+    for (const known of pids) for (const [pid, parent] of parents) if (parent === known) pids.push(pid);
+    return pids;
   }
 }
 
-/** Whether a subprocess that was started since then is still running. @param {number} time On the clock of `performance.now()`. */
-const hasSubprocessSince = (time) =>
-  ownSubprocesses().some(({ isZombie, startedAt }) => !isZombie && startedAt >= time - 2 * MS_PER_TICK);
+/** @param {number} pid */
+function status(pid) {
+  let stat = '';
+  try {
+    stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
+  } catch {
+    // It has ended.
+  }
+  // The fields follow the program's name, which may contain anything.
+  const [state, parent, group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  return { state, parent: Number(parent), group: Number(group) };
+}
 
-module.exports = { HAS_GROUPS, killGroup, killOwnGroup, hasSubprocessSince };
+/** Whether a process is running in the group that this one leads. @param {number} pid */
+function isInOwnGroup(pid) {
+  const { state, group } = status(pid);
+  return group === process.pid && state !== 'Z';
+}
+
+module.exports = { HAS_GROUPS, Subprocesses, killGroup, killOwnGroup, isInOwnGroup };

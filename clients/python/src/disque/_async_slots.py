@@ -179,7 +179,7 @@ class AsyncSlots:
             on_thread.set(partial(self._on_thread, delivery))
             outcome = await self._observed(delivery, self._invoke(delivery.job))
             if delivery.aborted == "time-limit" and outcome.error:
-                await self._run(self._process.await_subprocesses(delivery))
+                await self._run(self._process.await_background(delivery))
             return outcome
         finally:
             if delivery.timer:
@@ -220,6 +220,7 @@ class AsyncSlots:
         if delivery.deadline > deadline:
             self._set_timer(delivery)
         else:
+            delivery.background.add_descendants()
             delivery.abort("time-limit")
 
     async def _watch(self, delivery: TaskDelivery) -> None:

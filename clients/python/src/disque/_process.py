@@ -8,12 +8,13 @@ import random
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 from typing import Any, TypeVar
 
-from . import _batches, _child, _orphans, _procfs, _rules
+from . import _background, _batches, _child, _orphans, _procfs, _rules
 from ._child import Isolation, Message, StopRequests
 from ._core import Core
 from ._delivery import Delivery, Outcome
@@ -25,7 +26,7 @@ from ._protocol import Call
 from ._reconciler import Reconciler
 from ._registry import Functions
 from ._reporter import Reporter
-from ._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, log, next_pause
+from ._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, _current_job, log, next_pause
 from .cancellation import JobAborted
 from .errors import AccessDenied, DisqueError, WorkerStuck
 from .jobs import Job
@@ -75,6 +76,8 @@ class WorkerProcess:
         self._next_fetch = self._next_fetch_warning = 0.0
         self._reconciler = Reconciler(functions._schedules)
         self._reconciler.is_start = not self.is_supervised
+        if self.is_supervised:
+            _background.on_subprocess(self._record_subprocess)
 
     def set_capacity(self, slots: int, threads: int | None = None) -> None:
         """How many jobs may run at once, and how many of them may be plain functions in an asyncio worker."""
@@ -129,10 +132,14 @@ class WorkerProcess:
         self.reporter.update(delivery)
         return None
 
-    def await_subprocesses(self, delivery: Delivery) -> Call[None]:
-        """After a time limit, the job runs on as long as a subprocess that it may have started. So it may hang."""
-        subprocesses = _procfs.group_members_since(delivery.started_at) if self.is_supervised else []
-        while _procfs.has_live_member(subprocesses):
+    def record_executor_call(self, call: Future[Any]) -> None:
+        for delivery in self._running_with_limit(job) if (job := _current_job.get(None)) else ():
+            delivery.background.calls.add(call)
+            call.add_done_callback(delivery.background.calls.discard)
+
+    def await_background(self, delivery: Delivery) -> Call[None]:
+        """After a time limit, the job runs on as long as the work that it has started. So it may hang."""
+        while delivery.background.is_running():
             yield "sleep", IDLE_POLL
 
     def release(self, delivery: Delivery) -> None:
@@ -194,6 +201,15 @@ class WorkerProcess:
         if self.is_supervised and self.has_aborted:
             _child.end_group_if_orphaned(self._requests)
             _child.exit_now(0)
+
+    def _record_subprocess(self, pid: int) -> None:
+        """One that starts outside the context of a job, as in a thread pool, may belong to any running job."""
+        for delivery in self._running_with_limit(_current_job.get(None)):
+            delivery.background.pids.add(pid)
+
+    def _running_with_limit(self, job: Job | None) -> list[Delivery]:
+        """The delivery of this job, or else of all. It takes no lock, because a task's forked process may call it."""
+        return [each for each in self._running.copy() if (job is None or each.job is job) and each.deadline < math.inf]
 
     def _plan_fetch(self) -> Fetch | None:
         if self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch:

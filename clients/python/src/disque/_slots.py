@@ -158,6 +158,7 @@ class Slots:
         delivery.is_overdue = True
         delivery.hung_at = stack_of(delivery.thread)
         if self._process.is_supervised:
+            delivery.background.add_descendants()
             delivery.job.cancellation.set("time-limit")
         else:
             self._abandon(delivery, "time-limit")
@@ -296,7 +297,7 @@ class Slots:
         # The worker may have closed, and given the job back, while it was being prepared.
         outcome = Outcome(error=JobAborted("shutdown")) if self._closed.is_set() else self._invoke(delivery.job)
         if delivery.is_overdue:
-            self._disque._run(self._process.await_subprocesses(delivery))
+            self._disque._run(self._process.await_background(delivery))
         self._process.release(delivery)
         return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else outcome
 

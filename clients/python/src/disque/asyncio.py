@@ -11,6 +11,7 @@ from typing import Any
 from . import _fork, _handlers, _signals, _starters
 from ._async_client import Disque
 from ._async_slots import AsyncSlots
+from ._background import ReportingExecutor
 from ._child import StopRequests, enable_loggers
 from ._delivery import Outcome
 from ._nodes import Tls
@@ -102,6 +103,8 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         self._check()
         enable_loggers()
         process = WorkerProcess(self, requests)
+        if process.is_supervised:
+            asyncio.get_running_loop().set_default_executor(ReportingExecutor(process.record_executor_call))
         with _signals.shared(requests):
             async with self._open() as disque, AsyncExitStack() as cleanup:
                 if not await self._run_start_hooks(requests):
