@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import os
 import signal
+import subprocess
 import sys
 import weakref
 from collections.abc import Callable, Sequence
@@ -30,10 +31,10 @@ def spawning(command: Sequence[str]) -> Starter:
         for descriptor in descriptors:
             os.set_inheritable(descriptor, True)
         environment = {**os.environ, _child.SUPERVISOR_VARIABLE: ",".join(map(str, (os.getpid(), *descriptors)))}
-        try:
-            return os.posix_spawn(command[0], list(command), environment, setsid=True)
-        except NotImplementedError:  # Python was built for an old C library.
-            return os.posix_spawn(command[0], list(command), environment, setpgroup=0)
+        # `os.posix_spawn` cannot start a session in a Python that was built for an old C library, as conda-forge's is.
+        process = subprocess.Popen(command, env=environment, start_new_session=True, close_fds=False)
+        process.returncode = 0  # Keeps `subprocess` from collecting the exit status, which the supervisor needs.
+        return process.pid
 
     return start
 
