@@ -146,10 +146,11 @@ async function renew(disque, row) {
 }
 
 async function main() {
-  for (let beat, since = 0; ; await sleep(BEAT)) {
+  for (let beat, since = 0, checks = 0; ; await sleep(BEAT)) {
     const latest = Atomics.load(table.beats, 0);
-    if (latest !== beat) [beat, since] = [latest, sharedNow()];
-    else if (sharedNow() - since >= BLOCKED) await new Block(beat, since).watch();
+    if (latest !== beat) [beat, since, checks] = [latest, sharedNow(), 0];
+    // The first check may come late because the whole process was suspended.
+    else if (++checks > 1 && sharedNow() - since >= BLOCKED) await new Block(beat, since).watch();
   }
 }
 

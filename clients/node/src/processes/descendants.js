@@ -4,15 +4,16 @@
 
 'use strict';
 
+const { spawn } = require('node:child_process');
 const { subscribe } = require('node:diagnostics_channel');
 const { existsSync, readFileSync, readdirSync } = require('node:fs');
 
 const HAS_GROUPS = process.platform !== 'win32';
 
 /** @param {number} pid A negative number names a group. */
-function kill(pid) {
+function kill(pid, signal = 'SIGKILL') {
   try {
-    process.kill(pid, 'SIGKILL');
+    process.kill(pid, signal);
   } catch {
     // It has already ended.
   }
@@ -25,6 +26,25 @@ function killGroup(leader) {
 
 function killOwnGroup() {
   kill(HAS_GROUPS ? -process.pid : process.pid);
+}
+
+/**
+ * Suspends these groups and this process, and returns when this process is resumed. No listener for SIGTSTP may be left.
+ *
+ * @param {number[]} leaders
+ */
+function suspendWithGroups(leaders) {
+  // If this process is killed meanwhile, the shell's input ends. It then resumes the groups, which stop by themselves.
+  const words = ['-c', 'read -r line; kill -s CONT -- "$@"', 'watchdog', ...leaders.map((pid) => `-${pid}`)];
+  const watchdog = spawn('/bin/sh', words, { detached: true, stdio: ['pipe', 'ignore', 'ignore'] }).on(
+    'error',
+    () => {},
+  );
+  // Outside the terminal's session, SIGTSTP has no effect.
+  for (const pid of leaders) kill(-pid, 'SIGSTOP');
+  kill(process.pid, 'SIGTSTP');
+  for (const pid of leaders) kill(-pid, 'SIGCONT');
+  watchdog.stdin?.destroy();
 }
 
 /** Remembers which job has started each running subprocess. */
@@ -44,7 +64,10 @@ class Subprocesses {
   of(serial) {
     const pids = [...this.#owners].filter(([, owners]) => owners.includes(serial)).map(([{ pid }]) => Number(pid));
     if (pids.length === 0 || !existsSync('/proc/self')) return [];
-    const parents = readdirSync('/proc').map(Number).filter(Boolean).map((pid) => [pid, status(pid).parent]);
+    const parents = readdirSync('/proc')
+      .map(Number)
+      .filter(Boolean)
+      .map((pid) => [pid, status(pid).parent]);
     for (const known of pids) for (const [pid, parent] of parents) if (parent === known) pids.push(pid);
     return pids;
   }
@@ -69,4 +92,4 @@ function isInOwnGroup(pid) {
   return group === process.pid && state !== 'Z';
 }
 
-module.exports = { HAS_GROUPS, Subprocesses, killGroup, killOwnGroup, isInOwnGroup };
+module.exports = { HAS_GROUPS, Subprocesses, killGroup, killOwnGroup, isInOwnGroup, suspendWithGroups };

@@ -7,6 +7,7 @@
 'use strict';
 
 const { DUPLICATE_SIGNAL } = require('../signals.js');
+const { HAS_GROUPS, suspendWithGroups } = require('./descendants.js');
 const { Counters } = require('./health.js');
 const { Isolators } = require('./isolators.js');
 const { WorkerProcess, log } = require('./worker-process.js');
@@ -77,10 +78,18 @@ class Supervisor {
         this.#stop(0, name === 'SIGINT' && performance.now() - signalledAt > DUPLICATE_SIGNAL ? 'hurry' : undefined);
       });
     }
+    if (HAS_GROUPS) process.once('SIGTSTP', () => this.#suspend());
     return new Promise((resolve) => {
       this.#finish = resolve;
       this.#update();
     });
+  }
+
+  /** Passes Ctrl-Z on to the processes. */
+  #suspend() {
+    suspendWithGroups(this.processes.flatMap(({ pid }) => pid ?? []));
+    for (const each of this.#processes) each.resetSilence();
+    process.once('SIGTSTP', () => this.#suspend());
   }
 
   /** @param {string} file */

@@ -138,6 +138,11 @@ class WorkerProcess {
     this.order({ type: 'retire' });
   }
 
+  /** Keeps the time in which the process was suspended from counting as a blocked event loop. */
+  resetSilence() {
+    this.#silence?.refresh();
+  }
+
   /** @param {import('./link.js').Order} order */
   order(order) {
     this.#child.send?.({ disque: order }, () => {});

@@ -89,10 +89,14 @@ class Child:
         with suppress(ProcessLookupError):
             os.kill(self.pid, number)
 
+    def signal_group(self, number: int) -> None:
+        """Send a signal to the process and the subprocesses of its tasks."""
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.pid, number)
+
     def clean_up(self) -> None:
         """Once the process has ended, end the subprocesses of its tasks too."""
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(self.pid, signal.SIGKILL)
+        self.signal_group(signal.SIGKILL)
         self.channel.close()
 
     def leave_orphans(self, how: str) -> list[Orphan]:

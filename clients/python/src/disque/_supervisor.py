@@ -12,11 +12,11 @@ import selectors
 import signal
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 from . import _fork, _health
 from ._child import FATAL, STOP_SIGNALS, Channel, Message, StopRequests, log
-from ._frozen import FROZEN_AFTER, Freeze
+from ._frozen import CLOSING, FROZEN_AFTER, Freeze
 from ._isolators import Isolators, Request
 from ._job_table import JobTable, Key, Record
 from ._lease_keeper import LeaseKeeper
@@ -24,6 +24,7 @@ from ._nodes import Address, Node, Topology
 from ._orphans import Orphan
 from ._starters import Starter
 from ._supervised import Child
+from ._watchdog import Watchdog
 from ._work import IDLE_POLL, LONGEST_FREEZE, POLL
 
 #: Seconds before a process that has died without a job is replaced. They double while processes fail to start.
@@ -63,7 +64,7 @@ class Supervisor:
         self._next_start = self._in_place_until = 0.0
         self._restart_delay = RESTART_DELAYS[0]
         self._forwarded: set[int] = set()
-        self._has_hangup = False
+        self._has_hangup = self._should_suspend = False
         #: Whether the application has a handler for SIGHUP. `None` until it has loaded.
         self._handles_hangup: bool | None = None
         #: Set it, from any thread, to replace all processes. `None` if the code is not reloaded.
@@ -72,6 +73,7 @@ class Supervisor:
     def run(self, health_address: tuple[str, int] | None = None) -> None:
         with ExitStack() as cleanup:
             self._handle_signals(cleanup)
+            watchdog = cleanup.enter_context(closing(Watchdog()))
             if health_address:
                 cleanup.enter_context(_health.serving(self._health, *health_address))
             cleanup.callback(lambda: self._keeper.close([orphan.record for orphan in self._orphans.values()]))
@@ -79,6 +81,8 @@ class Supervisor:
                 self._reload_if_changed()
                 self._retire_replaced()
                 self._start_missing()
+                watchdog.watch(self._times_to_stop())
+                self._suspend_if_asked()
                 self._wait()
                 if self._poll:
                     self._poll(self._requests)
@@ -88,6 +92,7 @@ class Supervisor:
                 self._isolators.tend(is_stopping=self._requests.stop)
                 self._keep_leases()
                 self._health.looped_at = time.monotonic()
+            watchdog.watch({})
         if self._failure:
             raise self._failure
 
@@ -103,10 +108,30 @@ class Supervisor:
     def _handle_signals(self, cleanup: ExitStack) -> None:
         for number in STOP_SIGNALS:
             cleanup.callback(signal.signal, number, signal.signal(number, self._requests.on_signal) or signal.SIG_DFL)
-        if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
-            signal.signal(signal.SIGHUP, self._on_hangup)
-            _fork.reset_signal_in_child(signal.SIGHUP)
-            cleanup.callback(signal.signal, signal.SIGHUP, signal.SIG_DFL)
+        for number, handler in ((signal.SIGHUP, self._on_hangup), (signal.SIGTSTP, self._on_suspend)):
+            if signal.getsignal(number) == signal.SIG_DFL:
+                signal.signal(number, handler)
+                _fork.reset_signal_in_child(number)
+                cleanup.callback(signal.signal, number, signal.SIG_DFL)
+
+    def _on_suspend(self, _number: int, _frame: object) -> None:
+        self._should_suspend = True
+
+    def _suspend_if_asked(self) -> None:
+        """Pass Ctrl-Z on to the processes. Outside the terminal's session, only SIGSTOP suspends them."""
+        if not self._should_suspend:
+            return
+        for child in self._children:
+            child.signal_group(signal.SIGSTOP)
+        handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        self._should_suspend = False
+        signal.raise_signal(signal.SIGTSTP)  # It returns when this process is resumed.
+        signal.signal(signal.SIGTSTP, handler)
+        for child in self._children:
+            child.signal_group(signal.SIGCONT)
+
+    def _times_to_stop(self) -> dict[int, float]:
+        return {child.pid: child.grace + CLOSING if child.is_ready else STARTUP_GRACE for child in self._children}
 
     def _on_hangup(self, _number: int, _frame: object) -> None:
         self._has_hangup = True
