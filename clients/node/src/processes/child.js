@@ -6,6 +6,7 @@ const { resolve } = require('node:path');
 const { pathToFileURL } = require('node:url');
 
 const { killOwnGroup } = require('./descendants.js');
+const { releaseInspector } = require('./inspector.js');
 const { IS_LOADING, PROTOCOL, SERVE, onOrder, sendReport } = require('./protocol.js');
 
 /** How often the process shows its supervisor that its event loop runs. */
@@ -62,6 +63,8 @@ async function main() {
   }
   // This waits for the earlier reports too.
   await sendReport(hasSucceeded ? { type: 'stopped' } : { type: 'fail' });
+  // Node.js would wait for an attached debugger to disconnect.
+  releaseInspector();
   // Only this ends a handler that ignores its signal.
   process.exit(hasSucceeded ? 0 : 1);
 }

@@ -9,6 +9,7 @@
 const { DUPLICATE_SIGNAL } = require('../signals.js');
 const { HAS_GROUPS, suspendWithGroups } = require('./descendants.js');
 const { Counters } = require('./health.js');
+const { freeAddress, releaseInspector } = require('./inspector.js');
 const { Isolators } = require('./isolators.js');
 const { WorkerProcess, log } = require('./worker-process.js');
 
@@ -31,6 +32,7 @@ class Supervisor {
   /** @type {WeakSet<WorkerProcess>} Worn processes that were told to keep working. */
   #resumed = new WeakSet();
   #isolators;
+  #inspector = releaseInspector();
   /** @type {import('../portable.js').KnownNode[]} */
   #known = [];
   /** @type {import('./link.js').Loss[]} */
@@ -65,7 +67,8 @@ class Supervisor {
   }
 
   get #isInPlace() {
-    return performance.now() < this.#inPlaceUntil;
+    // After a reload, the debugger must find the new process at the port of the old one.
+    return performance.now() < this.#inPlaceUntil || (this.#settings.reload && this.#inspector !== undefined);
   }
 
   /** @returns {Promise<number>} The exit status. */
@@ -158,8 +161,10 @@ class Supervisor {
       threadFile: THREAD_FILE,
       known: this.#known,
     };
+    const taken = this.processes.map((each) => each.inspectAt);
+    const inspectAt = this.#inspector && freeAddress(this.#inspector, taken);
     /** @type {WorkerProcess} */
-    const child = new WorkerProcess(settings, {
+    const child = new WorkerProcess(settings, inspectAt, {
       onReport: (report) => this.#onReport(child, report),
       onJobEnd: (job) => this.#onJobEnd(job),
     });

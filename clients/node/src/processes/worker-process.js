@@ -73,13 +73,16 @@ class WorkerProcess {
 
   /**
    * @param {ProcessSettings} settings
+   * @param {string | undefined} inspectAt The address for a debugger.
    * @param {Listener} listener
    */
-  constructor(settings, listener) {
+  constructor(settings, inspectAt, listener) {
+    this.inspectAt = inspectAt;
     this.#known = settings.known;
     this.#listener = listener;
     this.isIsolator = settings.isIsolator;
     const execArgv = [...process.execArgv, ...settings.imports.map((name) => `--import=${name}`)];
+    if (inspectAt) execArgv.push(`--inspect-port=${inspectAt}`);
     // In a session of its own, the process and its subprocesses do not get the terminal's Ctrl-C.
     this.#child = fork(require.resolve('./child.js'), [JSON.stringify(settings)], {
       execArgv,
