@@ -232,7 +232,9 @@ class AsyncSlots:
         del self._running[delivery.job.id]
         self._process.has_aborted |= delivery.aborted is not None
         if not self._process.leaves_to_supervisor(delivery):
-            await self._run(delivery.settle(self._core, delivery.outcome(), lambda: self._is_closed))
+            outcome = delivery.outcome()
+            await self._run(delivery.settle(self._core, outcome, lambda: self._is_closed))
+            outcome.discard_error()
             self._process.settled(delivery)
             self._fetch_soon()
         self._unsettled.discard(delivery)

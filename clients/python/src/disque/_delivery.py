@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import itertools
 import math
 import os
@@ -50,6 +51,7 @@ SHORTAGES = ("OOM", "MISCONF", "FULL", "NOREPL")
 SHORTAGE_PATIENCE = 60.0
 SHORTAGE_PAUSE = 5.0
 
+_SUSPENDABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 _discarded_types: set[type] = set()
 
 
@@ -61,6 +63,21 @@ class Outcome:
     error: BaseException | None = None
     #: Another process has the job, and settles it.
     is_elsewhere: bool = False
+
+    def discard_error(self) -> None:
+        """Free the local variables of a failed handler.
+
+        An exception and its frames refer to each other, so they would stay until a full garbage collection.
+        """
+        error, self.error, seen = self.error, None, set()
+        while error is not None and id(error) not in seen:
+            seen.add(id(error))
+            for frame, _ in traceback.walk_tb(error.__traceback__):
+                # Clearing would close a suspended coroutine that has passed the exception on.
+                if not frame.f_code.co_flags & _SUSPENDABLE:
+                    with suppress(RuntimeError):  # The frame is still running.
+                        frame.clear()
+            error = error.__cause__ or error.__context__
 
 
 class Nack(NamedTuple):

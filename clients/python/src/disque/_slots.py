@@ -180,6 +180,7 @@ class Slots:
         self._settling.add(delivery)
         with delivery.lock:
             self._disque._run(delivery.settle(self._core, outcome, self._closed.is_set))
+        outcome.discard_error()
         self._settling.discard(delivery)
         self._process.settled(delivery)
 
@@ -297,6 +298,7 @@ class Slots:
         # The worker may have closed, and given the job back, while it was being prepared.
         outcome = Outcome(error=JobAborted("shutdown")) if self._closed.is_set() else self._invoke(delivery.job)
         if delivery.is_overdue:
+            outcome.discard_error()
             self._disque._run(self._process.await_background(delivery))
         self._process.release(delivery)
         return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else outcome

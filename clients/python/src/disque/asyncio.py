@@ -173,5 +173,6 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:
+            aborted = None  # Its traceback refers to this frame.
             return Outcome(error=error)
         return Outcome(result, aborted)

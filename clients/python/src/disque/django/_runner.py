@@ -183,10 +183,12 @@ class Runner(TaskRules):
         _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
         self.store(result, is_legacy=_is_legacy(job))
         if is_final:
+            frames = error.__traceback__
             try:
                 raise error  # Receivers read it from `sys.exc_info`.
             except BaseException:
                 self._announce(result)
+            error.__traceback__ = frames  # This frame would form a cycle with the error, and keep the task's variables.
         return is_final
 
     def store(self, result: TaskResult, *, is_legacy: bool, replace: bool = True) -> None:
