@@ -7,6 +7,7 @@ import math
 import time
 import types
 from collections.abc import Callable, Coroutine, Generator
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from ._process import WorkerProcess
 from ._protocol import Call
 from ._registry import Functions
 from ._threads import on_thread
-from ._work import CLEANUP, WAIT, is_at_most_once
+from ._work import CLEANUP, WAIT, is_at_most_once, new_job_context
 from .cancellation import JobAborted, Reason
 from .errors import AccessDenied
 from .jobs import Job
@@ -30,6 +31,8 @@ class TaskDelivery(Delivery):
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
         super().__init__(job, functions)
+        #: Its failure is logged in this context too.
+        self.context = new_job_context()
         self.aborted: Reason | None = None
         self.abandon_at = math.inf
         self.timer: asyncio.TimerHandle | None = None
@@ -65,6 +68,7 @@ class AsyncSlots:
         self._invoke = invoke
         self._stopping = stopping
         self._process = process
+        self._context = copy_context()
         self._running: dict[str, TaskDelivery] = {}
         #: The running ones, and those whose outcome the server has not confirmed.
         self._unsettled: set[TaskDelivery] = set()
@@ -132,7 +136,7 @@ class AsyncSlots:
         """The slots that become free in one iteration of the loop share a fetch."""
         if not self._will_fetch:
             self._will_fetch = True
-            asyncio.get_running_loop().call_soon(self._start_fetches)
+            asyncio.get_running_loop().call_soon(self._start_fetches, context=self._context.copy())
 
     async def _fetch(self, fetch: Fetch) -> None:
         try:
@@ -157,19 +161,22 @@ class AsyncSlots:
         self._running[delivery.job.id] = delivery
         self._unsettled.add(delivery)
         self._unwatched.add(delivery)
-        delivery.handler = asyncio.create_task(self._handle(delivery))
+        delivery.handler = delivery.context.run(asyncio.create_task, self._handle(delivery))
         self._handlers.add(delivery.handler)
         delivery.handler.add_done_callback(partial(self._on_handler_done, delivery))
 
     def _on_handler_done(self, delivery: TaskDelivery, handler: asyncio.Task[Outcome]) -> None:
         self._handlers.discard(handler)
         if delivery in self._unwatched:
-            self._unwatched.remove(delivery)
-            self._start(self._watch(delivery))
+            self._start_watching(delivery)
 
     def _watch_all(self) -> None:
-        while self._unwatched:
-            self._start(self._watch(self._unwatched.pop()))
+        for delivery in list(self._unwatched):
+            self._start_watching(delivery)
+
+    def _start_watching(self, delivery: TaskDelivery) -> None:
+        self._unwatched.remove(delivery)
+        delivery.context.run(self._start, self._watch(delivery))
 
     async def _handle(self, delivery: TaskDelivery) -> Outcome:
         try:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from contextvars import ContextVar
+import sys
+from contextvars import Context, ContextVar, copy_context
 
 from . import _ids
 from ._options import Duration
@@ -31,6 +32,15 @@ _current_job: ContextVar[Job] = ContextVar("current_job")
 def current_job() -> Job:
     """The job that this task or handler runs for. Raises `LookupError` outside a worker."""
     return _current_job.get()
+
+
+def new_job_context() -> Context:
+    """A context for one job, so that the next job does not see the variables that it sets."""
+    # Sentry keeps the user and the tags in a mutable object, which a plain copy would share.
+    if isolation_scope := getattr(sys.modules.get("sentry_sdk"), "isolation_scope", None):
+        with isolation_scope():
+            return copy_context()
+    return copy_context()
 
 
 class TryAgain(Exception):
