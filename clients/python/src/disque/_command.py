@@ -13,6 +13,7 @@ import threading
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from pathlib import Path
 from typing import Any, NoReturn
 
 from . import _child, _inherited, _starters
@@ -49,6 +50,16 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="whether processes are copies of one that has imported the application, or each import it; "
         "by default several are forked, except on macOS or if the import has opened connections",
     )
+
+
+def make_importable(file: str) -> str:
+    """Put the directory above the file's packages on the search path, and return the name of its module."""
+    path = Path(os.path.abspath(file))
+    root = path.parent
+    while (root / "__init__.py").is_file() and root not in (root.parent, Path.cwd()):
+        root = root.parent
+    sys.path.insert(0, str(root))
+    return ".".join(path.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
 
 
 def configure(worker: Functions[Any], options: Mapping[str, Any]) -> None:

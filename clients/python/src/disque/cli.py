@@ -17,7 +17,7 @@ from .worker import Worker
 def main(arguments: list[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(prog="disque-worker", description="Runs a worker until SIGTERM or Ctrl-C.")
-    parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
+    parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker or tasks.py")
     _command.add_arguments(parser)
     parser.add_argument("--threads", "--tasks", type=int, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
     for flag, meaning in (("--only", "run only these tasks or queues"), ("--exclude", "run all but these")):
@@ -33,12 +33,14 @@ def main(arguments: list[str] | None = None) -> int:
     module, colon, name = options.app.partition(":")
     # As with `python -m`, modules of the current directory are found.
     sys.path.insert(0, os.getcwd())
+    if module.endswith(".py") and os.path.isfile(module):
+        module = _command.make_importable(module)
     try:
         application = importlib.import_module(module)
     except ModuleNotFoundError as error:
         if not f"{module}.".startswith(f"{error.name}."):
             raise
-        parser.error(f"there is no module {module} here")
+        parser.error(f"there is no {'file' if module.endswith('.py') else 'module'} {module} here")
     # This does nothing if the application has configured logging, so it must follow the import.
     logging.basicConfig(level="INFO", format=_command.LOG_FORMAT)
     if options.log_level:
