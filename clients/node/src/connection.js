@@ -7,6 +7,7 @@ const { subscribe, unsubscribe } = require('node:diagnostics_channel');
 const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
 const { Refused } = require('./errors.js');
+const { lookup } = require('./lookup.js');
 const { tlsOptions } = require('./tls.js');
 
 /**
@@ -82,6 +83,7 @@ class Connection {
     const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
     // The library must not reconnect or queue commands, or it could send one twice.
     const socket = {
+      lookup,
       ...encryption,
       host,
       port,

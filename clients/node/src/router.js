@@ -11,6 +11,7 @@ const { SILENCE, findBetterNode, isComplete, nameOf, readView } = require('./vie
 
 /**
  * @typedef {import('./connection.js').Address} Address
+ * @typedef {{ pool: Pool, reply: any }} Greeted
  * @typedef {object} Calls The commands under way. A search goes on only while one waits for it.
  * @property {number} active
  * @property {number} urgent How many of them have a deadline.
@@ -343,6 +344,8 @@ class Router {
     const visited = new Set();
     /** @type {{ pool: Pool, priority: number } | undefined} */
     let fallback;
+    /** @type {Promise<Greeted>[]} */
+    const late = [];
     while (this.#calls.active > 0) {
       const candidates = [...(this.#current ? [this.#current.address] : []), ...this.#members, ...this.#seeds];
       const node = [...(this.isProxied ? this.#seeds : []), ...this.#healthyFirst(candidates)].find(
@@ -352,7 +355,8 @@ class Router {
       visited.add(nameOf(node));
       const open = this.#pools.get(nameOf(node));
       try {
-        const { pool, reply } = await this.#greet(node, open);
+        const { pool, reply } = await this.#greet(node, open, late);
+        if (nameOf(pool.address) !== nameOf(node)) visited.delete(nameOf(node));
         const { priority, isBest } = await this.#assess(pool, reply);
         if (isBest) return pool;
         if (!fallback || priority < fallback.priority) fallback = { pool, priority };
@@ -369,20 +373,24 @@ class Router {
    * Asks a node for its view. While a call with a deadline waits, a silent node is given up early unless it is the last.
    *
    * @param {Address} node
-   * @param {Pool} [open] The node's pool so far.
+   * @param {Pool | undefined} open The node's pool so far.
+   * @param {Promise<Greeted>[]} late The greetings that were given up. One that still succeeds, as after slow DNS, is returned instead.
    */
-  async #greet(node, open) {
+  async #greet(node, open, late) {
     const greeting = this.#connect(node).then(async (pool) => ({
       pool,
       reply: await (pool === open ? pool.ask(['HELLO']) : pool.greeting),
     }));
-    while (!(await settlesWithin(greeting, SILENCE))) {
+    const first = Promise.race([greeting, ...late]);
+    while (!(await settlesWithin(first, SILENCE))) {
       if (this.#calls.urgent === 0 || !this.hasAlternativeTo(node)) continue;
       this.recordFailure(node);
+      late.push(greeting.catch(() => new Promise(() => {})));
       throw new ConnectionFailed(`no reply in ${SILENCE} ms`, { timedOut: true });
     }
-    const greeted = await greeting;
-    this.forgetFailure(node);
+    const greeted = await first;
+    late.length = 0;
+    this.forgetFailure(greeted.pool.address);
     return greeted;
   }
 

@@ -17,7 +17,7 @@ from redis.asyncio import Connection, SSLConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from ._deadline import SILENCE
+from ._deadline import SILENCE, STEP
 from ._nodes import Address
 from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._wire import discard_unsent, take_batch
@@ -149,17 +149,22 @@ class AsyncWire:
     def submit(self, pipeline: Pipeline, request: Request) -> Awaitable[None]:
         return pipeline.submit(request)
 
-    async def open(self, address: Address, limit: float | None = None) -> Connection:
-        limit = self.connect_timeout if limit is None else min(limit, self.connect_timeout)
+    def start_opening(self, address: Address) -> asyncio.Task[Connection]:
+        return asyncio.create_task(self.open(address), name="disque-connect")
+
+    async def wait(self, future: asyncio.Future[T], seconds: float) -> None:
+        await asyncio.wait([future], timeout=seconds)
+
+    async def open(self, address: Address) -> Connection:
         kind = SSLConnection if address.tls else Connection
         connection = kind(
-            socket_connect_timeout=self.connect_timeout,
+            socket_connect_timeout=None,
             socket_timeout=None,
             retry=Retry(NoBackoff(), 0),
             **address.arguments(),
         )
         try:
-            await asyncio.wait_for(connection.connect(), limit)  # type: ignore[no-untyped-call]
+            await _within_steps(connection.connect(), self.connect_timeout)  # type: ignore[no-untyped-call]
         except BaseException as error:
             self.drop(connection)
             if isinstance(error, (redis.AuthenticationError, redis.ResponseError)):
@@ -205,3 +210,17 @@ class AsyncWire:
                 with suppress(AttributeError, OSError):
                     connection._writer.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
             connection._reader = connection._writer = None
+
+
+async def _within_steps(work: Awaitable[None], seconds: float) -> None:
+    """Like `asyncio.wait_for`, but it counts short steps, so that a blocked event loop uses up little of the time."""
+    task = asyncio.ensure_future(work)
+    try:
+        while seconds > 0 and not task.done():
+            await asyncio.wait([task], timeout=min(STEP, seconds))
+            seconds -= STEP
+    finally:
+        task.cancel()
+    if not task.done():
+        raise asyncio.TimeoutError
+    task.result()

@@ -16,6 +16,8 @@ SILENCE = 1.5
 #: A deadline ends a call only once no reply has come for so many seconds. Otherwise a burst of calls, or a blocked
 #: event loop, would make calls fail although the cluster is healthy.
 LEAST_SILENCE = 1.0
+#: A wait for a connection is made in steps of so many seconds. A step that takes far longer shows a blocked process.
+STEP = 0.1
 
 
 class Deadline:
@@ -33,13 +35,15 @@ class Deadline:
         return self.at - time.monotonic()
 
 
-@dataclass(frozen=True)
+@dataclass
 class Budget:
     """The time that one exchange has to find a node and get its replies."""
 
     #: On the monotonic clock.
     until: float = math.inf
     is_of_task: bool = False
+    #: The budget of which this one is a share.
+    whole: Budget | None = None
 
     @property
     def is_limited(self) -> bool:
@@ -48,9 +52,14 @@ class Budget:
     def remaining(self) -> float:
         return self.until - time.monotonic()
 
+    def extend(self, seconds: float) -> None:
+        self.until += seconds
+        if self.whole:
+            self.whole.extend(seconds)
+
     def for_one_of_several(self) -> Budget:
         """The share of a node that is not the last one to try."""
-        return Budget(min(self.until, time.monotonic() + SILENCE)) if self.is_limited else self
+        return Budget(min(self.until, time.monotonic() + SILENCE), whole=self) if self.is_limited else self
 
 
 UNLIMITED = Budget()

@@ -17,6 +17,7 @@ from typing import Any, Protocol
 import redis
 
 from . import _fork
+from ._connector import Attempt, Connector
 from ._deadline import LEAST_SILENCE, SILENCE, UNLIMITED, Budget
 from ._nodes import Address, Node, Topology, View
 from ._outage import Outage
@@ -35,9 +36,11 @@ _process_names: dict[int, str] = {}
 
 
 class Wire(Protocol):
-    """The I/O of a client. A `Call` can also yield `open`, `exchange`, `submit`, `call` and `sleep`, which may wait."""
+    """The I/O of a client. A `Call` can also yield `open`, `wait`, `exchange`, `submit`, `call` and `sleep`."""
 
     def pipeline(self, exchange: Exchange, limit: int) -> object: ...
+
+    def start_opening(self, address: Address) -> Attempt: ...
 
     def is_stale(self, connection: Any) -> bool: ...
 
@@ -88,12 +91,14 @@ class Pool:
         self.name: str | None = None
         #: Direct links by their node, and all others under `None`. The most recently used is last.
         self._idle: dict[Address | None, deque[Link]] = {None: deque()}
+        self._connector = Connector(wire.start_opening, wire.drop)
         self._is_closed = False
         #: When the first exchange since the last reply began.
         self._waiting_since: float | None = None
 
     def close(self) -> None:
         self._is_closed = True
+        self._connector.discard_late()
         for node in list(self._idle):
             while link := self._pop_idle(node):
                 self.drop(link)
@@ -102,7 +107,7 @@ class Pool:
         self, requests: Sequence[Request], node: Address | None = None, *, refresh: bool = False
     ) -> Call[None]:
         """Send requests in one pipeline. Each is finished afterwards, with a reply or an error."""
-        budget = self._budget(requests)
+        budget = self._budget(requests, node)
         try:
             link = yield from self.acquire(node, refresh=refresh, budget=budget)
         except DisqueError as error:
@@ -111,6 +116,8 @@ class Pool:
             return
         for request in requests:
             request.address = link.address
+        # The reply to HELLO has ended the silence, however long connecting took.
+        budget.until = max(budget.until, link.greeted + LEAST_SILENCE)
         try:
             yield "exchange", link.connection, requests, self._watch(link, requests, budget)
         except ConnectionFailed as error:
@@ -197,12 +204,15 @@ class Pool:
             self.drop(link)
         return None
 
-    def _budget(self, requests: Sequence[Request]) -> Budget:
+    def _budget(self, requests: Sequence[Request], node: Address | None) -> Budget:
         now = time.monotonic()
         since = self._waiting_since = self._waiting_since or now
         if not (deadlines := [request.deadline for request in requests if request.deadline]):
             return UNLIMITED
         earliest = min(deadline.at for deadline in deadlines)
+        outage = self.topology.outage
+        if earliest <= now and node is None and (not outage or outage.is_over()):
+            since = now  # No call has found the cluster silent, so the time has passed in this process.
         return Budget(max(earliest, since + LEAST_SILENCE + requests[0].blocks), deadlines[0].is_of_task)
 
     def _watch(self, link: Link, requests: Sequence[Request], budget: Budget) -> Watch | None:
@@ -268,7 +278,7 @@ class Pool:
         best: Link | None = None
         try:
             # Each HELLO can add candidates.
-            while left := [each for each in self.topology.candidates() if each not in tried]:
+            while left := self._candidates(tried):
                 if budget.remaining() <= 0:
                     break
                 tried.add(address := left[0])
@@ -288,11 +298,18 @@ class Pool:
             if best:
                 self.drop(best)
             raise
+        if best:
+            self._connector.discard_late()
         return best
+
+    def _candidates(self, tried: Set[Address]) -> list[Address]:
+        """The addresses that are left to try. One that has connected late comes first, also if it was tried."""
+        return self._connector.connected() + [each for each in self.topology.candidates() if each not in tried]
 
     def _open(self, address: Address, budget: Budget, *, is_direct: bool = False) -> Call[Link]:
         """An announced address stands for its node, which may be reachable only through a seed."""
         node, was_proxied = self.topology.node_at(address), self.topology.is_proxied
+        was_proxied &= address not in self._connector.connected()
         if node and was_proxied and (link := (yield from self._open_through_seeds(node, budget, is_direct))):
             return link
         try:
@@ -334,11 +351,11 @@ class Pool:
         return None
 
     def _connect(self, address: Address, budget: Budget, is_direct: bool) -> Call[Link]:
-        if (limit := budget.remaining()) <= 0:
+        if budget.remaining() <= 0:
             raise ConnectionFailed("no time was left to try it")
         opened = time.monotonic()
         try:
-            connection = yield "open", address, limit if budget.is_limited else None
+            connection = yield from self._connector.open(address, budget, is_direct=is_direct)
         except ConnectionFailed:
             self.topology.mark_failed(address)
             raise

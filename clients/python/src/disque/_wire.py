@@ -157,29 +157,27 @@ class BlockingWire:
     def submit(self, pipeline: Pipeline, request: Request) -> None:
         pipeline.submit(request)
 
-    def open(self, address: Address, limit: float | None = None) -> redis.Connection:
-        """`limit` covers all steps. Resolving a name has no timeout, so a thread of its own connects then."""
-        if limit is None:
-            return self._open(address)
+    def start_opening(self, address: Address) -> futures.Future[redis.Connection]:
+        """Connect in a thread, because resolving a name has no timeout."""
         opening: futures.Future[redis.Connection] = futures.Future()
+        opening.set_running_or_notify_cancel()
 
         def connect() -> None:
             try:
-                opening.set_result(self._open(address))
+                opening.set_result(self.open(address))
             except BaseException as error:
                 opening.set_exception(error)
 
         try:
             threading.Thread(target=connect, name="disque-connect", daemon=True).start()
         except RuntimeError:  # The interpreter is shutting down, or has too many threads.
-            return self._open(address)
-        try:
-            return opening.result(limit)
-        except futures.TimeoutError:
-            opening.add_done_callback(lambda late: None if late.exception() else self.drop(late.result()))
-            raise ConnectionFailed(f"no answer in {limit:.2g} s") from None
+            connect()
+        return opening
 
-    def _open(self, address: Address) -> redis.Connection:
+    def wait(self, future: futures.Future[T], seconds: float) -> None:
+        futures.wait([future], seconds)
+
+    def open(self, address: Address) -> redis.Connection:
         kind = redis.SSLConnection if address.tls else redis.Connection
         connection = kind(
             socket_connect_timeout=self.connect_timeout,
