@@ -10,9 +10,9 @@ const { given } = require('./options.js');
 const { Outage } = require('./outage.js');
 const { isUnavailable } = require('./pool.js');
 const { RawCommands } = require('./raw-commands.js');
-const { isNoReplicas, wasAdmitted } = require('./replies.js');
+const { isConnectionLimit, isNoReplicas, wasAdmitted } = require('./replies.js');
 const { BALANCED_ATTEMPTS, Router, isAuthenticationError } = require('./router.js');
-const { Semaphore, abortable } = require('./timing.js');
+const { Semaphore, abortable, sleep } = require('./timing.js');
 const { validateTls } = require('./tls.js');
 const { nameOf } = require('./views.js');
 
@@ -41,6 +41,8 @@ const ATTEMPTS = 3;
 /** A blocking command that gets no connection of its own polls at this interval, waiting `POLL_WAIT` each time. */
 const POLL_INTERVAL = 1000;
 const POLL_WAIT = 2;
+/** The pause before such a poll if the node has refused the connection. */
+const REFUSAL_PAUSE = 100;
 
 /**
  * @param {string} name
@@ -128,9 +130,8 @@ class Cluster {
    */
   async block(build, until, signal, deadline) {
     const left = () => Math.max(1, Math.ceil(until - performance.now()));
-    if (!(await this.#blocking.acquire(Math.min(POLL_INTERVAL, left()), signal))) {
-      return this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal, deadline });
-    }
+    const poll = () => this.exchange(() => build(POLL_WAIT), { lane: 'poll', repeatable: true, signal, deadline });
+    if (!(await this.#blocking.acquire(Math.min(POLL_INTERVAL, left()), signal))) return poll();
     try {
       return await this.exchange(() => build(left()), {
         lane: 'blocking',
@@ -139,6 +140,9 @@ class Cluster {
         signal,
         deadline,
       });
+    } catch (error) {
+      if (!isConnectionLimit(error)) throw error;
+      return await sleep(REFUSAL_PAUSE, signal).then(poll);
     } finally {
       this.#blocking.release();
     }

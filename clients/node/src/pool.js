@@ -12,6 +12,7 @@
 
 const { Connection, ConnectionFailed } = require('./connection.js');
 const { Refused } = require('./errors.js');
+const { isConnectionLimit } = require('./replies.js');
 const { abortable } = require('./timing.js');
 const { SILENCE } = require('./views.js');
 
@@ -24,6 +25,11 @@ const POLL_DEPTH = 16;
 const HEARTBEAT = SILENCE / 2;
 /** Additional connections of a lane are closed after this time without use. */
 const IDLE = 30_000;
+/** After the node has refused a connection for its limit, the shared lanes open none for this long. */
+const SHARE_FOR = 5000;
+
+/** @param {Lane} lane */
+const isShared = (lane) => lane === 'pipeline' || lane === 'poll';
 
 /** Whether a node has refused a command because it is leaving, is loading, or cannot write to its disk. @param {unknown} error */
 const isUnavailable = (error) => error instanceof Refused && ['LEAVING', 'LOADING', 'MISCONF'].includes(error.code);
@@ -45,6 +51,7 @@ class Pool {
   #impatient = new Set();
   /** How many commands wait for their replies. */
   #waiting = 0;
+  #sharesUntil = -Infinity;
   #timer;
   #onTick;
 
@@ -97,6 +104,10 @@ class Pool {
       // Only closing the connection ends a blocking command, and a shared connection must stay open.
       return await (lane === 'blocking' ? abortable(reply, signal) : reply);
     } catch (error) {
+      if (isConnectionLimit(error) && isShared(lane) && connection !== this.#control) {
+        this.#sharesUntil = performance.now() + SHARE_FOR;
+        return this.ask(words, { lane, patience, signal, mayLeave });
+      }
       if (lane === 'blocking' && signal?.aborted) connection.close();
       else if (isUnavailable(error)) this.#avoid(connection.nodeId);
       // The node may be gone, and a fresh handshake finds out.
@@ -144,10 +155,10 @@ class Pool {
     const open = this.#lanes.get(lane)?.filter((connection) => !connection.failure) ?? [];
     this.#lanes.set(lane, open);
     const best = open.length > 0 ? open.reduce((a, b) => (b.load < a.load ? b : a)) : undefined;
-    const isShared = lane === 'pipeline' || lane === 'poll';
+    if (isShared(lane) && performance.now() < this.#sharesUntil) return best ?? this.#control;
     if (
       best &&
-      (best.load < (lane === 'poll' ? POLL_DEPTH : 1) || (isShared && open.length >= this.#settings.poolSize))
+      (best.load < (lane === 'poll' ? POLL_DEPTH : 1) || (isShared(lane) && open.length >= this.#settings.poolSize))
     )
       return best;
     const connection = new Connection(this.#address, this.#settings);

@@ -12,7 +12,12 @@ const isUnknownForm = (error) =>
 const isOutage = (error) =>
   error instanceof Unreachable ||
   error instanceof ReplyLost ||
+  isConnectionLimit(error) ||
   (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
+
+/** Whether a node has refused a connection at `maxclients` or `tenant-max-connections`. @param {unknown} error */
+const isConnectionLimit = (error) =>
+  error instanceof Refused && error.message.startsWith('ERR max number of clients reached');
 
 /** @param {unknown} error */
 const isNoReplicas = (error) => error instanceof Refused && error.code === 'NOREPL';
@@ -108,4 +113,15 @@ function deadLetter(reply) {
   };
 }
 
-module.exports = { isUnknownForm, isOutage, isNoReplicas, wasAdmitted, pairs, fields, end, schedule, deadLetter };
+module.exports = {
+  isUnknownForm,
+  isOutage,
+  isConnectionLimit,
+  isNoReplicas,
+  wasAdmitted,
+  pairs,
+  fields,
+  end,
+  schedule,
+  deadLetter,
+};

@@ -24,7 +24,7 @@ const IDLE_INTERVAL = 60_000;
 const CONFIRM_AFTER = 500;
 
 /** Whether a later round would meet the same refusal. @param {unknown} error */
-const isPermanent = (error) => error instanceof Refused && ['ERR', 'NOPERM'].includes(error.code);
+const isPermanent = (error) => error instanceof Refused && ['ERR', 'NOPERM'].includes(error.code) && !isOutage(error);
 
 class Reconciler {
   #disque;

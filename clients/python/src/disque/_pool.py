@@ -30,6 +30,14 @@ PROBES_PER_NODE = 8
 STICKY_AFTER = 16
 #: The search for a node through a seed ends after so many failed connections in a row.
 FAILED_PROBES = 3
+#: Part of a node's refusal at `maxclients` and at `tenant-max-connections`.
+CONNECTION_LIMIT = "max number of clients reached"
+#: After that refusal, calls take turns on the open connections for so many seconds. It exceeds a worker's GETJOB.
+SHARE_FOR = 1.5
+#: Seconds that a call keeps for its last try, so that it can report the refusal, which a node delays.
+REFUSAL_TIME = 0.5
+#: Seconds between two checks of a call that waits for its turn.
+TURN_POLL = 0.005
 
 #: By PID, since a forked child needs a name of its own.
 _process_names: dict[int, str] = {}
@@ -92,6 +100,9 @@ class Pool:
         #: Direct links by their node, and all others under `None`. The most recently used is last.
         self._idle: dict[Address | None, deque[Link]] = {None: deque()}
         self._connector = Connector(wire.start_opening, wire.drop)
+        #: Until when no connection is opened, and the calls that wait for an idle one meanwhile.
+        self._shares_until = 0.0
+        self._turns: deque[object] = deque()
         self._is_closed = False
         #: When the first exchange since the last reply began.
         self._waiting_since: float | None = None
@@ -138,6 +149,29 @@ class Pool:
 
     def acquire(self, node: Address | None = None, *, refresh: bool = False, budget: Budget = UNLIMITED) -> Call[Link]:
         """An idle or new connection to `node`, or to the best node. `refresh`: ask now which one that is."""
+        until, searches = min(time.monotonic() + self.search_timeout, budget.until), 0
+        while True:
+            if node is None and time.monotonic() < self._shares_until:
+                yield from self._await_turn(min(self._shares_until, until - 2 * REFUSAL_TIME))
+            try:
+                return (yield from self._acquire(node, budget, refresh=refresh))
+            except Unreachable as error:
+                if node or CONNECTION_LIMIT not in str(error):
+                    raise
+                self._shares_until, searches = time.monotonic() + SHARE_FOR, searches + 1
+                if searches >= self.rounds or time.monotonic() + REFUSAL_TIME >= until:
+                    raise
+
+    def _await_turn(self, until: float) -> Call[None]:
+        """Wait until a connection is idle and earlier calls have had theirs, or until this time."""
+        self._turns.append(turn := object())
+        try:
+            while not (self._turns[0] is turn and self._idle[None]) and time.monotonic() < until:
+                yield "sleep", TURN_POLL
+        finally:
+            self._turns.remove(turn)
+
+    def _acquire(self, node: Address | None, budget: Budget, *, refresh: bool) -> Call[Link]:
         while budget.remaining() > 0 and (link := self._pop_idle(node)):
             if self.topology.is_avoided(link.address) or self.is_outdated(link) or self.wire.is_stale(link.connection):
                 self.drop(link)
@@ -226,8 +260,8 @@ class Pool:
         budget = Budget(min(budget.until, time.monotonic() + SILENCE / 2))
         try:
             other = yield from self._open(link.address, budget, is_direct=True)
-        except (ConnectionFailed, DisqueError):
-            return False
+        except (ConnectionFailed, DisqueError) as error:
+            return CONNECTION_LIMIT in str(error)
         self.drop(other)
         return other.node_id == link.node_id
 
@@ -250,6 +284,8 @@ class Pool:
                 return (yield from self._find_during(outage, budget))
             if link := (yield from self._try_each_node(reasons, budget)):
                 return link
+            if _is_at_limit(reasons):
+                raise _unreachable(reasons)
         if budget.is_limited:
             self._begin_outage(reasons)
         raise _unreachable(reasons)
@@ -314,7 +350,9 @@ class Pool:
             return link
         try:
             link = yield from self._connect(address, budget, is_direct)
-        except ConnectionFailed:
+        except ConnectionFailed as error:
+            if CONNECTION_LIMIT in str(error):
+                raise
             if node and not was_proxied and (link := (yield from self._open_through_seeds(node, budget, is_direct))):
                 return link
             raise
@@ -356,10 +394,12 @@ class Pool:
         opened = time.monotonic()
         try:
             connection = yield from self._connector.open(address, budget, is_direct=is_direct)
-        except ConnectionFailed:
-            self.topology.mark_failed(address)
-            raise
-        except (redis.AuthenticationError, redis.ResponseError) as error:
+        except (ConnectionFailed, redis.AuthenticationError, redis.ResponseError) as error:
+            if CONNECTION_LIMIT in str(error):  # The node is healthy, and the open connections to it stay in use.
+                raise ConnectionFailed(str(error)) from None
+            if isinstance(error, ConnectionFailed):
+                self.topology.mark_failed(address)
+                raise
             raise AccessDenied(f"{address}: {error}; is the password right?") from None
         yield from self._greet(link := Link(address, connection, is_direct, opened=opened), budget)
         return link
@@ -393,6 +433,12 @@ class Pool:
         return any(node.priority < link.priority and not topology.is_avoided(node.address) for node in topology.nodes)
 
 
+def _is_at_limit(reasons: dict[Address, str]) -> bool:
+    return any(CONNECTION_LIMIT in reason for reason in reasons.values())
+
+
 def _unreachable(reasons: dict[Address, str]) -> Unreachable:
     details = "; ".join(f"{address}: {reason}" for address, reason in reasons.items()) or "no time was left"
+    if _is_at_limit(reasons):
+        return Unreachable(f"no node accepts another connection ({details})")
     return Unreachable(f"no node could be reached ({details}); is a server running there?")
