@@ -8,7 +8,7 @@ const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { parseData, whyNoResult } = require('../markers.js');
 const { refuseUnknown, withCall } = require('../options.js');
-const { fields } = require('../replies.js');
+const { fields, isOutage } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
 
 /** The server keeps the first and the last four failed attempts of a job. */
@@ -21,6 +21,8 @@ const MAX_HISTORY = 5;
 
 /** As for `Disque.wait`. */
 const DEFAULT_WAIT = 30_000;
+/** The time between two tries to wait for a job during an outage. */
+const OUTAGE_PAUSE = 250;
 /** How long the other nodes get to answer, once the usual one has. */
 const OTHER_NODES = 1000;
 /** The priority in HELLO of a node that has failed or is leaving. */
@@ -57,8 +59,9 @@ class TaskHandle {
   /** @param {{ timeout?: number, signal?: AbortSignal }} [options] */
   async result(options) {
     refuseUnknown(options, ['timeout', 'signal']);
-    const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, Number(options?.timeout ?? DEFAULT_WAIT));
-    const [end] = await this.#disque.wait(this.id, withCall(options, { deadline }));
+    const timeout = Number(options?.timeout ?? DEFAULT_WAIT);
+    const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, timeout);
+    const [end] = await this.#wait(timeout, deadline);
     const { state, reason, result } = end;
     // The queues of a topic have their own copies, each with its own result.
     if (reason === 'distributed') return null;
@@ -119,6 +122,24 @@ class TaskHandle {
       repeatable: true,
       deadline: Deadline.ofTask(this.#enqueueTimeout, options?.signal),
     });
+  }
+
+  /**
+   * Waits for the end of the job. Rejects for an outage only if that outlasts the timeout.
+   *
+   * @param {number} timeout
+   * @param {Deadline} deadline
+   */
+  async #wait(timeout, deadline) {
+    const [until, { signal }] = [performance.now() + timeout, deadline];
+    for (let left = timeout; ; await sleep(OUTAGE_PAUSE, signal)) {
+      try {
+        return await this.#disque.wait(this.id, withCall({ timeout: left, signal }, { deadline }));
+      } catch (error) {
+        left = until - performance.now() - OUTAGE_PAUSE;
+        if (!isOutage(error) || !(left > 0) || signal?.aborted) throw error;
+      }
+    }
   }
 
   /** @param {Deadline} deadline */

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal
@@ -19,6 +20,8 @@ State = Literal[
 
 #: Seconds that WAITJOB needs to conclude that no node of a cluster knows a job.
 UNKNOWN_AFTER = 2.0
+#: Seconds between two tries to wait for a job during an outage.
+OUTAGE_PAUSE = 0.25
 _END_STATES: Mapping[str, State] = {
     "acknowledged": "succeeded",
     "distributed": "succeeded",
@@ -71,7 +74,18 @@ def look(core: Core, id: str, *, any_replica: bool = False) -> Call[Snapshot]:
 
 
 def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
-    """Wait until the job has ended, or the time is over."""
+    """Wait until the job has ended, or the time is over. An outage is raised only if it lasts until then."""
+    until = time.monotonic() + timeout
+    while True:
+        try:
+            return (yield from _wait_once(core, id, timeout, kept=kept))
+        except OUTAGES:
+            if (timeout := until - time.monotonic() - OUTAGE_PAUSE) <= 0:
+                raise
+        yield "sleep", OUTAGE_PAUSE
+
+
+def _wait_once(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
     [end] = yield from core.wait([id], timeout, kept=kept)
     if end.state != "open":
         return (yield from _of_end(core, end))
