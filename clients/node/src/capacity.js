@@ -5,7 +5,7 @@
 
 'use strict';
 
-/** @typedef {{ queues: Set<string>, count: number }} Reservation */
+/** @typedef {{ queues: Set<string>, count: number, isCapped: boolean }} Reservation `isCapped`: the limit of a task has lowered its count. */
 
 class Capacity {
   /** @type {Map<string, { limit: number, running: number }>} For the queues of tasks with a `concurrency`. */
@@ -39,15 +39,17 @@ class Capacity {
   reserve(served, free) {
     const open = [...this.#reservations];
     const reserved = (/** @type {Reservation[]} */ some) => some.reduce((sum, { count }) => sum + count, 0);
-    const reservation = { queues: new Set(served), count: free - reserved(open) };
+    const reservation = { queues: new Set(served), count: free - reserved(open), isCapped: false };
     for (const [queue, { limit, running }] of this.#places) {
       const places = limit - running - reserved(open.filter(({ queues }) => queues.has(queue)));
       if (places <= 0) reservation.queues.delete(queue);
       else if (reservation.queues.has(queue)) reservation.count = Math.min(reservation.count, places);
     }
-    const isNeeded = served.some(
-      (queue) => reservation.queues.has(queue) && !open.some(({ queues }) => queues.has(queue)),
-    );
+    reservation.isCapped = reservation.count < free - reserved(open);
+    // The limit of one task must not slow down the queues without one, so they get another fetch.
+    const isCovered = (/** @type {string} */ queue) =>
+      open.some(({ queues, isCapped }) => queues.has(queue) && (!isCapped || this.#places.has(queue)));
+    const isNeeded = served.some((queue) => reservation.queues.has(queue) && !isCovered(queue));
     if (reservation.count <= 0 || !isNeeded) return undefined;
     this.#reservations.add(reservation);
     return reservation;
