@@ -29,23 +29,28 @@ class Kind(NamedTuple):
 
 def python(worker_class, *features):
     worker = [PYTHON, "-m", "disque", "python_app:worker"]
-    return Kind([PYTHON, "python_app.py"], worker, {*SUPERVISED, *features}, {"SCENARIO_WORKER": worker_class})
+    return Kind(
+        [PYTHON, "python_app.py"],
+        worker,
+        {*SUPERVISED, "python", "standalone", *features},
+        {"SCENARIO_WORKER": worker_class},
+    )
 
 
-SUPERVISED = ("supervisor", "schedules")
+SUPERVISED = ("supervisor", "schedules", "interpreted")
 KINDS = {
     "threads": python("threads", "prepared"),
-    "asyncio": python("asyncio", "prepared", "gil"),
+    "asyncio": python("asyncio", "prepared", "gil", "event-loop"),
     "django": Kind(
         [DJANGO, "-m", "django_app"],
         [DJANGO, "django_worker.py"],
-        {*SUPERVISED},
+        {*SUPERVISED, "python"},
         {"DJANGO_SETTINGS_MODULE": "django_app.settings"},
     ),
     "node": Kind(
         ["node", "node_app.mjs", "produce"],
         ["node", NODE_PACKAGE / "src/processes/cli.js", "node_app.mjs"],
-        {*SUPERVISED, "prepared"},
+        {*SUPERVISED, "prepared", "standalone", "event-loop", "inspector"},
         {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)},
     ),
     "rust": Kind(

@@ -90,10 +90,10 @@ class Stage(contextlib.ExitStack):
         self.application = {"url": self.nodes[0].url, "slots": 4, "tasks": {"probe": {}, **tasks}, **application}
         self._producer = None
 
-    def worker(self, *flags, wrapper=(), waits=True, **changes):
+    def worker(self, *flags, wrapper=(), command=None, waits=True, **changes):
         """Start a worker, of the application with these changes, and wait for its start hook."""
         ready = len(self.events("ready"))
-        worker = self._program("worker", [*wrapper, *self.kind.worker, *map(str, flags)], changes)
+        worker = self._program("worker", [*wrapper, *(command or self.kind.worker), *map(str, flags)], changes)
 
         def is_ready():
             assert worker.poll() is None, f"the worker has exited with status {worker.returncode}"

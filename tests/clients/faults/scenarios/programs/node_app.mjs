@@ -1,5 +1,6 @@
 // The application of the kind `node`. With the argument `produce`, it is its producer.
 
+import dns from 'node:dns';
 import { createInterface } from 'node:readline';
 
 import { Permanent, Transient, perform, report } from './steps.mjs';
@@ -8,6 +9,10 @@ const { Worker } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mj
 const app = JSON.parse(process.env.SCENARIO_APP);
 
 const milliseconds = (seconds) => 1000 * seconds;
+if (app.dns_delay) {
+  const { lookup } = dns;
+  dns.lookup = (_host, ...rest) => setTimeout(lookup, milliseconds(app.dns_delay), '127.0.0.1', ...rest);
+}
 const errors = (name) => [{ Permanent, Transient }[name]];
 /** For each option of the contract, its name here and the conversion of its value. */
 const OPTIONS = {
@@ -38,7 +43,7 @@ const schema = { '~standard': { version: 1, vendor: 'scenarios', validate } };
 
 async function run({ name, steps, added }, job) {
   report('started', name, job.id);
-  await perform(name, steps);
+  await perform(name, steps, job.signal);
   report('done', name, added);
 }
 
@@ -70,6 +75,15 @@ worker.around(async (job, next) => {
 const COMMANDS = {
   ping: () => 'pong',
   enqueue: async (task, ...words) => (await tasks[task].enqueue(order(...words))).id,
+  enqueue_at_once: async (count, ...words) =>
+    (await Promise.all(Array.from({ length: count }, () => COMMANDS.enqueue(...words)))).length,
+  async enqueue_and_block(iterations, seconds, ...words) {
+    const adding = COMMANDS.enqueue(...words);
+    for (let left = iterations; left > 0; left--) await new Promise(setImmediate);
+    await perform('producer', `block:${seconds}`);
+    return adding;
+  },
+  await_result: (task, id, seconds) => tasks[task].handle(id).result({ timeout: milliseconds(seconds) }),
   prepare: async (task, ...words) => (await tasks[task].enqueue(order(...words), { prepared: 600_000 })).id,
   status: async (task, id) => (await tasks[task].handle(id).status()).state,
 };

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import time
 
 import disque
 import disque.asyncio
@@ -45,7 +46,25 @@ def produce():
             return loop.run_until_complete(getattr(owner, f"a{method}")(*arguments))
         return getattr(owner, method)(*arguments)
 
+    async def gather(count, task, order):
+        return await asyncio.gather(*(task.aenqueue(order) for _ in range(int(count))))
+
+    def enqueue_at_once(count, task, *words):
+        if IS_ASYNC:
+            return len(loop.run_until_complete(gather(count, tasks[task], steps.order(*words))))
+        return len(steps.in_threads(count, lambda: tasks[task].enqueue(steps.order(*words))))
+
+    async def enqueue_and_block(iterations, seconds, task, *words):
+        adding = asyncio.create_task(tasks[task].aenqueue(steps.order(*words)))
+        for _ in range(int(iterations)):
+            await asyncio.sleep(0)
+        time.sleep(float(seconds))
+        return (await adding).id
+
     steps.produce(
+        enqueue_at_once=enqueue_at_once,
+        enqueue_and_block=lambda *words: loop.run_until_complete(enqueue_and_block(*words)),
+        await_result=lambda task, id, seconds: call(tasks[task].handle(id), "result", float(seconds)),
         enqueue=lambda task, *words: call(tasks[task], "enqueue", steps.order(*words)).id,
         prepare=lambda task, *words: call(tasks[task].using(prepared=600), "enqueue", steps.order(*words)).id,
         status=lambda task, id: call(tasks[task].handle(id), "status").state,

@@ -1,5 +1,6 @@
 // The steps of README.md for Node.js.
 
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, existsSync, writeFileSync } from 'node:fs';
@@ -7,6 +8,7 @@ import { createServer } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const directory = process.env.SCENARIO_DIR;
+const user = new AsyncLocalStorage();
 
 export class Transient extends Error {}
 export class Permanent extends Error {}
@@ -23,6 +25,16 @@ const STEPS = {
   },
   release: (name) => writeFileSync(`${directory}/${name}`, ''),
   hang: () => sleep(2 ** 30),
+  obey: (_, __, signal) => sleep(2 ** 30, undefined, { signal }),
+  async shell(seconds, name, signal) {
+    const shell = spawn('sh', ['-c', `sleep ${seconds} & echo $!; wait`], { signal });
+    shell.stdout.once('data', (pid) => report('spawned', name, Number(pid)));
+    await once(shell, 'exit');
+  },
+  'log-in'(_, name) {
+    report('user', name, user.getStore() ?? 'nobody');
+    user.enterWith(name);
+  },
   block: (seconds) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * seconds),
   spin: () => /^(a+)+b$/.test('a'.repeat(100)),
   fail: () => Promise.reject(new Transient('this may pass')),
@@ -38,6 +50,6 @@ const STEPS = {
   listen: (port) => once(createServer().listen(Number(port), '127.0.0.1'), 'listening'),
 };
 
-export async function perform(name, steps) {
-  for (const [step, value] of steps.split(',').map((text) => text.split(':'))) await STEPS[step](value, name);
+export async function perform(name, steps, signal) {
+  for (const [step, value] of steps.split(',').map((text) => text.split(':'))) await STEPS[step](value, name, signal);
 }

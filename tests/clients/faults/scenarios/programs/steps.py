@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import contextvars
 import ctypes
+import gc
 import json
 import os
 import pathlib
@@ -12,6 +14,8 @@ import socket
 import subprocess
 import sys
 import time
+import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import disque
 import pydantic
@@ -19,6 +23,22 @@ import pydantic
 APP = json.loads(os.environ["SCENARIO_APP"])
 DIRECTORY = pathlib.Path(os.environ["SCENARIO_DIR"])
 listeners = []
+user = contextvars.ContextVar("user", default="nobody")
+
+
+def resolve_slowly(host, *arguments, resolve=socket.getaddrinfo, **options):
+    if host.endswith(".test"):
+        time.sleep(APP["dns_delay"])
+        host = "127.0.0.1"
+    return resolve(host, *arguments, **options)
+
+
+if "dns_delay" in APP:
+    socket.getaddrinfo = resolve_slowly
+
+
+class Buffer:
+    pass
 
 
 class Transient(Exception):
@@ -81,6 +101,25 @@ def waits(name, steps, block):
             case "hang":
                 while True:
                     yield 60, True
+            case "obey":
+                while True:
+                    disque.current_job().cancellation.check()
+                    yield 0.05, False
+            case "shell":
+                shell = subprocess.Popen(f"sleep {value} & echo $!; wait", shell=True, stdout=subprocess.PIPE)
+                report("spawned", name, int(shell.stdout.readline()))
+                try:
+                    yield from waits(name, "obey", block)
+                finally:
+                    shell.kill()
+            case "log-in":
+                report("user", name, user.get())
+                user.set(name)
+            case "allocate":
+                gc.disable()
+                weakref.finalize(_buffer := Buffer(), report, "freed", name)
+            case "breakpoint":
+                breakpoint()
             case "block":
                 block(float(value))
             case "hold-gil":
@@ -126,6 +165,8 @@ def run(order: Order):
 
 async def run_async(order: Order):
     with reporting(order):
+        if order.steps.startswith("to-thread,"):
+            return await asyncio.to_thread(perform, order.name, order.steps.removeprefix("to-thread,"))
         for seconds, ignores_cancellation in waits(order.name, order.steps, time.sleep):
             with contextlib.suppress(*[asyncio.CancelledError] if ignores_cancellation else []):
                 await asyncio.sleep(seconds)
@@ -135,6 +176,11 @@ def on_start(**_):
     report("starting", "worker")
     perform("worker", APP.get("on_start", "ok"))
     report("ready", "worker")
+
+
+def in_threads(count, call):
+    with ThreadPoolExecutor(32) as threads:
+        return list(threads.map(lambda _: call(), range(int(count))))
 
 
 def produce(**commands):

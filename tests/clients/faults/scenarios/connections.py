@@ -1,0 +1,107 @@
+"""Scenarios in which connecting is slow or refused for a while, and calls must still succeed."""
+
+import contextlib
+import signal
+import socket
+from concurrent import futures
+
+from processes import PATIENCE, wait_until
+from producers import enqueue_eventually, node_of, seconds_to_fail
+from stage import CallFailed, scenario
+
+
+def use_slow_dns(stage, **changes):
+    stage.start({"mail": {}}, nodes=3)
+    stage.new_producer(url=",".join(f"node{n.port}.test:{n.port}" for n in stage.nodes), dns_delay=2, **changes)
+
+
+@scenario("interpreted")
+def slow_dns(stage):
+    """Each of three names takes longer to resolve than a node may be silent. Even the first call succeeds."""
+    use_slow_dns(stage, enqueue_timeout=4.5)
+    for _ in range(3):
+        stage.enqueue("mail")
+
+
+@scenario("interpreted")
+def dns_slower_than_deadline(stage):
+    """The first calls fail, but a later one gets the connection that they have begun."""
+    use_slow_dns(stage, enqueue_timeout=1)
+    enqueue_eventually(stage, "mail")
+
+
+@scenario("event-loop")
+def blocked_loop_while_connecting(stage):
+    """The producer's event loop blocks beyond the deadline, at various points of its first call. The call succeeds."""
+    stage.start({"mail": {}}, enqueue_timeout=2)
+    points = (1, 2, 4, 8, 16, 24)
+    for iterations in points:
+        stage.new_producer()
+        stage.call("enqueue_and_block", str(iterations), "3.5", "mail", "mail", "ok")
+    assert stage.nodes[0].ask("QLEN", "mail") == len(points)
+
+
+def start_tenant(stage, connections):
+    """Return the address for a user who may have so many connections."""
+    stage.start({"mail": {"max_attempts": 1}}, queue_prefix="shop.", slots=10)
+    [node] = stage.nodes
+    node.ask("ACL", "SETUSER", "shop", "on", ">secret", "~shop.*", "+@all")
+    node.ask("QCONF", "SET", "shop.*", "tenant-max-connections", connections)
+    return node.url.replace("//", "//shop:secret@")
+
+
+@contextlib.contextmanager
+def taking_connection(stage):
+    with socket.create_connection(("127.0.0.1", stage.nodes[0].port), PATIENCE) as connection:
+        connection.sendall(b"AUTH shop secret\r\n")
+        assert connection.recv(100) == b"+OK\r\n"
+        yield
+
+
+@scenario("interpreted")
+def producer_with_one_connection(stage):
+    """Without a connection, a call names the tenant's limit. With one, concurrent calls share it."""
+    stage.new_producer(url=start_tenant(stage, 1))
+    with taking_connection(stage):
+        try:
+            raise AssertionError(f"{stage.enqueue('mail')} was added beyond the limit")
+        except CallFailed as error:
+            assert "tenant-max-connections" in str(error) and "password" not in str(error), error
+    stage.call("enqueue_at_once", "300", "mail", "mail", "ok")
+    assert stage.nodes[0].ask("QLEN", "shop.mail") == 300
+
+
+@scenario("interpreted")
+def worker_with_one_connection(stage):
+    """A worker waits until its tenant has room for a connection. With only that one, it runs each job once."""
+    url = start_tenant(stage, 1)
+    mails = [stage.enqueue("mail", "sleep:0.5") for _ in range(12)]
+    with taking_connection(stage):
+        worker = stage.worker(url=url)
+        wait_until(lambda: "tenant-max-connections" in worker.log.read_text(), "the log names the limit")
+    stage.finish_once(*mails)
+    stage.stop(worker)
+
+
+@scenario("standalone")
+def result_across_restart(stage):
+    """A wait for a result outlasts a restart of the only node. One that ends during the outage fails."""
+    stage.start({"mail": {}}, server={"options": ["--appendfsync", "always"]})
+    mail = stage.enqueue("mail")
+    stage.nodes[0].kill()
+    seconds_to_fail(lambda: stage.call("await_result", "mail", mail.id, "1"))
+    with futures.ThreadPoolExecutor() as threads:
+        waiting = threads.submit(stage.call, "await_result", "mail", mail.id, str(PATIENCE))
+        assert not futures.wait([waiting], 3).done, f"the wait has ended with {waiting.exception()}"
+        stage.nodes[0].start()
+        wait_until(lambda: stage.nodes[0].sees(0), "the node is back")
+        stage.nodes[0].ask("ACKJOB", mail.id, "RESULT", "7")
+        assert waiting.result() == "7"
+
+
+@scenario("interpreted")
+def many_calls_at_frozen_node(stage):
+    """All calls of a burst that meets a frozen node succeed elsewhere."""
+    stage.start({"mail": {}}, nodes=3, enqueue_timeout=PATIENCE / 2)
+    node_of(stage, stage.enqueue("mail")).process.send_signal(signal.SIGSTOP)
+    stage.call("enqueue_at_once", "2500", "mail", "mail", "ok")

@@ -1,0 +1,77 @@
+"""Scenarios in which one job must not affect the jobs that run beside it or after it in the same process."""
+
+import re
+
+from processes import wait_until
+from stage import scenario
+from supervision import FOREVER, subprocesses, wait_for_another_process
+
+
+@scenario("supervisor")
+def subprocess_of_another_job(stage):
+    """A task stops at its limit while a later job runs a subprocess. It is retried at once, in the same process."""
+    stage.start({"webhook": {"time_limit": 3, "max_attempts": 2, "backoff": 0.1}, "video": {}})
+    stage.worker()
+    video = stage.begin("video", "hold", f"spawn:{FOREVER}")
+    webhook = stage.begin("webhook", f"release:{video.name}", "obey")
+    stage.check_end(webhook, "failed", starts=2)
+    assert stage.probe() == stage.wait("spawned", video).pid, "the process was replaced"
+    assert subprocesses(stage, video)
+
+
+@scenario("supervisor")
+def shell_at_time_limit(stage):
+    """A task kills its shell at the limit, but not the shell's child. That ends before the job fails."""
+    stage.start({"video": {"time_limit": 2, "max_attempts": 1}})
+    stage.worker()
+    video = stage.enqueue("video", "sleep:0.01", f"shell:{FOREVER}")
+    stage.wait("spawned", video)
+    stage.check_end(video, "failed", starts=1)
+    wait_until(lambda: not subprocesses(stage, video), "no subprocess is left")
+
+
+@scenario("python", "event-loop")
+def to_thread_at_time_limit(stage):
+    """No attempt starts while the thread of the last one runs on. The thread of a healthy job is not blamed."""
+    limited = {"time_limit": 0.5, "max_attempts": 2, "backoff": 0.1}
+    stage.start({"webhook": limited, "report": {"time_limit": FOREVER}})
+    stage.worker()
+    report = stage.begin("report", "to-thread", "hold")
+    stage.check_end(stage.enqueue("webhook", "obey"), "failed", starts=2)
+    webhook = stage.begin("webhook", "to-thread", "hang")
+    wait_for_another_process(stage, webhook)
+    assert len(stage.events("started", webhook)) == 1, "two attempts run at once"
+    stage.finish_once(report)
+    stage.check_end(webhook, "failed", starts=2)
+
+
+@scenario("interpreted")
+def context_variable(stage):
+    """A task does not see the context variable that the previous one has set."""
+    stage.start({"mail": {}}, slots=1)
+    mails = [stage.enqueue("mail", "log-in") for _ in range(3)]
+    stage.worker()
+    stage.finish_once(*mails)
+    assert [event.detail for event in stage.events("user")] == ["nobody"] * 3
+
+
+@scenario("python")
+def memory_of_failed_tasks(stage):
+    """The local variables of a task that has failed are freed without a garbage collection."""
+    stage.start({"video": {"max_attempts": 2, "backoff": 0.1, "time_limit": 1}})
+    stage.worker()
+    for video in [stage.enqueue("video", "allocate", step) for step in ("fail", "obey")]:
+        stage.wait("freed", video, 2)
+
+
+@scenario("interpreted")
+def backlog_beside_limited_task(stage):
+    """An idle task with a concurrency of 1 does not make the worker fetch the jobs of another task one by one."""
+    stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=50)
+    stage.call("enqueue_at_once", "1000", "mail", "mail", "ok")
+    stage.worker()
+    stage.wait("done", "mail", 1000)
+    fetches = int(re.search(rb"cmdstat_getjob:calls=(\d+)", stage.nodes[0].ask("INFO", "commandstats"))[1])
+    assert fetches < 900, f"1,000 jobs took {fetches} fetches"
+    stage.finish_once(stage.enqueue("video"))
+    return f"{fetches} fetches"
