@@ -8,6 +8,7 @@ const { addJob } = require('./adding.js');
 const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
+const { commit } = require('./commit.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
@@ -225,7 +226,7 @@ class Disque {
       throw error;
     }
     try {
-      await this.enqueue(id);
+      await commit(this, id);
     } catch (cause) {
       throw new CommitUnconfirmed(id, result, cause);
     }

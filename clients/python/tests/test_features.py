@@ -45,6 +45,17 @@ class Blocking(ServerTest):
         self.assertIsNone(self.disque.show(cancelled))
         self.assertRaises(ValueError, self.disque.prepared("q", "x", key="k").__enter__)
 
+    def test_commit_of_an_ended_job_is_reported(self):
+        with (
+            self.assertRaises(disque.CommitUnconfirmed),
+            self.disque.prepared("q", "x", check_after=1, ttl=2, keep=60) as id,
+        ):
+            self.disque.wait(id, timeout=PATIENCE)
+        with self.assertLogs("disque"), self.disque.prepared("q", "x") as id:
+            self.disque.cancel(id)
+        with self.assertNoLogs("disque"), self.disque.prepared("q", "x") as id:
+            self.disque.enqueue(id)
+
     def test_prepared_job_is_left_to_its_status_check(self):
         with self.assertRaises(disque.CommitUnconfirmed), self.disque.prepared("q", "x", check_after=0.1) as id:
             [check] = self.disque.fetch("q.check", timeout=PATIENCE)

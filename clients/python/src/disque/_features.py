@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from . import _tracing
+from . import _status, _tracing
 from ._core import Core, plain
 from ._nodes import Address
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._protocol import Call, Word, to_fields, to_text
-from .errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
+from .errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 
 log = logging.getLogger("disque")
@@ -54,9 +54,23 @@ def prepare(
 
 def commit(core: Core, id: str) -> Call[None]:
     try:
-        yield from core.on_jobs("ENQUEUE", [id])
+        if not (yield from core.on_jobs("ENQUEUE", [id])):
+            yield from _check_not_expired(core, id)
     except DisqueError as error:
         raise CommitUnconfirmed(id) from error
+
+
+def _check_not_expired(core: Core, id: str) -> Call[None]:
+    """ENQUEUE also returns 0 if it was forwarded or repeated. Only a job with `keep` shows how it has ended."""
+    try:
+        fields, _ = yield from _status.find(core, id, any_replica=True)
+    except DisqueError:  # The user may not run SHOW.
+        return
+    if fields.get("ended") in (b"expired", b"unanswered"):
+        raise JobFailed(id, to_text(fields["ended"]))
+    # The application may have cancelled it on purpose.
+    if not fields or fields.get("ended") == b"cancelled":
+        log.warning("prepared job %s had already ended at its commit, and may not have run", id)
 
 
 def roll_back(core: Core, id: str) -> Call[None]:
