@@ -111,6 +111,18 @@ class Backend(WorkerTest):
         self.addCleanup(release.set)
         return stop
 
+    def test_tasks_reuse_the_cache_backend_of_their_thread(self):
+        from django.core.cache import caches
+        from django.tasks.signals import task_started
+
+        backends = set()
+        task_started.connect(remember := lambda **_: backends.add(caches["default"]))
+        self.addCleanup(task_started.disconnect, remember)
+        self.start()
+        for result in [repeat.enqueue("a", 1) for _ in range(10)]:
+            finished(result)
+        self.assertIn(len(backends), (1, 2, 3))
+
     def test_results_are_no_unfinished_jobs(self):
         self.configure(queue_prefix="shop.")
         self.disque.set_policy("shop.*", tenant_max_jobs=5)
