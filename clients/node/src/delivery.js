@@ -14,6 +14,7 @@ const {
 } = require('./errors.js');
 const { failureText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
+const { inOwnContext } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
@@ -197,7 +198,7 @@ class Delivery {
     this.#state.controller?.signal.throwIfAborted();
     if (timeLimit === undefined) {
       if (this.#task) this.#timer = startTimer(() => this.#warnOfLongRun(), LONG_RUN).unref();
-      return await keeper.run(this, timeLimit, handler);
+      return await keeper.run(this, timeLimit, () => inOwnContext(handler));
     }
     const limit = new TimeLimit(timeLimit, {
       extraTime: () => keeper.extraTime(this),
@@ -213,7 +214,7 @@ class Delivery {
       return limit.guard(inner);
     };
     try {
-      return await keeper.run(this, timeLimit, () => handler(guard));
+      return await keeper.run(this, timeLimit, () => inOwnContext(() => handler(guard)));
     } finally {
       limit.end();
     }

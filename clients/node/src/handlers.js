@@ -1,6 +1,8 @@
-// Calling a generator function does not run its body, so a job handled by one must not be acknowledged.
+// How handlers are called. A generator function does not run its body then, so a job handled by one must not be acknowledged.
 
 'use strict';
+
+const { AsyncResource } = require('node:async_hooks');
 
 const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
 
@@ -19,4 +21,12 @@ function refuseGenerator(value) {
   return value;
 }
 
-module.exports = { refuseGenerator };
+/**
+ * Calls the code of one job. In Node.js 20, a process's first `AsyncLocalStorage.enterWith` would otherwise reach all later jobs.
+ *
+ * @template T
+ * @param {() => T} call
+ */
+const inOwnContext = (call) => new AsyncResource('DisqueJob').runInAsyncScope(call);
+
+module.exports = { inOwnContext, refuseGenerator };

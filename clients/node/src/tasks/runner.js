@@ -5,7 +5,7 @@
 const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
 const { headline } = require('../failure-text.js');
-const { refuseGenerator } = require('../handlers.js');
+const { inOwnContext, refuseGenerator } = require('../handlers.js');
 const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
@@ -100,7 +100,7 @@ class TaskRunner {
     let returned;
     try {
       const run = this.#run;
-      returned = refuseGenerator(await run(data, job));
+      returned = refuseGenerator(await inOwnContext(() => run(data, job)));
     } catch (error) {
       job[STATE].isHopeless = this.#isHopeless(error);
       // A job with retry 0 never runs again. Its failure ends it.
