@@ -349,6 +349,23 @@ fn a_task_takes_no_more_than_its_share_of_the_slots() -> Result<(), Error> {
 }
 
 #[test]
+fn an_idle_task_with_a_concurrency_does_not_limit_the_fetches_of_another() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    client.add_many("ping", &["{}"; 500], &AddOptions::new())?;
+    let (handler, starts) = hanging();
+    let worker = worker(&disque).concurrency(501).grace(Duration::ZERO);
+    let running = Running::start(worker.task(PING, handler).task(SEND.concurrency(1), send));
+    (0..500).for_each(|_| drop(starts.recv_timeout(PATIENCE).expect("it starts")));
+    let statistics = client.command(&["INFO", "commandstats"])?;
+    let statistics = String::from_utf8_lossy(statistics.bytes().expect("text"));
+    let (_, rest) = statistics.split_once("cmdstat_getjob:calls=").expect("GETJOB is listed");
+    let fetches: u32 = rest.split(',').next().and_then(|calls| calls.parse().ok()).expect("a number");
+    assert!(fetches < 100, "{fetches} fetches");
+    assert_eq!(block_on(enqueue(SEND, &disque, mail("a")).result())?, 1);
+    running.stop()
+}
+
+#[test]
 fn a_backlog_runs_within_the_concurrency() -> Result<(), Error> {
     static RUNNING: AtomicUsize = AtomicUsize::new(0);
     let (_server, disque, mut client) = start();

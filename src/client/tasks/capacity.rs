@@ -3,6 +3,10 @@
 //! An open GETJOB reserves its count in the worker, and in each task that it names. A task without a free slot is left
 //! out. When one of its slots becomes free, another GETJOB is opened beside the first, which cannot be changed or
 //! safely aborted. Tasks are known by their index in the worker.
+//!
+//! One count applies to all queues of a GETJOB, so the task with the fewest free slots limits it. If such a GETJOB
+//! comes back full, the next one leaves out the tasks that have limited it. That one does not block, so they miss only
+//! one turn.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -18,6 +22,8 @@ struct State {
     free: usize,
     tasks: Vec<TaskSlots>,
     jobs_fetched: u64,
+    /// A task that probably has more jobs than the last GETJOB could ask for.
+    backlog: Option<usize>,
     is_paused: bool,
     is_closed: bool,
 }
@@ -35,6 +41,8 @@ pub(super) struct Reservation {
     /// The task whose last turn is the longest ago comes first.
     pub(super) tasks: Vec<usize>,
     pub(super) count: usize,
+    /// False if a task with a free slot is left out.
+    pub(super) may_block: bool,
 }
 
 impl Capacity {
@@ -44,6 +52,7 @@ impl Capacity {
             free: total,
             tasks: tasks.collect(),
             jobs_fetched: 0,
+            backlog: None,
             is_paused: false,
             is_closed: false,
         };
@@ -60,13 +69,16 @@ impl Capacity {
         }
         let mut tasks: Vec<_> = (0..state.tasks.len()).filter(|task| state.tasks[*task].free > 0).collect();
         tasks.sort_by_key(|task| state.tasks[*task].last_turn);
-        let count = tasks.iter().map(|task| state.tasks[*task].free).fold(state.free, usize::min);
+        let common = tasks.iter().map(|task| state.tasks[*task].free).fold(state.free, usize::min);
+        let count =
+            state.backlog.take().map_or(common, |task| state.tasks[task].free.clamp(common, state.free));
+        tasks.retain(|task| state.tasks[*task].free >= count);
         state.free -= count;
         for task in &tasks {
             state.tasks[*task].free -= count;
             state.tasks[*task].fetches += 1;
         }
-        Some(Reservation { tasks, count })
+        Some(Reservation { tasks, count, may_block: count == common })
     }
 
     /// Ends a reservation, and takes a slot for each job that its GETJOB has returned.
@@ -77,7 +89,10 @@ impl Capacity {
                 state.tasks[task].free += reservation.count;
                 state.tasks[task].fetches -= 1;
             }
-            for task in fetched {
+            for (number, task) in (1..).zip(fetched) {
+                if number == reservation.count && reservation.may_block {
+                    state.backlog = Some(task);
+                }
                 state.jobs_fetched += 1;
                 state.free -= 1;
                 state.tasks[task].free -= 1;

@@ -57,6 +57,7 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
     let (timeout, count) =
         (FETCH_TIMEOUT.as_millis().to_string(), reservation.count.min(COUNT_MAX).to_string());
     let mut command = words(&[b"GETJOB", b"TIMEOUT", timeout.as_bytes(), b"COUNT", count.as_bytes()]);
+    command.extend((!reservation.may_block).then(|| b"NOHANG".to_vec()));
     command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT", b"FROM"]));
     command.extend(reservation.tasks.iter().map(|task| run.tasks[*task].queue.clone().into_bytes()));
     client.compare_nodes_if_due();
