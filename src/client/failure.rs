@@ -11,6 +11,8 @@ const MAX_CAUSES: usize = 16;
 
 /// The error that a worker's handler returns for a failed job. Every error converts into it, so `?` is enough.
 ///
+/// An error of `anyhow` keeps its causes. For the causes of other errors, use [`Failure::from_error`].
+///
 /// ```
 /// use disque::client::{Failure, Job};
 ///
@@ -107,6 +109,9 @@ impl Failure {
 // `From<T> for T`.
 impl<Reason: Display> From<Reason> for Failure {
     fn from(reason: Reason) -> Failure {
-        Failure { reason: reason.to_string(), delay: None, for_good: false, counts: true }
+        // In the alternate form, anyhow and eyre append the causes. Other types, such as JSON values, only change their layout.
+        let (plain, alternate) = (reason.to_string(), format!("{reason:#}"));
+        let reason = if alternate.starts_with(&plain) { alternate } else { plain };
+        Failure { reason, delay: None, for_good: false, counts: true }
     }
 }

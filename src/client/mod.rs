@@ -41,6 +41,7 @@ mod jobs;
 mod lease;
 mod nodes;
 mod options;
+mod panics;
 mod peers;
 mod policy;
 mod pool;

@@ -4,15 +4,13 @@
 //! its *lease*, the time for which this worker has the job to itself. A *successor* is a job that the handler
 //! adds together with the acknowledgement.
 
-use std::any::Any;
 use std::collections::{HashSet, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use super::lease::Lease;
 use super::renewal::Renewal;
 use super::successor::Successor;
-use super::{Aborted, Client, Config, Error, Failure, GetOptions, Job, JobContext, JobId, Stop};
+use super::{Aborted, Client, Config, Error, Failure, GetOptions, Job, JobContext, JobId, Stop, panics};
 
 /// The timeout of one GETJOB, which bounds how soon an idle worker notices a stop. Closing the connection would be
 /// quicker, but could lose a job that is being delivered.
@@ -133,6 +131,7 @@ impl Worker {
         self,
         mut work: impl FnMut(&Job, &mut JobContext) -> Result<(), Fault>,
     ) -> Result<Report, Error> {
+        panics::record_locations();
         let mut run = Run {
             worker: &self,
             client: Client::new(self.config.clone()),
@@ -223,11 +222,10 @@ impl Run<'_> {
             return self.renewal.forget(&job.id);
         };
         let mut context = JobContext::new(signal, self.renewal.reporter(job.id), stop.clone(), *grace);
-        match catch_unwind(AssertUnwindSafe(|| work(job, &mut context).map_err(Into::into))) {
+        match panics::catch(|| work(job, &mut context).map_err(Into::into)) {
             Ok(Ok(())) => self.done(job.id, context),
             Ok(Err(failure)) if context.was_interrupted() => self.failed(job, &failure.interrupted()),
-            Ok(Err(failure)) => self.failed(job, &failure),
-            Err(payload) => self.failed(job, &Failure::from(describe_panic(&*payload))),
+            Ok(Err(failure)) | Err(failure) => self.failed(job, &failure),
         }
     }
 
@@ -321,10 +319,4 @@ impl Run<'_> {
         self.worker.stop.sleep(self.backoff);
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
-}
-
-pub(super) fn describe_panic(payload: &(dyn Any + Send)) -> String {
-    let message =
-        payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
-    format!("the handler panicked: {}", message.unwrap_or("no message"))
 }

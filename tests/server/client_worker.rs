@@ -256,10 +256,8 @@ fn a_panic_fails_only_its_job() -> Result<(), Error> {
     client.call("q", "fine", PATIENCE)?;
     let report = running.stop();
     assert_eq!((report.done, report.failed), (1, 1));
-    assert_eq!(
-        client.dead_letters("q", 1)?[0].last_error.as_deref(),
-        Some("the handler panicked: bad input")
-    );
+    let error = client.dead_letters("q", 1)?[0].last_error.clone().expect("it has failed");
+    assert!(error.starts_with(concat!("the handler panicked: bad input\n    at ", file!(), ":")), "{error}");
     Ok(())
 }
 

@@ -144,9 +144,18 @@ fn errors_and_panics_use_up_attempts_and_a_snooze_does_not() -> Result<(), Error
             }
         }
     }));
-    assert_eq!(error_of(&enqueue(task, &disque, ())), "the handler panicked: call 4");
+    let error = error_of(&enqueue(task, &disque, ()));
+    assert!(error.starts_with(concat!("the handler panicked: call 4\n    at ", file!(), ":")), "{error}");
     assert_eq!(*attempts.lock().expect("no panic"), [1, 1, 2, 3]);
     running.stop()
+}
+
+#[test]
+fn a_failure_keeps_the_causes_of_the_alternate_form_but_not_its_layout() {
+    let chain =
+        std::fmt::from_fn(|f| f.write_str(if f.alternate() { "no mail: refused" } else { "no mail" }));
+    assert_eq!(Failure::from(chain), Failure::from("no mail: refused"));
+    assert_eq!(Failure::from(json!({ "code": 7 })), Failure::from(r#"{"code":7}"#));
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The future of one attempt: it checks whether the job may run, reads its data, and calls the handler.
 
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,8 +10,7 @@ use std::time::Instant;
 use super::run::{Ending, Run};
 use super::{Job, callbacks, limits, settling};
 use crate::client::peers::Peer;
-use crate::client::worker::describe_panic;
-use crate::client::{Aborted, Client, Failure};
+use crate::client::{Aborted, Client, Failure, panics};
 
 /// What an attempt needs beside its job.
 pub(super) struct Input {
@@ -59,9 +57,9 @@ impl Attempt {
         let (mut future, is_polled) = (pin!(self.run(input)), &self.job.0.execution.is_polled);
         let outcome = poll_fn(|context| {
             is_polled.store(true, Ordering::Relaxed);
-            let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
+            let polled = panics::catch(|| future.as_mut().poll(context));
             is_polled.store(false, Ordering::Relaxed);
-            polled.unwrap_or_else(|payload| Poll::Ready(Err(describe_panic(&*payload).into())))
+            polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
         });
         outcome.await.unwrap_or_else(Ending::Failed)
     }

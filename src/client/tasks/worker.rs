@@ -19,7 +19,7 @@ use crate::client::context::MAX_RESULT_BYTES;
 use crate::client::jobs::NO_RESULT;
 use crate::client::renewal::Renewal;
 use crate::client::worker::{DEFAULT_GRACE, FIRST_RENEWAL};
-use crate::client::{self, Config, Failure, Stop};
+use crate::client::{self, Config, Failure, Stop, panics};
 
 /// How many jobs are given back or looked up at once.
 const CALL_THREADS_MAX: usize = 8;
@@ -133,6 +133,7 @@ impl Worker {
     /// the future stops the worker without a grace period.
     pub async fn run_until(mut self, shutdown: impl Future) -> Result<(), Error> {
         self.check()?;
+        panics::record_locations();
         let (sender, mut ended) = oneshot::channel();
         let run = self.start(sender)?;
         let mut shutdown = pin!(shutdown);
