@@ -343,6 +343,27 @@ fn dropping_the_worker_returns_its_jobs() -> Result<(), Error> {
 }
 
 #[test]
+fn the_jobs_of_a_dropped_worker_are_back_when_its_runtime_has_ended() -> Result<(), Error> {
+    for is_dropped_first in [true, false] {
+        let (_server, disque, mut client) = start();
+        let (handler, starts) = hanging();
+        let id = enqueue(PING, &disque, ()).id();
+        block_on(async {
+            let running = tokio::spawn(worker(&disque).task(PING, handler).run_until(pending::<()>()));
+            while starts.try_recv().is_err() {
+                tokio::time::sleep(MOMENT).await;
+            }
+            if is_dropped_first {
+                running.abort();
+                drop(running.await);
+            }
+        });
+        assert_eq!((client.queue_len("ping")?, show(&mut client, id).number("nacks")), (1, Some(0)));
+    }
+    Ok(())
+}
+
+#[test]
 fn a_task_takes_no_more_than_its_share_of_the_slots() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let (task, (handler, starts)) = (PING.concurrency(2), hanging());

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -36,8 +35,8 @@ pub(super) struct Run {
     pub(super) calls: Threads<Call>,
     pub(super) acks: Threads<Ack>,
     pub(super) stop: Stop,
-    /// Whether the worker has ended, so that acknowledgements are no longer repeated.
-    pub(super) has_ended: AtomicBool,
+    /// Stopped when the worker has ended, so that acknowledgements are no longer repeated.
+    pub(super) end: Stop,
     /// The error that has stopped the worker.
     pub(super) error: Mutex<Option<Error>>,
 }

@@ -4,7 +4,6 @@
 //! for its lease to end.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Job;
@@ -141,7 +140,7 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
 fn persist<T>(run: &Run, mut send: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     loop {
         match send() {
-            Err(error) if is_outage(&error) && !run.has_ended.load(Ordering::Relaxed) => {
+            Err(error) if is_outage(&error) && !run.end.is_stopped() => {
                 std::thread::sleep(RETRY_DELAY);
             }
             outcome => return outcome,

@@ -59,7 +59,7 @@ pub(super) fn watch(run: &Arc<Run>, grace: Duration, ended: oneshot::Sender<()>)
             break;
         }
     }
-    run.has_ended.store(true, Ordering::Relaxed);
+    run.end.stop();
 }
 
 impl Watchdog<'_> {

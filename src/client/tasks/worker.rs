@@ -25,6 +25,8 @@ use crate::client::{self, Config, Failure, Stop, panics};
 const CALL_THREADS_MAX: usize = 8;
 /// A worker needs one open GETJOB, and one more for each task with a `concurrency`, up to this limit.
 const FETCH_THREADS_MAX: usize = 8;
+/// How long a dropped worker may delay the end of its runtime.
+const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Runs the jobs of tasks, each as a future that is spawned on the current runtime.
 ///
@@ -130,21 +132,24 @@ impl Worker {
     /// Runs jobs until `shutdown` completes, and then for up to the grace period.
     ///
     /// Fails for a mistake in the declarations, and for an error that would recur, such as a wrong password. Dropping
-    /// the future stops the worker without a grace period.
+    /// the future stops the worker without a grace period. If `main` then returns, the runtime waits up to five seconds
+    /// for the jobs to be given back.
     pub async fn run_until(mut self, shutdown: impl Future) -> Result<(), Error> {
         self.check()?;
         panics::record_locations();
-        let (sender, mut ended) = oneshot::channel();
+        let (sender, ended) = oneshot::channel();
         let run = self.start(sender)?;
+        let mut guard = StopOnDrop { run: &run, ended };
         let mut shutdown = pin!(shutdown);
         poll_fn(|context| {
             if !run.stop.is_stopped() && shutdown.as_mut().poll(context).is_ready() {
                 tracing::info!("the worker stops after its running jobs");
                 run.begin_stop();
             }
-            Pin::new(&mut ended).poll(context).map(drop)
+            Pin::new(&mut guard.ended).poll(context).map(drop)
         })
         .await;
+        drop(guard);
         let error = lock(&run.error).take();
         // The last owner waits for the renewal thread, which may be waiting for a node.
         drop(threads::spawn("disque-end", move || drop(run)));
@@ -195,7 +200,7 @@ impl Worker {
             calls: Threads::for_calls(&config, CALL_THREADS_MAX),
             acks: settling::ack_thread(&config),
             stop: Stop::default(),
-            has_ended: Default::default(),
+            end: Stop::default(),
             error: Default::default(),
         });
         let shared = Arc::clone(&run);
@@ -209,6 +214,34 @@ impl Worker {
         let queues: Vec<_> = run.tasks.iter().map(|task| task.queue.as_str()).collect();
         tracing::info!(?queues, concurrency, "the worker has started");
         Ok(run)
+    }
+}
+
+/// Stops a worker whose future is dropped, and keeps its process alive until the jobs are given back.
+struct StopOnDrop<'a> {
+    run: &'a Run,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        if self.run.end.is_stopped() {
+            return;
+        }
+        self.run.begin_stop();
+        self.ended.close();
+        // A runtime waits for its blocking tasks when it is dropped, and one that goes on is not held up.
+        let wait = WaitOnDrop(self.run.end.clone());
+        drop(self.run.runtime.spawn_blocking(move || drop(wait)));
+    }
+}
+
+/// Waits for the worker's end. A runtime that is shutting down drops a blocking task instead of starting it.
+struct WaitOnDrop(Stop);
+
+impl Drop for WaitOnDrop {
+    fn drop(&mut self) {
+        self.0.sleep(EXIT_DELAY_MAX);
     }
 }
 
