@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::client::no_wait;
 use crate::support::{PATIENCE, Server};
 use crate::tasks::{Mail, SECOND, SEND, block_on, mail, show, start};
-use crate::tools::wait_until;
+use crate::tools::{let_pass, wait_until};
 
 const MOMENT: Duration = Duration::from_millis(10);
 const PING: Task = Task::new("ping");
@@ -257,6 +257,33 @@ fn a_handler_that_blocks_the_runtime_fails_at_its_limit_and_its_bystander_does_n
     assert_eq!(error_of(&handles.1), Aborted::TimeLimit.to_string());
     drop(unblock);
     assert_eq!(block_on(handles.0.result())?, 5);
+    running.stop()
+}
+
+#[test]
+fn a_retry_waits_for_blocking_code_that_has_the_job() -> Result<(), Error> {
+    let (_server, disque, _) = start();
+    let (task, (sender, events)) = (PING.time_limit(MOMENT).max_attempts(2), mpsc::channel());
+    let running = Running::start(worker(&disque).task(task, move |(), job| {
+        let sender = sender.clone();
+        tokio::task::spawn_blocking(move || {
+            _ = sender.send("start");
+            wait_until("the time limit ends", || job.check().is_err());
+            let_pass(SECOND / 2);
+            _ = sender.send("end");
+        })
+    }));
+    assert_eq!(error_of(&enqueue(task, &disque, ())), Aborted::TimeLimit.to_string());
+    assert_eq!(Vec::from_iter(events.try_iter()), ["start", "end", "start", "end"]);
+    running.stop()
+}
+
+#[test]
+fn a_job_that_the_application_never_drops_still_fails_by_its_time_limit() -> Result<(), Error> {
+    let (_server, disque, _) = start();
+    let (task, (handler, _jobs)) = (PING.time_limit(MOMENT).max_attempts(2), hanging());
+    let running = Running::start(worker(&disque).grace(MOMENT).task(task, handler));
+    assert_eq!(error_of(&enqueue(task, &disque, ())), Aborted::TimeLimit.to_string());
     running.stop()
 }
 

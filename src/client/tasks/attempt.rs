@@ -43,6 +43,10 @@ impl Drop for Attempt {
         let ending = match (self.ending.take(), self.job.check()) {
             (Some(success @ Ending::Succeeded(_)), _) => success,
             (Some(ending), Ok(()) | Err(Aborted::LeaseLost)) => ending,
+            // Its work may go on in another thread, so the watchdog settles the job later.
+            (_, Err(Aborted::TimeLimit)) if self.job.is_held_by_application() => {
+                return self.job.0.execution.is_outlived.store(true, Ordering::Relaxed);
+            }
             // The handler's own error may only be the consequence of the abort.
             (_, Err(reason)) => Ending::Aborted(reason),
             // The runtime is shutting down.
@@ -76,7 +80,7 @@ impl Attempt {
             self.ask(|client, _, job| callbacks::check(client, job)).await??;
         }
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
-        let decoded = match (served.decoder)(&data, job.clone()) {
+        let decoded = match (served.decoder)(&data, job.for_handler()) {
             Ok(decoded) => decoded,
             Err(error) if error.is_data() => return Ok(Ending::Misfit(misfit(error.to_string()))),
             Err(error) => return Err(Failure::from(misfit(format!("it is not JSON: {error}"))).for_good()),

@@ -99,7 +99,7 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
     let traceparent = attribute(&job.attributes, "traceparent");
     let span = tracing::info_span!("job", queue = served.queue, id = %job.id, attempt, traceparent);
     let content = callbacks::unwrap(job.body);
-    let job = Job(Arc::new(Delivery {
+    let job = Job::new(Delivery {
         id: job.id,
         attempt,
         number: 1 + job.nacks + job.additional_deliveries,
@@ -109,7 +109,7 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
         reporter: run.renewal.reporter(job.id),
         span,
         execution: Execution::default(),
-    }));
+    });
     lease.preferred = served.declared.lease.filter(|lease| !lease.is_zero() && !job.has_own_options());
     let input = content.data.map(|data| attempt::Input { task, data, node: lease.node.clone() });
     (Leased { job, task, lease }, input)

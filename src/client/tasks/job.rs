@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Instant;
 
 use tokio::task::AbortHandle;
@@ -17,7 +17,11 @@ use crate::client::{Aborted, JobId};
 
 /// The second argument of a task's handler. Clones are the same attempt.
 #[derive(Clone)]
-pub struct Job(pub(super) Arc<Delivery>);
+pub struct Job(
+    pub(super) Arc<Delivery>,
+    #[expect(dead_code, reason = "its reference count tells the application's clones from the worker's")]
+    Option<Arc<()>>,
+);
 
 /// What the handler, its future and the worker's threads share.
 pub(super) struct Delivery {
@@ -42,12 +46,16 @@ pub(super) struct Execution {
     /// Whether a thread is running the future's code at this moment.
     pub(super) is_polled: AtomicBool,
     pub(super) aborted: Mutex<Option<Aborted>>,
+    /// Counts the clones of the job that the application has.
+    clones: OnceLock<Weak<()>>,
+    /// Whether the future has ended at its time limit, and left such a clone behind.
+    pub(super) is_outlived: AtomicBool,
 }
 
 impl Job {
     /// Creates a first attempt that belongs to no worker, to call a handler in a test.
     pub fn for_test(disque: &Disque) -> Job {
-        Job(Arc::new(Delivery {
+        Job::new(Delivery {
             id: made_up_id(0),
             attempt: 1,
             number: 1,
@@ -57,7 +65,22 @@ impl Job {
             reporter: Box::new(|_| {}),
             span: Span::none(),
             execution: Execution::default(),
-        }))
+        })
+    }
+
+    pub(super) fn new(delivery: Delivery) -> Job {
+        Job(Arc::new(delivery), None)
+    }
+
+    /// Returns the clone that the handler gets. Call it once.
+    pub(super) fn for_handler(&self) -> Job {
+        let counter = Arc::new(());
+        self.0.execution.clones.get_or_init(|| Arc::downgrade(&counter));
+        Job(Arc::clone(&self.0), Some(counter))
+    }
+
+    pub(super) fn is_held_by_application(&self) -> bool {
+        self.0.execution.clones.get().is_some_and(|clones| clones.strong_count() > 0)
     }
 
     /// Returns the job's ID, which is the same in all attempts.
@@ -97,6 +120,8 @@ impl Job {
     }
 
     /// Returns an error if the work should stop. Call it in code that an abort cannot reach, as in `spawn_blocking`.
+    /// After a time limit, the job is retried only once that code has dropped its `Job`, or after the worker's
+    /// [grace period](super::Worker::grace).
     ///
     /// Only this method reports [`Aborted::LeaseLost`]. The future is not aborted then, since its success still ends
     /// the job.

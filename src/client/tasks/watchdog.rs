@@ -82,7 +82,13 @@ impl Watchdog<'_> {
             }
             aborted.extend(running.aborted_at.map(|at| (running.leased.job.clone(), at)));
         }
-        aborted.iter().for_each(|(job, at)| self.abort(job, *at));
+        for (job, at) in aborted {
+            if !job.0.execution.is_outlived.load(Ordering::Relaxed) {
+                self.abort(&job, at);
+            } else if !job.is_held_by_application() || is_grace_over || at.elapsed() >= self.grace {
+                self.settle_outlived(&job);
+            }
+        }
     }
 
     /// Returns for how long the runtime has been blocked, and keeps jobs away from it meanwhile.
@@ -123,6 +129,14 @@ impl Watchdog<'_> {
             tracing::warn!(parent: span, "the job has run for {LONG_TIME:?}; without a time_limit, one that hangs keeps its slot");
         }
         limit.is_some_and(|limit| ran_for >= limit).then_some(Aborted::TimeLimit)
+    }
+
+    /// Fails a job whose future has ended at its time limit, before the rest of its work.
+    fn settle_outlived(&self, job: &Job) {
+        if job.is_held_by_application() {
+            tracing::error!(parent: &job.0.span, "the job's code has not stopped at its time limit, and may overlap its retry");
+        }
+        settling::finish(self.run, job, Ending::Aborted(Aborted::TimeLimit));
     }
 
     /// Aborts a job's future, which then settles the job.

@@ -33,7 +33,8 @@ const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 /// * `Ok` acknowledges the job with its result, of up to 64 KiB. `Err` and a panic fail the attempt; [`Failure`] gives
 ///   more control.
 /// * A time limit, a cancellation and the end of the grace period abort the future at its next `await`. Code that
-///   blocks its thread cannot be aborted: its job is given back a second later, and the code runs on.
+///   blocks its thread cannot be aborted: its job is given back a second later, and the code runs on. Move such
+///   code to `spawn_blocking` together with its [`Job`], and call [`Job::check`] there.
 /// * A job whose data serde rejects, or has a field that the task lacks, waits for a newer worker. Inside flattened
 ///   structs and enums that are untagged or have a `tag`, only `deny_unknown_fields` finds such a field.
 /// * The worker fails over to other nodes, and keeps trying through an outage.
@@ -70,6 +71,8 @@ impl Worker {
 
     /// Sets how long running jobs may go on after the shutdown has begun. They are then aborted, and return to their
     /// queues without using up an attempt. The default is 30 s.
+    ///
+    /// Code that still has its [`Job`] after a time limit gets the same time to stop.
     pub fn grace(self, grace: Duration) -> Worker {
         Worker { grace, ..self }
     }
