@@ -70,7 +70,7 @@ impl Worker {
     }
 
     /// Fetches up to `count` jobs at once. That saves round trips, but keeps the waiting jobs from other workers.
-    /// The default is 1.
+    /// If the process crashes, they use up an attempt too. The default is 1.
     #[must_use]
     pub fn count(self, count: u32) -> Worker {
         Worker { count, ..self }

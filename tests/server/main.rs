@@ -87,6 +87,7 @@ mod stored_files;
 mod tasks;
 mod tasks_callbacks;
 mod tasks_failover;
+mod tasks_isolation;
 mod tasks_worker;
 mod tenant_guides;
 mod tenants;

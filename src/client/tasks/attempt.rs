@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::run::{Ending, Run};
-use super::{Job, callbacks, limits, settling};
+use super::{Job, callbacks, isolation, limits, settling};
 use crate::client::peers::Peer;
 use crate::client::{Aborted, Client, Failure, panics};
 
@@ -20,6 +20,8 @@ pub(super) struct Input {
     pub(super) data: Vec<u8>,
     /// The node that has delivered the job.
     pub(super) node: Peer,
+    /// Whether the lease of an earlier attempt has expired.
+    pub(super) has_lost_lease: bool,
 }
 
 /// Returns a future that settles the job when it ends, and also when it is dropped.
@@ -68,7 +70,7 @@ impl Attempt {
         outcome.await.unwrap_or_else(Ending::Failed)
     }
 
-    async fn run(&self, Input { task, data, node }: Input) -> Result<Ending, Failure> {
+    async fn run(&self, Input { task, data, node, has_lost_lease }: Input) -> Result<Ending, Failure> {
         let (served, job) = (&self.run.tasks[task], &self.job);
         if limits::may_be_exhausted(job, &served.declared) {
             let node = node.clone();
@@ -78,6 +80,12 @@ impl Attempt {
         }
         if !job.0.batch.members.is_empty() {
             self.ask(|client, _, job| callbacks::check(client, job)).await??;
+        }
+        if has_lost_lease {
+            let node = node.clone();
+            if self.ask(move |client, run, job| limits::is_suspect(client, run, (job, task), &node)).await? {
+                isolation::isolate(&self.run, job).await?;
+            }
         }
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
         let decoded = match (served.decoder)(&data, job.for_handler()) {

@@ -125,6 +125,12 @@ impl Capacity {
         lock(&self.state).free == self.total
     }
 
+    /// Whether only one slot is in use, and no GETJOB can take another.
+    pub(super) fn is_paused_with_one_job(&self) -> bool {
+        let state = lock(&self.state);
+        state.is_paused && state.free + 1 == self.total
+    }
+
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = lock(&self.state);
         change(&mut state);

@@ -98,6 +98,8 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
     let (served, mut lease) = (&run.tasks[task], Lease::new(&job, node));
     let traceparent = attribute(&job.attributes, "traceparent");
     let span = tracing::info_span!("job", queue = served.queue, id = %job.id, attempt, traceparent);
+    // A failed attempt has ended with a NACK or with its lease.
+    let has_lost_lease = attempt > 1 + job.nacks;
     let content = callbacks::unwrap(job.body);
     let job = Job::new(Delivery {
         id: job.id,
@@ -111,7 +113,8 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
         execution: Execution::default(),
     });
     lease.preferred = served.declared.lease.filter(|lease| !lease.is_zero() && !job.has_own_options());
-    let input = content.data.map(|data| attempt::Input { task, data, node: lease.node.clone() });
+    let input =
+        content.data.map(|data| attempt::Input { task, data, node: lease.node.clone(), has_lost_lease });
     (Leased { job, task, lease }, input)
 }
 
@@ -122,7 +125,7 @@ fn register(run: &Run, leased: Leased) -> bool {
     match running.entry(leased.job.id()) {
         Entry::Vacant(entry) => {
             run.renewal.hold([leased.lease.clone()].into_iter());
-            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None });
+            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None, is_suspect: false });
             true
         }
         Entry::Occupied(mut entry) => {

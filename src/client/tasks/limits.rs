@@ -90,6 +90,14 @@ pub(super) fn exhaustion(client: &mut Client, run: &Run, job: (&Job, usize), nod
     )
 }
 
+/// Whether a job must run alone, as `isolation.rs` explains.
+pub(super) fn is_suspect(client: &mut Client, run: &Run, job: (&Job, usize), node: &Peer) -> bool {
+    Record::read(client, run, job, node).is_some_and(|record| {
+        let is_last_attempt = job.0.attempt() >= record.server_limit.min(record.worker_limit);
+        status::expired_leases(&record.shown) >= if is_last_attempt { 1 } else { 2 }
+    })
+}
+
 pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure: Failure) -> Verdict {
     let Leased { job, task, lease } = leased;
     // A job that cannot run again is dead-lettered however it fails, since a caller may wait for its end.

@@ -62,6 +62,7 @@ mod watchdog;
 
 mod attempt;
 mod capacity;
+mod isolation;
 mod job;
 mod limits;
 mod run;

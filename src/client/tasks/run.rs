@@ -62,6 +62,8 @@ pub(super) struct Running {
     /// The time in which other jobs have blocked the runtime. It does not count against the time limit.
     pub(super) excused: Duration,
     pub(super) aborted_at: Option<Instant>,
+    /// Whether it runs alone (`isolation.rs`).
+    pub(super) is_suspect: bool,
 }
 
 /// How an attempt has ended.

@@ -158,10 +158,16 @@ pub(super) fn dead_letter(client: &mut Client, id: &JobId) -> Option<Status> {
 
 /// Returns why the last attempt has failed, also if its worker could not say so.
 pub(super) fn last_error(shown: &Fields) -> Option<String> {
-    match last_failure(shown).and_then(|failure| failure.text("cause")).as_deref() {
-        Some("timeout") => Some("ProcessDied: the lease of the last attempt expired".to_owned()),
-        _ => shown.text("last-error"),
+    match expired_leases(shown) {
+        0 => shown.text("last-error"),
+        _ => Some("ProcessDied: the lease of the last attempt expired".to_owned()),
     }
+}
+
+/// Returns how many of the latest failures in a row were expired leases.
+pub(super) fn expired_leases(shown: &Fields) -> usize {
+    let causes = history(shown).iter().rev().map_while(|failure| Fields::from_reply(failure)?.text("cause"));
+    causes.take_while(|cause| cause == "timeout").count()
 }
 
 fn open_status(shown: &Fields) -> Status {

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::run::{Ending, Run, Running};
-use super::{Job, lock, settling};
+use super::{Job, isolation, lock, settling};
 use crate::client::Aborted;
 
 /// How often the running jobs are checked, which is the precision of a time limit.
@@ -67,7 +67,9 @@ impl Watchdog<'_> {
         let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
         let blocked_for = self.check_runtime();
         let mut aborted = Vec::new();
-        for running in lock(&self.run.running).values_mut() {
+        let mut jobs = lock(&self.run.running);
+        self.run.capacity.set_paused(self.is_blocked || jobs.values().any(isolation::needs_pause));
+        for running in jobs.values_mut() {
             let is_bystander = !running.leased.job.0.execution.is_polled.load(Ordering::Relaxed);
             let has_started = running.leased.job.0.execution.started.get().is_some();
             if is_bystander && has_started && !blocked_for.is_zero() {
@@ -82,6 +84,7 @@ impl Watchdog<'_> {
             }
             aborted.extend(running.aborted_at.map(|at| (running.leased.job.clone(), at)));
         }
+        drop(jobs);
         for (job, at) in aborted {
             if !job.0.execution.is_outlived.load(Ordering::Relaxed) {
                 self.abort(&job, at);
@@ -91,7 +94,7 @@ impl Watchdog<'_> {
         }
     }
 
-    /// Returns for how long the runtime has been blocked, and keeps jobs away from it meanwhile.
+    /// Returns for how long the runtime has been blocked.
     fn check_runtime(&mut self) -> Duration {
         self.heartbeat.take_if(|(future, _)| future.is_finished());
         let blocked_for = self.heartbeat.as_ref().map_or(Duration::ZERO, |(_, since)| since.elapsed());
@@ -101,7 +104,6 @@ impl Watchdog<'_> {
         }
         if self.is_blocked != (blocked_for >= BLOCKED_AFTER) {
             self.is_blocked = !self.is_blocked;
-            self.run.capacity.set_paused(self.is_blocked);
             if self.is_blocked {
                 tracing::warn!(
                     "the runtime is blocked, so no jobs are fetched; move blocking code to spawn_blocking"

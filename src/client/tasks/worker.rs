@@ -37,6 +37,7 @@ const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 ///   code to `spawn_blocking` together with its [`Job`], and call [`Job::check`] there.
 /// * A job whose data serde rejects, or has a field that the task lacks, waits for a newer worker. Inside flattened
 ///   structs and enums that are untagged or have a `tag`, only `deny_unknown_fields` finds such a field.
+/// * A job that may have crashed its last workers runs alone, so that its neighbours do not use up their attempts.
 /// * The worker fails over to other nodes, and keeps trying through an outage.
 #[must_use = "a worker does nothing until `run_until` is awaited"]
 pub struct Worker {
