@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::connection::Address;
 use super::error::Error;
 use super::session::{Credentials, Protocol, Target, Trust};
+use super::sharing::Sharing;
 use super::topology::Topology;
 use super::url::{ServerUrl, without_secrets};
 
@@ -38,6 +39,8 @@ pub struct Config {
     pub(super) name: Option<String>,
     /// Whether a node that has fallen silent is left before the reply timeout (`silence.rs`).
     pub(super) leaves_silent_nodes: bool,
+    /// Set for the clients of one worker or producer, which share their connections at a connection limit.
+    pub(super) sharing: Option<Arc<Sharing>>,
 }
 
 impl Config {
@@ -73,6 +76,7 @@ impl Config {
             topology: Arc::default(),
             name: None,
             leaves_silent_nodes: false,
+            sharing: None,
         })
     }
 

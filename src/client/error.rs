@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::JobId;
+use super::session::is_connection_limit;
 
 /// Why a call failed. Its text names the cause and the remedy.
 #[derive(Debug)]
@@ -116,6 +117,9 @@ impl fmt::Display for Error {
                 f.write_str("no node could be reached")?;
                 for (n, (address, reason)) in tried.iter().enumerate() {
                     write!(f, "{}{address}: {reason}", if n == 0 { " (" } else { "; " })?;
+                }
+                if tried.iter().any(|(_, reason)| is_connection_limit(reason.as_bytes())) {
+                    return f.write_str("); close other connections, or raise the limit");
                 }
                 let end = if tried.is_empty() { "" } else { ")" };
                 write!(f, "{end}; check that a server runs there and that the network lets you through")

@@ -53,6 +53,7 @@ mod schedules;
 #[cfg(feature = "tls")]
 mod seed_names;
 pub(crate) mod session;
+mod sharing;
 mod silence;
 mod stop;
 mod successor;
@@ -65,11 +66,13 @@ mod topology;
 pub(crate) mod url;
 mod worker;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use connection::{Address, Lost};
 use nodes::HelloReply;
-use session::{ConnectError, Session};
+use peers::Peer;
+use session::{ConnectError, Session, is_connection_limit};
 
 pub use crate::resp::Reply;
 pub use crate::types::JobId;
@@ -120,6 +123,8 @@ struct Current {
     greeting: HelloReply,
     /// When `greeting` was received.
     greeted: Instant,
+    /// Tells `sharing.rs` that the connection is open.
+    registration: Option<Arc<Peer>>,
 }
 
 impl Client {
@@ -222,7 +227,7 @@ impl Client {
                 _ => self.current = None,
             }
         }
-        let current = match self.current.take() {
+        let current = match self.current.take().or_else(|| self.borrow_connection(None)) {
             Some(current) => current,
             None => self.connect_to_any_node()?,
         };
@@ -250,7 +255,8 @@ impl Client {
                 delay = (delay * 2).min(self.config.backoff_max);
             }
             tried.clear();
-            if let Some(current) = self.try_each_address(&mut tried)? {
+            if let Some(current) = self.try_each_address(&mut tried)?.or_else(|| self.borrow_connection(None))
+            {
                 return Ok(current);
             }
         }
@@ -268,7 +274,7 @@ impl Client {
                 Err(AttemptError::Denied(text)) => {
                     return Err(Error::Denied { node: address.to_string(), text });
                 }
-                Err(AttemptError::Failed(reason)) => {
+                Err(AttemptError::Failed(reason) | AttemptError::Full(reason)) => {
                     tried.push((address.to_string(), reason));
                     continue;
                 }
@@ -303,16 +309,25 @@ enum AttemptError {
     Failed(String),
     /// The login was refused, so no other node is tried.
     Denied(String),
+    /// The node works, but has reached a connection limit.
+    Full(String),
+}
+
+/// Records why a node cannot be used. A full node has not failed: other clients must keep their connections to it.
+fn attempt_failed(config: &Config, address: &Address, reason: String) -> AttemptError {
+    if is_connection_limit(reason.as_bytes()) {
+        config.sharing.as_ref().inspect(|sharing| sharing.record_refusal());
+        return AttemptError::Full(reason);
+    }
+    config.topology.record_failure(address);
+    AttemptError::Failed(reason)
 }
 
 /// Connects to one address, logs in, and sends HELLO.
 fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     let mut session = Session::new(config.target(address));
     session.connect(None).map_err(|error| match error {
-        ConnectError::Unreachable { address, reason } => {
-            config.topology.record_failure(&address);
-            AttemptError::Failed(reason)
-        }
+        ConnectError::Unreachable { address, reason } => attempt_failed(config, &address, reason),
         ConnectError::Denied(text) | ConnectError::NoResp3(text) => AttemptError::Denied(text),
     })?;
     let greeting = greet(&mut session, config)?;
@@ -320,10 +335,11 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     if let Some(name) = &config.name
         && let Err(lost) = session.request_within(&["CLIENT", "SETNAME", name], config.connect_timeout)
     {
-        config.topology.record_failure(session.address());
-        return Err(AttemptError::Failed(lost.to_string()));
+        return Err(attempt_failed(config, session.address(), lost.to_string()));
     }
-    Ok(Current { session, greeting, greeted: Instant::now() })
+    let mut current = Current { session, greeting, greeted: Instant::now(), registration: None };
+    current.registration = config.sharing.as_ref().map(|sharing| sharing.register(current.peer()));
+    Ok(current)
 }
 
 /// Sends HELLO, and records the node list or the failure in the shared topology.
@@ -332,9 +348,7 @@ fn greet(session: &mut Session, config: &Config) -> Result<HelloReply, AttemptEr
         Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => {
             return Err(AttemptError::Denied(lossy(&text)));
         }
-        Ok(Reply::Error(text)) if text.starts_with(b"LOADING") || text.starts_with(b"ERR max number") => {
-            lossy(&text)
-        }
+        Ok(Reply::Error(text)) if text.starts_with(b"LOADING") || is_connection_limit(&text) => lossy(&text),
         Ok(reply) => {
             // A server whose HELLO reply describes no cluster is treated as a single node.
             let greeting = HelloReply::from_reply(&reply).unwrap_or_default();
@@ -343,8 +357,7 @@ fn greet(session: &mut Session, config: &Config) -> Result<HelloReply, AttemptEr
         }
         Err(lost) => lost.to_string(),
     };
-    config.topology.record_failure(session.address());
-    Err(AttemptError::Failed(reason))
+    Err(attempt_failed(config, session.address(), reason))
 }
 
 /// Converts an error reply into an `Error`.

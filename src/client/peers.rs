@@ -37,7 +37,12 @@ impl Client {
         // Reuses the connection of the previous call, if it leads to this node and is still open.
         let mut cached = self.direct.take().filter(|direct| direct.is(node));
         cached.take_if(|direct| direct.session.was_closed_meanwhile());
-        let mut direct = cached.map_or_else(|| reach(&self.config, node), Ok)?;
+        let mut direct = match cached.or_else(|| self.borrow_connection(Some(node))) {
+            Some(direct) => direct,
+            None => {
+                reach(&self.config, node).or_else(|error| self.borrow_connection(Some(node)).ok_or(error))?
+            }
+        };
         let address = direct.session.address().clone();
         let reply = direct.session.request_within(words, self.config.reply_timeout);
         let reply = reply.map_err(|lost| self.lost(&address, words, &lost))?;
@@ -63,6 +68,9 @@ fn reach(config: &Config, node: &Peer) -> Result<Current, Error> {
         match probe(config, &address, node) {
             Ok(current) => return Ok(current),
             Err(AttemptError::Denied(text)) => return Err(Error::Denied { node: address.to_string(), text }),
+            Err(AttemptError::Full(reason)) => {
+                return Err(Error::Unreachable { tried: vec![(address.to_string(), reason)] });
+            }
             Err(AttemptError::Failed(reason)) => tried.push((address.to_string(), reason)),
         }
     }
@@ -84,7 +92,9 @@ fn probe(config: &Config, address: &Address, node: &Peer) -> Result<Current, Att
             Ok(current) if current.is(node) => return Ok(current),
             Ok(_) => {}
             // The balancer may pick a working node next time.
-            Err(AttemptError::Failed(why)) if topology.is_balancer(address) => reason = why,
+            Err(AttemptError::Failed(why) | AttemptError::Full(why)) if topology.is_balancer(address) => {
+                reason = why
+            }
             Err(attempt) => return Err(attempt),
         }
         if start.elapsed() >= config.connect_timeout {

@@ -203,7 +203,8 @@ impl Shared {
                     .chain(state.time_limit.map(|(_, deadline)| deadline));
                 let wait = times.min().map_or(IDLE, |time| time - now);
                 state.wakes_at = Some(now + wait);
-                state = self.changed.wait_timeout(state, wait).unwrap_or_else(PoisonError::into_inner).0;
+                let woken = client.while_idle(|| self.changed.wait_timeout(state, wait));
+                state = woken.unwrap_or_else(PoisonError::into_inner).0;
                 state.wakes_at = None;
                 continue;
             };

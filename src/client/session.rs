@@ -92,6 +92,11 @@ fn is_local(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
+/// Whether an error says that the node or the user's tenant has no room for another connection.
+pub(super) fn is_connection_limit(error: &[u8]) -> bool {
+    error.starts_with(b"ERR max number of clients")
+}
+
 /// Returns what to do if the reason for a failed connection shows that the port speaks another protocol.
 pub(crate) fn wrong_protocol_advice(reason: &str) -> Option<&'static str> {
     // The first bytes of a TLS alert and of an HTTP response, as the decoder of replies quotes them.
@@ -119,6 +124,7 @@ impl fmt::Display for ConnectError {
                     return f.write_str(advice);
                 }
                 match address {
+_ if is_connection_limit(reason.as_bytes()) => f.write_str("Close other connections, or raise the limit."),
                     Address::Unix(path) => write!(f, "{START} --unixsocket {}", path.display()),
                     Address::Tcp { host, port } if is_local(host) => write!(f, "{START} --port {port}"),
                     Address::Tcp { .. } if reason.contains("lookup") => {
@@ -353,10 +359,8 @@ impl Session {
             Reply::Error(text) if text.starts_with(b"WRONGPASS") => {
                 return Err(ConnectError::Denied(String::from_utf8_lossy(&text).into_owned()));
             }
-            // The server closes the connection after these errors.
-            Reply::Error(text)
-                if text.starts_with(b"DENIED") || text == b"ERR max number of clients reached" =>
-            {
+            // After these errors, AUTH would fail too.
+            Reply::Error(text) if text.starts_with(b"DENIED") || is_connection_limit(&text) => {
                 return Err(self.unreachable(String::from_utf8_lossy(&text).into_owned()));
             }
             // RESP3 support can only be determined after the user has authenticated.
@@ -380,6 +384,9 @@ impl Session {
         args.extend(user);
         args.push(password);
         match self.request_in_handshake(&args)? {
+            Reply::Error(text) if is_connection_limit(&text) => {
+                Err(self.unreachable(String::from_utf8_lossy(&text).into_owned()))
+            }
             Reply::Error(text) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 // Ignore the error if the server requires no password.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::connection::{Address, Lost};
-use super::{Client, Config, Node, Reply, Resend, open};
+use super::{AttemptError, Client, Config, Node, Reply, Resend, open};
 
 /// How late a reply may be before the node is probed, and how long the probe may take.
 const PROBE_TIME: Duration = Duration::from_millis(750);
@@ -35,7 +35,10 @@ impl Client {
         let is_alternative = |other: Address| other != address && !config.topology.has_failed(&other);
         let is_alive = || {
             let config = config.clone().connect_timeout(PROBE_TIME);
-            open(&config, address.clone()).is_ok_and(|probe| probe.greeting.id == *id)
+            match open(&config, address.clone()) {
+                Ok(probe) => probe.greeting.id == *id,
+                Err(error) => matches!(error, AttemptError::Full(_)),
+            }
         };
         current.session.request_while(words, (timeout.saturating_add(PROBE_TIME), limit), || {
             let mut others = known.iter().map(|node| node.address()).chain(config.seeds.iter().cloned());

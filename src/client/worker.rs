@@ -5,6 +5,7 @@
 //! adds together with the acknowledgement.
 
 use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::lease::Lease;
@@ -65,7 +66,8 @@ impl Worker {
     pub fn new<Queue: AsRef<[u8]>>(config: Config, queues: impl IntoIterator<Item = Queue>) -> Worker {
         let queues = queues.into_iter().map(|queue| queue.as_ref().to_vec()).collect();
         let (first_renewal, grace) = (FIRST_RENEWAL, DEFAULT_GRACE);
-        let config = config.named_after_process();
+        let mut config = config.named_after_process();
+        config.sharing = Some(Arc::default());
         Worker { config, queues, count: 1, first_renewal, time_limit: None, grace, stop: Stop::default() }
     }
 
@@ -144,7 +146,8 @@ impl Worker {
             backoff: BACKOFF_MIN,
             report: Report::default(),
         };
-        while !self.stop.is_stopped() {
+        // The renewal thread may need the connection between two fetches, to repeat a NACK.
+        while !run.client.while_idle(|| self.stop.is_stopped()) {
             match run.acknowledge().and_then(|()| run.fetch()) {
                 Ok(jobs) => jobs.iter().for_each(|job| run.handle(job, &mut work)),
                 Err(error) if error.is_passing() => run.back_off(),
@@ -222,7 +225,7 @@ impl Run<'_> {
             return self.renewal.forget(&job.id);
         };
         let mut context = JobContext::new(signal, self.renewal.reporter(job.id), stop.clone(), *grace);
-        match panics::catch(|| work(job, &mut context).map_err(Into::into)) {
+        match self.client.while_idle(|| panics::catch(|| work(job, &mut context).map_err(Into::into))) {
             Ok(Ok(())) => self.done(job.id, context),
             Ok(Err(failure)) if context.was_interrupted() => self.failed(job, &failure.interrupted()),
             Ok(Err(failure)) | Err(failure) => self.failed(job, &failure),

@@ -36,6 +36,7 @@ mod cli_live;
 mod cli_prompt;
 mod cli_trouble;
 mod client;
+mod client_connection_limit;
 mod client_deployments;
 mod client_isolation;
 mod client_methods;

@@ -31,7 +31,7 @@ pub(super) fn serve(run: &Arc<Run>, config: Config) {
     // This loop has its own backoff, which a stop interrupts.
     let mut client = Client::new(config.rounds(1));
     let mut backoff = None;
-    while let Some(reservation) = run.capacity.reserve() {
+    while let Some(reservation) = client.while_idle(|| run.capacity.reserve()) {
         let outcome = fetch(run, &mut client, &reservation);
         run.capacity.exchange(reservation, outcome.iter().flatten().map(|fetched| fetched.task));
         match outcome {
@@ -46,7 +46,7 @@ pub(super) fn serve(run: &Arc<Run>, config: Config) {
                     tracing::warn!("the worker cannot fetch jobs, and keeps trying: {error}");
                 }
                 let pause = backoff.map_or(BACKOFF_MIN, |last: Duration| BACKOFF_MAX.min(last * 2));
-                run.stop.sleep(*backoff.insert(pause));
+                client.while_idle(|| run.stop.sleep(*backoff.insert(pause)));
             }
             Err(error) => run.fail(error),
         }

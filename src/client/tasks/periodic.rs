@@ -89,7 +89,7 @@ pub(super) fn reconcile(run: &Run, config: Config, declared: &[Declaration]) {
         let outcome = round(&mut client, &mut queues);
         let had_failed = std::mem::replace(&mut has_failed, outcome.is_err());
         match outcome {
-            Ok(Some(pause)) => run.stop.sleep(pause),
+            Ok(Some(pause)) => client.while_idle(|| run.stop.sleep(pause)),
             Ok(None) => return,
             Err(error) if is_ruled_out(&error) && queues.iter().any(|queue| queue.is_start) => {
                 run.fail(error)
@@ -99,7 +99,7 @@ pub(super) fn reconcile(run: &Run, config: Config, declared: &[Declaration]) {
                     tracing::warn!("the worker cannot set its schedules, and keeps trying: {error}");
                 }
                 queues.iter_mut().flat_map(|queue| &mut queue.ownership).for_each(Ownership::note_outage);
-                run.stop.sleep(INTERVAL);
+                client.while_idle(|| run.stop.sleep(INTERVAL));
             }
         }
     }

@@ -69,6 +69,7 @@ impl Disque {
 
     fn build(mut config: Config, capture: Option<Capture>) -> Disque {
         config.leaves_silent_nodes = true;
+        config.sharing = Some(Arc::default());
         let shared = Shared {
             calls: Threads::for_calls(&config, THREADS_MAX),
             waiters: Waiters::new(&config),

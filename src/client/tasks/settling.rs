@@ -114,7 +114,7 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
         tracing::debug!("the job returns to its queue: {}", failure.reason);
     }
     // A WORKING that arrives after the NACK would take the job out of its queue again.
-    run.renewal.await_renewal(&job.id());
+    client.while_idle(|| run.renewal.await_renewal(&job.id()));
     // After a lost lease, the server has counted the failure itself.
     if lease.signal.reason().is_some() && !failure.for_good {
         return;

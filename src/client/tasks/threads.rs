@@ -80,7 +80,7 @@ impl<Item> Shared<Item> {
     fn serve(&self) {
         let mut client = Client::new(self.config.clone());
         let mut unfinished = Vec::new();
-        while let Some(batch) = self.next_batch(unfinished) {
+        while let Some(batch) = client.while_idle(|| self.next_batch(unfinished)) {
             // A node without peers answers every command, but the rest of the cluster never learns of it.
             client.leave_minority_if_due();
             unfinished = (self.duty.work)(&mut client, batch);
