@@ -132,6 +132,21 @@ fn an_untagged_enum_is_refused_if_it_would_arrive_as_another_variant() {
 }
 
 #[test]
+fn the_tag_of_a_struct_is_no_unknown_field() {
+    #[derive(Clone, Copy, Serialize, Deserialize)]
+    #[serde(tag = "kind", rename = "refund")]
+    struct Refund {
+        cents: u128,
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        unread: Option<char>,
+    }
+    let refund = Refund { cents: u128::MAX, unread: None };
+    assert!(is_sent(refund));
+    assert!(is_sent((0.5_f32, json!([-1, null]), BTreeMap::from([(1, vec![Some(Ok::<_, ()>(refund))])]))));
+    assert!(!is_sent([refund, Refund { unread: Some('a'), ..refund }]));
+}
+
+#[test]
 fn data_that_would_arrive_changed_is_refused() {
     assert!(is_sent((None::<f64>, Some(1.5), "null".to_owned(), u128::MAX, json!({ "a": null }))));
     assert!(!is_sent(f64::NAN));

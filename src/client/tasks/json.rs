@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::census::Census;
+use super::tags;
 
 /// The data of a task without arguments. Python needs an object; Node.js sends `null`.
 const NO_ARGUMENTS: &str = "{}";
@@ -62,8 +63,14 @@ pub(super) fn decode_data<T: DeserializeOwned>(json: &[u8]) -> serde_json::Resul
 pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<Decoded<T>> {
     let (json, mut unset) = remove_markers(json);
     let mut reader = serde_json::Deserializer::from_slice(&json);
-    let mut unknown_field = None;
+    let (mut unknown_field, mut are_tags) = (None, None);
     let value = serde_ignored::deserialize(&mut reader, |path| {
+        // Only data with an ignored field is read a second time.
+        let are_tags =
+            are_tags.get_or_insert_with(|| tags::among_ignored::<T>(&json).unwrap_or_default().into_iter());
+        if are_tags.next() == Some(true) {
+            return;
+        }
         let is_named = |name: &String| matches!(&path, serde_ignored::Path::Map { key, .. } if key == name);
         match unset.iter().position(is_named) {
             Some(at) => _ = unset.swap_remove(at),

@@ -73,6 +73,7 @@ mod callbacks;
 mod census;
 mod error;
 mod json;
+mod tags;
 mod threads;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -34,6 +34,8 @@ with_derives! {
     enum Payment { Card { cents: u32 }, Cash { cents: u32 } }
     #[serde(tag = "kind", content = "content")]
     enum Adjacent { User(User) }
+    #[serde(tag = "kind", rename = "refund")]
+    struct Refund { cents: u32 }
     #[serde(untagged)]
     enum Either { User(User), Camel(Camel) }
 }
@@ -101,6 +103,7 @@ fn rows(table: Table) -> Table {
         .row("untagged union", Either::Camel(Camel { first_name: a() }))
         .row("externally tagged enum", Colour::Mixed(1, 2))
         .row("adjacently tagged enum", Adjacent::User(User { id: 1 }))
+        .row("tagged struct", Refund { cents: 5 })
         .row("flattened struct", Flat { user: User { id: 1 }, rest: BTreeMap::from([(a(), json!(1))]) })
         .row("newtype struct", Cents(5))
         .row("seconds and nanoseconds", Duration::from_millis(1500))
