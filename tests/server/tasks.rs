@@ -291,6 +291,24 @@ fn a_call_ends_at_its_deadline_and_the_next_ones_send_nothing_until_a_node_answe
 }
 
 #[test]
+fn a_wait_for_a_result_outlasts_an_outage() -> Result<(), Error> {
+    let (server, disque, mut client) = start();
+    let id = block_on(SEND.enqueue(&disque, &mail("a")))?.id();
+    let handle = SEND.enqueue_timeout(SECOND / 10).handle(&disque, id);
+    let frozen = freeze(&server);
+    block_on(async {
+        let patient = handle.clone();
+        let patient = tokio::spawn(async move { patient.result_within(PATIENCE).await });
+        assert!(matches!(handle.status().await, Err(Error::Client(_))));
+        assert!(matches!(handle.result_within(SECOND * 2).await, Err(Error::Client(_))));
+        drop(frozen);
+        finish_next(&mut client, "mail", "1");
+        assert_eq!(patient.await.expect("no panic")?, 1);
+        Ok(())
+    })
+}
+
+#[test]
 fn a_closed_port_is_named_in_the_error() {
     let address = format!("127.0.0.1:{}", free_port());
     let disque = Disque::with_config(Config::new(&address).expect("an address").rounds(1));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 
 use super::callbacks::Member;
+use super::error::is_outage;
 use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::options::bounded;
 use crate::client::{self, Client, End, JobId};
@@ -16,6 +17,8 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// a wait asks all nodes for its job after the first of these times, and then at the interval of the second.
 const FIRST_CHECK: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause before a wait tries again during an outage.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A job whose result has the type `R`. Dropping the handle does not affect the job.
 pub struct Handle<R> {
@@ -84,26 +87,34 @@ impl<R> Handle<R> {
         Ok(self.disque.call(self.timeout, move |client, _| work(client, &id)).await?)
     }
 
-    /// Returns `End::Open` only after the timeout.
+    /// Returns `End::Open`, or the error of an outage, only after the timeout.
     async fn end_within(&self, timeout: Duration) -> Result<End, Error> {
         let (deadline, mut stretch) = (Instant::now() + bounded(timeout), FIRST_CHECK);
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let waiting = self.disque.shared.waiters.wait(self.id());
-            let end = match tokio::time::timeout(left.min(stretch), waiting).await {
-                Ok(Some(end)) => end,
-                // The shared WAITJOB has failed. One of its own gives this call the error.
-                Ok(None) => {
-                    let wait = |client: &mut Client, id: &JobId| client.wait(&[*id], waiting::TURN);
-                    self.call(wait).await?.pop().unwrap_or(End::Open)
+            match self.end_or_check(left.min(stretch)).await {
+                outcome if Instant::now() >= deadline => return outcome,
+                Ok(End::Open) => stretch = CHECK_INTERVAL,
+                Err(Error::Client(error)) if is_outage(&error) => {
+                    stretch = FIRST_CHECK;
+                    tokio::time::sleep(OUTAGE_PAUSE.min(left)).await;
                 }
-                Err(_) => self.call(|client, id| status::find(client, id, |_| true)).await?.end(),
-            };
-            if end != End::Open || Instant::now() >= deadline {
-                return Ok(end);
+                outcome => return outcome,
             }
-            stretch = CHECK_INTERVAL;
         }
+    }
+
+    /// Waits for the job's end, and asks all nodes for it after the timeout.
+    async fn end_or_check(&self, timeout: Duration) -> Result<End, Error> {
+        Ok(match tokio::time::timeout(timeout, self.disque.shared.waiters.wait(self.id())).await {
+            Ok(Some(end)) => end,
+            // The shared WAITJOB has failed. One of its own gives this call the error.
+            Ok(None) => {
+                let wait = |client: &mut Client, id: &JobId| client.wait(&[*id], waiting::TURN);
+                self.call(wait).await?.pop().unwrap_or(End::Open)
+            }
+            Err(_) => self.call(|client, id| status::find(client, id, |_| true)).await?.end(),
+        })
     }
 }
 
@@ -114,6 +125,8 @@ impl<R: DeserializeOwned> Handle<R> {
     }
 
     /// Like [`Handle::result`], with another timeout. After [`Error::TimedOut`] the job goes on.
+    ///
+    /// It waits through an outage, and fails with [`Error::Client`] if that outlasts the timeout.
     pub async fn result_within(&self, timeout: Duration) -> Result<R, Error> {
         let id = self.id();
         if self.disque.shared.capture.is_some() {
