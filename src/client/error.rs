@@ -71,7 +71,7 @@ pub enum Error {
         reason: String,
     },
     /// The transaction of [`Client::prepared`](super::Client::prepared) succeeded, but its job may not be queued.
-    /// Enqueue it, or leave it to the status check.
+    /// Enqueue it, or leave it to the status check. If the cause is [`Error::JobFailed`], the job is gone: add it again.
     CommitUnconfirmed {
         /// The job.
         id: JobId,

@@ -145,8 +145,27 @@ impl Client {
             self.add_job_with(queue, body, &options.clone().option("PREPARED", duration(check_after)))?;
         // The caller needs the transaction's error. If CANCEL fails too, the status check resolves the job.
         let value = transaction(id).inspect_err(|_| drop(self.cancel(&[id])))?;
-        self.enqueue(&[id]).map_err(|cause| Error::CommitUnconfirmed { id, cause: Box::new(cause) })?;
+        self.commit(id).map_err(|cause| Error::CommitUnconfirmed { id, cause: Box::new(cause) })?;
         Ok(value)
+    }
+
+    /// Queues a prepared job. Fails if it has ended first, as by its TTL.
+    fn commit(&mut self, id: JobId) -> Result<(), Error> {
+        if self.enqueue(&[id])? > 0 {
+            return Ok(());
+        }
+        // The reply is also 0 if a node without a replica forwards the commit. So a missing job proves something only
+        // at the node that has added it, with whose ID the job's ID begins.
+        let Ok(shown) = self.show(&id) else { return Ok(()) };
+        let is_origin = self
+            .current
+            .as_ref()
+            .is_some_and(|node| node.greeting.id.as_bytes().starts_with(&id.text()[2..10]));
+        let reason = match shown {
+            Some(shown) => shown.text("ended").filter(|reason| defeats_commit(reason)),
+            None => is_origin.then(|| "unknown".to_owned()),
+        };
+        reason.map_or(Ok(()), |reason| Err(Error::JobFailed { id, reason }))
     }
 
     /// CRON SET: creates a schedule that adds this job periodically.
@@ -372,6 +391,11 @@ impl Client {
         }
         Fields::from_reply(&reply).map(Some).ok_or_else(|| unexpected(words, &reply))
     }
+}
+
+/// Whether a prepared job that has ended for this reason was discarded, rather than run or passed on.
+pub(super) fn defeats_commit(reason: &str) -> bool {
+    !matches!(reason, "acknowledged" | "dead" | "distributed" | "moved")
 }
 
 pub(super) fn unexpected(words: &[Vec<u8>], reply: &Reply) -> Error {

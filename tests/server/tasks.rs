@@ -225,6 +225,40 @@ fn a_prepared_job_waits_for_its_commit() -> Result<(), Error> {
 }
 
 #[test]
+fn a_commit_fails_if_its_job_has_expired_or_was_cancelled() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let prepare = |task: Task<Mail, usize>| block_on(task.prepare(&disque, &mail("a"), SECOND / 2));
+    let (expired, cancelled) = (prepare(SEND.ttl(SECOND))?, prepare(SEND)?);
+    block_on(cancelled.cancel())?;
+    let plain = client.prepared(("q", "x"), &AddOptions::new().ttl(SECOND), SECOND / 2, |id| {
+        for job in [expired.clone(), SEND.handle(&disque, id)] {
+            crate::tools::wait_until("it expires", || {
+                block_on(job.status()).expect("SHOW").state.has_ended()
+            });
+        }
+        Ok(())
+    });
+    for (handle, expected) in [(expired, "expired"), (cancelled, "cancelled")] {
+        let outcome = block_on(handle.commit());
+        assert!(matches!(&outcome, Err(Error::Failed { reason, .. }) if reason == expected), "{outcome:?}");
+    }
+    assert!(matches!(plain, Err(client::Error::CommitUnconfirmed { .. })), "{plain:?}");
+    Ok(())
+}
+
+#[test]
+fn a_commit_may_be_forwarded_and_repeated() -> Result<(), Error> {
+    let (one, two) = pair();
+    let [here, there] = [&one, &two].map(|server| Disque::with_config(config(&[server])));
+    // A job without a lease has only one replica.
+    let handle = block_on(SEND.lease(Duration::ZERO).prepare(&here, &mail("a"), SECOND * 600))?;
+    block_on(SEND.handle(&there, handle.id()).commit())?;
+    block_on(handle.commit())?;
+    finish_next(&mut client(&one), "mail", "1");
+    block_on(handle.commit())
+}
+
+#[test]
 fn many_waits_for_results_hold_up_neither_an_enqueue_nor_each_other() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     block_on(async {

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::callbacks::Member;
 use super::error::is_outage;
 use super::{Disque, Error, State, Status, json, status, waiting};
+use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
 use crate::client::{self, Client, End, JobId};
 
@@ -59,24 +60,35 @@ impl<R> Handle<R> {
 
     /// Ends the job. If it is running, its worker aborts it within about five seconds.
     pub async fn cancel(&self) -> Result<(), Error> {
-        self.change(State::Cancelled, Client::cancel).await
-    }
-
-    /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers.
-    pub async fn commit(&self) -> Result<(), Error> {
-        self.change(State::Waiting, Client::enqueue).await
-    }
-
-    async fn change(
-        &self,
-        state: State,
-        command: fn(&mut Client, &[JobId]) -> Result<u64, client::Error>,
-    ) -> Result<(), Error> {
         match &self.disque.shared.capture {
-            Some(capture) => capture.set_state(self.id(), state),
-            None => _ = self.call(move |client, id| command(client, &[*id])).await?,
+            Some(capture) => capture.set_state(self.id(), State::Cancelled),
+            None => _ = self.call(|client, id| client.cancel(&[*id])).await?,
         }
         Ok(())
+    }
+
+    /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers. It is safe to repeat.
+    ///
+    /// Fails with [`Error::Failed`] if the job has expired or was cancelled, and with [`Error::ResultExpired`] if no
+    /// node remembers it. Both need the permission for SHOW.
+    pub async fn commit(&self) -> Result<(), Error> {
+        let id = self.id();
+        let end = match &self.disque.shared.capture {
+            Some(capture) => capture.commit(id),
+            None if self.call(|client, id| client.enqueue(&[*id])).await? > 0 => End::Open,
+            // The reply is also 0 for a repeated commit, and for one that a node without a replica forwards.
+            None => {
+                let found = self.call(|client, id| status::find(client, id, |_| true)).await;
+                found.map_or(End::Open, |found| found.end())
+            }
+        };
+        match end {
+            End::Done { reason, .. } if defeats_commit(&reason) => {
+                Err(Error::Failed { id, reason, error: None })
+            }
+            End::Unknown => Err(Error::ResultExpired(id)),
+            End::Open | End::Done { .. } => Ok(()),
+        }
     }
 
     async fn call<T: Send + 'static>(
