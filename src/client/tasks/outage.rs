@@ -11,6 +11,11 @@ use tokio::sync::watch;
 use super::{lock, threads};
 use crate::client::{Client, Config, Error};
 
+/// No call fails by its deadline before the cluster has been silent for this long.
+pub(super) const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// The same for a call that has waited while others were answered, as in a burst. It may have used up its deadline in
+/// the queue, and still needs the time to leave a frozen node.
+const FAILOVER_TIME: Duration = Duration::from_secs(4);
 /// Calls wait for a probe during this time from its start. A server that has restarted answers within it.
 const PROBE_WAIT: Duration = Duration::from_millis(100);
 /// After this time without a call, the next one gets its whole deadline again.
@@ -54,9 +59,12 @@ impl Health {
         }
     }
 
-    /// Returns for how long no reply has come, counted from `start` at the earliest.
-    pub(super) fn silence_since(&self, start: Instant) -> Duration {
-        lock(&self.0).last_reply.map_or(start, |reply| reply.max(start)).elapsed()
+    /// Returns how much longer a call that began at `start` may wait after its deadline.
+    pub(super) fn extension(&self, start: Instant) -> Duration {
+        match lock(&self.0).last_reply.filter(|reply| *reply > start) {
+            Some(reply) => FAILOVER_TIME.saturating_sub(reply.elapsed()),
+            None => SILENCE_MIN.saturating_sub(start.elapsed()),
+        }
     }
 
     /// Fails during an outage, unless a node answers at once.

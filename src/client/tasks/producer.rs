@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::after::AfterSupport;
 use super::capture::Capture;
 use super::options::Policies;
-use super::outage::Health;
+use super::outage::{Health, SILENCE_MIN};
 use super::threads::{Call, Threads};
 use super::waiting::Waiters;
 use super::{Error, lock};
@@ -20,8 +20,6 @@ use crate::client::{self, Client, Config};
 const THREADS_MAX: usize = 16;
 /// Added to a deadline, so that the server's own NOREPL still arrives.
 const MARGIN: Duration = Duration::from_millis(250);
-/// No call fails by its deadline before the cluster has been silent for this long, so a burst of calls fails none.
-const SILENCE_MIN: Duration = Duration::from_secs(1);
 /// How long a node gets to connect and to greet, until all nodes have been tried once.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -116,7 +114,7 @@ impl Disque {
             if let Ok(outcome) = tokio::time::timeout(wait, &mut outcome).await {
                 return outcome;
             }
-            wait = SILENCE_MIN.saturating_sub(health.silence_since(start));
+            wait = health.extension(start);
         }
         let reason = Lost::TimedOut.to_string();
         let tried: Vec<_> = config.seeds.iter().map(|seed| (seed.to_string(), reason.clone())).collect();

@@ -92,6 +92,8 @@ impl<A, R> Task<A, R> {
 
     /// Sets the deadline of enqueueing, and of a handle's `status` and `cancel`. It covers connecting, failing over
     /// and the reply. The default is 5 s, and zero leaves only the timeouts of the [`Config`](super::Config).
+    ///
+    /// A call that waits behind others, as in a burst, does not fail while the cluster answers those.
     #[must_use]
     pub const fn enqueue_timeout(mut self, timeout: Duration) -> Task<A, R> {
         self.declared.enqueue_timeout = timeout;
