@@ -178,9 +178,16 @@ impl Connection {
     }
 
     /// Sends the requests as a pipeline. Each gets one reply.
-    pub(crate) fn send_many<Word: AsRef<[u8]>>(&mut self, requests: &[Vec<Word>]) -> Result<(), Lost> {
-        let wire: Vec<u8> = requests.iter().flat_map(|request| resp::encode_request(request)).collect();
-        Ok(self.stream.write_all(&wire)?)
+    pub(crate) fn send_many<Word: AsRef<[u8]>>(
+        &mut self,
+        requests: &[impl AsRef<[Word]>],
+    ) -> Result<(), Lost> {
+        let wire =
+            requests.iter().map(|request| resp::encode_request(request.as_ref())).reduce(|mut wire, next| {
+                wire.extend(next);
+                wire
+            });
+        Ok(self.stream.write_all(&wire.unwrap_or_default())?)
     }
 
     /// Returns a handle with which another thread can send while this one reads replies.

@@ -171,7 +171,6 @@ impl Client {
             match self.request(words, resend, timeout) {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
-                    let should_fail_over = matches!(refused.code(), Some("LEAVING" | "LOADING" | "MISCONF"));
                     if refused.code() == Some("NOREPL")
                         && self.move_to_better_node()
                         && !may_exist(&text)
@@ -179,7 +178,7 @@ impl Client {
                     {
                         continue;
                     }
-                    if !should_fail_over {
+                    if !needs_another_node(&refused) {
                         return Err(refused);
                     }
                     self.current = None;
@@ -368,6 +367,11 @@ fn refusal(node: String, text: &[u8]) -> Error {
         "NOAUTH" | "WRONGPASS" => Error::Denied { node, text },
         _ => Error::Refused { node, code, text },
     }
+}
+
+/// Whether the node has refused because it is leaving, is loading or cannot write to disk.
+fn needs_another_node(error: &Error) -> bool {
+    matches!(error.code(), Some("LEAVING" | "LOADING" | "MISCONF"))
 }
 
 /// Whether an error reply is one of the two kinds of NOREPL after which the job may exist.

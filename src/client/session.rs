@@ -270,25 +270,33 @@ impl Session {
         outcome
     }
 
-    /// Like [`Session::request_within`], but whenever the reply is late, `patience` says how much longer to wait for it.
-    /// A connection whose reply is given up is reset.
+    /// Like [`Session::request_many`], but whenever the replies are late, `patience` says how much longer to wait for
+    /// them. A connection whose replies are given up is reset, and `replies` has those that have come.
     pub(crate) fn request_while(
         &mut self,
-        args: &[Vec<u8>],
+        requests: &[&[Vec<u8>]],
+        replies: &mut Vec<Reply>,
         (first, limit): (Duration, Duration),
         mut patience: impl FnMut() -> Option<Duration>,
-    ) -> Result<Reply, Lost> {
+    ) -> Result<(), Lost> {
         let mut connection = self.connection.take().ok_or(Lost::Closed)?;
         let deadline = Instant::now() + bounded(limit);
+        let mut receive_within = |connection: &mut Connection, wait| {
+            let end = deadline.min(Instant::now() + bounded(wait));
+            while replies.len() < requests.len() {
+                replies.push(connection.receive_by(end)?);
+            }
+            Ok(())
+        };
         let mut outcome = connection.limit_writes(limit).map_err(Lost::from).and_then(|()| {
-            connection.send(args)?;
-            connection.receive_by(deadline.min(Instant::now() + bounded(first)))
+            connection.send_many(requests)?;
+            receive_within(&mut connection, first)
         });
         while matches!(outcome, Err(Lost::TimedOut))
             && Instant::now() < deadline
             && let Some(longer) = patience()
         {
-            outcome = connection.receive_by(deadline.min(Instant::now() + longer));
+            outcome = receive_within(&mut connection, longer);
         }
         match outcome {
             Ok(_) => self.connection = Some(connection),
@@ -301,7 +309,7 @@ impl Session {
     /// connected.
     pub(crate) fn request_many<Word: AsRef<[u8]>>(
         &mut self,
-        requests: &[Vec<Word>],
+        requests: &[impl AsRef<[Word]>],
         limit: Duration,
     ) -> Result<Vec<Reply>, Lost> {
         let deadline = Instant::now() + bounded(limit);

@@ -21,14 +21,28 @@ impl Client {
         resend: Resend,
         timeout: Duration,
     ) -> Result<Reply, Lost> {
+        let mut replies = Vec::with_capacity(1);
+        self.request_all(&[words], &mut replies, resend, timeout)?;
+        Ok(replies.remove(0))
+    }
+
+    /// Pipelines commands. After an error, `replies` has those that have come.
+    pub(super) fn request_all(
+        &mut self,
+        commands: &[&[Vec<u8>]],
+        replies: &mut Vec<Reply>,
+        resend: Resend,
+        timeout: Duration,
+    ) -> Result<(), Lost> {
         let limit = self.config.reply_timeout.saturating_add(timeout);
         let Client { config, known, current: Some(current), .. } = self else { return Err(Lost::Closed) };
         let (address, id) = (current.session.address().clone(), &current.greeting.id);
         if !config.leaves_silent_nodes {
-            if !timeout.is_zero() || !words.first().is_some_and(|name| name.starts_with(b"ADDJOB")) {
-                return current.session.request_within(words, limit);
+            let mut names = commands.iter().filter_map(|words| words.first());
+            if !timeout.is_zero() || !names.any(|name| name.starts_with(b"ADDJOB")) {
+                return current.session.request_many(commands, limit).map(|all| *replies = all);
             }
-            return current.session.request_while(words, (CUT_OFF_TIME, limit), || {
+            return current.session.request_while(commands, replies, (CUT_OFF_TIME, limit), || {
                 (!is_cut_off(config, &address, known)).then_some(PROBE_TIME)
             });
         }
@@ -40,7 +54,7 @@ impl Client {
                 Err(error) => matches!(error, AttemptError::Full(_)),
             }
         };
-        current.session.request_while(words, (timeout.saturating_add(PROBE_TIME), limit), || {
+        current.session.request_while(commands, replies, (timeout.saturating_add(PROBE_TIME), limit), || {
             let mut others = known.iter().map(|node| node.address()).chain(config.seeds.iter().cloned());
             let may_leave = resend != Resend::Unsafe && others.any(is_alternative);
             (!may_leave || is_alive()).then_some(PROBE_TIME)

@@ -351,16 +351,31 @@ fn a_closed_port_is_named_in_the_error() {
 }
 
 #[test]
-fn more_calls_than_threads_each_add_one_job() -> Result<(), Error> {
+fn each_call_of_a_burst_gets_its_own_job_or_refusal() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
+    client.add_job("mail", "first")?;
+    let is_refused = |number: usize| number.is_multiple_of(7);
+    let enqueue = move |number: usize, disque: Disque| async move {
+        let options = AddOptions::new().max_len(if is_refused(number) { 1 } else { 9999 });
+        SEND.enqueue_with(&disque, &mail(&number.to_string()), &options).await
+    };
     block_on(async {
-        let enqueue = |disque: Disque| tokio::spawn(async move { SEND.enqueue(&disque, &mail("a")).await });
-        for call in Vec::from_iter((0..200).map(|_| enqueue(disque.clone()))) {
-            call.await.expect("no panic")?;
+        for (number, call) in
+            Vec::from_iter((0..700).map(|number| (number, tokio::spawn(enqueue(number, disque.clone())))))
+        {
+            let outcome = call.await.expect("no panic");
+            if is_refused(number) {
+                assert!(matches!(outcome, Err(Error::Client(error)) if error.code() == Some("MAXLEN")));
+            } else {
+                assert_eq!(
+                    show(&mut client, outcome?.id()).text("body"),
+                    Some(format!(r#"{{"to":"{number}"}}"#))
+                );
+            }
         }
         Ok::<(), Error>(())
     })?;
-    assert_eq!(client.command(&["QLEN", "mail"])?, Reply::Integer(200));
+    assert_eq!(client.command(&["QLEN", "mail"])?, Reply::Integer(601));
     Ok(())
 }
 

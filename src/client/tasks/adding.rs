@@ -1,16 +1,18 @@
-//! Sends a task's ADDJOB, and sends it again where that cannot add a second job.
+//! Sends the ADDJOBs of tasks, and sends them again where that cannot add a second job.
 //!
-//! The job gets a generated key, by which a resend finds it. The server looks such a key up only if the command has
+//! A job gets a generated key, by which a resend finds it. The server looks such a key up only if the command has
 //! WITHSTATE, so the first sending costs no lookup.
 
 use std::time::{Duration, Instant};
 
+use super::error::duplicate;
 use super::options::Policy;
+use super::pipeline::{self, was_admitted};
 use super::producer::Caller;
 use crate::client::jobs::{job_id, unexpected};
 use crate::client::options::{duration, millis};
 use crate::client::peers::Peer;
-use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Resend, words};
+use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Reply, Resend, words};
 
 pub(super) const RESEND_PREFIX: &str = "disque-resend:";
 /// The time for which a generated key outlasts a job that ends early.
@@ -21,12 +23,16 @@ const WINDOW_MARGIN: Duration = Duration::from_secs(5);
 const RESEND_TIMEOUT_MIN: Duration = Duration::from_millis(750);
 
 /// A job on its way to the cluster.
-struct Adding<'a> {
+pub(super) struct Adding<'a> {
     caller: &'a Caller,
     queue: &'a str,
     body: &'a str,
     options: AddOptions,
     start: Instant,
+    /// `None` if the job gets no generated key.
+    window: Option<Duration>,
+    key: Option<Key>,
+    outcome: Result<JobId, Error>,
 }
 
 /// A generated key.
@@ -41,19 +47,79 @@ pub(super) fn add(
     (queue, body): (&str, &str),
     (stated, policy): (AddOptions, &Policy),
 ) -> Result<JobId, Error> {
-    let window = resend_window(&stated, policy);
-    let adding = Adding { caller, queue, body, options: policy.with_defaults(stated), start: Instant::now() };
-    let node = connect(client, caller)?;
-    match adding.send_with_resends(client, window.and_then(Key::generate)) {
-        // A node that has just lost its peers accepts the job, and waits for them in vain. The client has left it.
-        Err(error) if was_admitted(&error) && !adding.options.has_key => match connect(client, caller) {
-            Ok(other) if other.address != node.address => {
-                adding.send_with_resends(client, window.and_then(Key::generate))
-            }
-            _ => Err(error),
-        },
-        outcome => outcome,
+    add_all(client, vec![Adding::new(caller, (queue, body), (stated, policy))]).remove(0)
+}
+
+/// Adds jobs in one pipeline, and returns the outcome of each. The client is connected.
+pub(super) fn add_all(client: &mut Client, mut jobs: Vec<Adding<'_>>) -> Vec<Result<JobId, Error>> {
+    let node = client.node();
+    send_with_resends(client, jobs.iter_mut().collect());
+    // A node that has just lost its peers accepts a job, and waits for them in vain. The client has left it.
+    let is_stranded =
+        |job: &&mut Adding| job.outcome.as_ref().is_err_and(was_admitted) && !job.options.has_key;
+    let stranded: Vec<_> = jobs.iter_mut().filter(is_stranded).collect();
+    if stranded.last().is_some_and(|job| connect(client, job.caller).is_ok()) && client.node() != node {
+        send_with_resends(client, stranded);
     }
+    jobs.into_iter().map(|job| job.outcome).collect()
+}
+
+/// If a reply was lost and the resends fail in any way, the outcome stays [`Error::Lost`]: the job may exist.
+fn send_with_resends(client: &mut Client, mut jobs: Vec<&mut Adding<'_>>) {
+    let start = Instant::now();
+    jobs.iter_mut().for_each(|job| job.key = job.window.and_then(Key::generate));
+    for attempt in 0..MAX_ATTEMPTS {
+        let sending = if attempt == 0 { Sending::First } else { Sending::Resend };
+        let Some(latest) = jobs.iter().rfind(|job| !job.caller.has_left()) else { return };
+        let outcomes = match connect(client, latest.caller) {
+            Ok(node) => {
+                let is_late =
+                    |key: &Key| sending == Sending::Resend && start.elapsed() > key.window - WINDOW_MARGIN;
+                jobs.retain(|job| {
+                    !job.key.as_ref().is_some_and(is_late)
+                        && job.caller.announce_add(node.address.to_string()).is_ok()
+                });
+                send(client, &node, &jobs, sending)
+            }
+            Err(error) => jobs.iter().map(|_| Err(duplicate(&error))).collect(),
+        };
+        for (job, outcome) in std::mem::take(&mut jobs).into_iter().zip(outcomes) {
+            let is_lost = matches!(outcome, Err(Error::Lost { .. }));
+            if sending == Sending::First || outcome.is_ok() {
+                job.outcome = outcome;
+            }
+            if is_lost && job.has_key() {
+                jobs.push(job);
+            }
+        }
+    }
+}
+
+/// Sends the jobs to `node`, to which the client is connected.
+fn send(
+    client: &mut Client,
+    node: &Peer,
+    jobs: &[&mut Adding<'_>],
+    sending: Sending,
+) -> Vec<Result<JobId, Error>> {
+    let commands: Vec<_> = jobs.iter().map(|job| job.command(sending)).collect();
+    let resend = if jobs.iter().all(|job| job.has_key()) { Resend::ByCaller } else { Resend::Unsafe };
+    let replies = pipeline::run(client, &commands, resend);
+    // NOREPL must mean that the job was not added, but a server may keep one that has a key.
+    for (job, reply) in jobs.iter().zip(&replies) {
+        if let Some(key) = job.key.as_ref().filter(|_| reply.as_ref().is_err_and(was_admitted)) {
+            let cancel = words(&[b"CANCEL", b"KEY", job.queue.as_bytes(), key.text.as_bytes()]);
+            if client.run_at(node, &cancel).is_err_and(|error| error.code().is_none()) {
+                break;
+            }
+        }
+    }
+    let read_id = |(reply, command): (Result<Reply, Error>, Vec<Vec<u8>>)| {
+        let reply = reply?;
+        let id = reply.elements().and_then(<[_]>::first).unwrap_or(&reply);
+        job_id(id).ok_or_else(|| unexpected(&command, &reply))
+    };
+    replies.into_iter().zip(commands).map(read_id).collect()
 }
 
 /// Returns the window of a generated key, or `None` if the key would not find the job that a lost command has added.
@@ -81,50 +147,32 @@ impl Key {
     }
 }
 
-impl Adding<'_> {
-    /// If a reply was lost and the resends fail in any way, returns [`Error::Lost`]: the job may exist.
-    fn send_with_resends(&self, client: &mut Client, key: Option<Key>) -> Result<JobId, Error> {
-        let start = Instant::now();
-        let lost = match self.send(client, key.as_ref(), Sending::First) {
-            Err(lost @ Error::Lost { .. }) if key.is_some() || self.options.has_key => lost,
-            outcome => return outcome,
-        };
-        for _ in 1..MAX_ATTEMPTS {
-            let has_node = connect(client, self.caller).is_ok();
-            if !has_node || key.as_ref().is_some_and(|key| start.elapsed() > key.window - WINDOW_MARGIN) {
-                break;
-            }
-            match self.send(client, key.as_ref(), Sending::Resend) {
-                Ok(id) => return Ok(id),
-                Err(Error::Lost { .. }) => {}
-                Err(_) => break,
-            }
-        }
-        Err(lost)
+impl<'a> Adding<'a> {
+    pub(super) fn new(
+        caller: &'a Caller,
+        (queue, body): (&'a str, &'a str),
+        (stated, policy): (AddOptions, &Policy),
+    ) -> Adding<'a> {
+        let (window, options) = (resend_window(&stated, policy), policy.with_defaults(stated));
+        // This outcome remains only if the caller leaves before the job is sent.
+        let outcome = Err(Error::Unreachable { tried: Vec::new() });
+        Adding { caller, queue, body, options, start: Instant::now(), window, key: None, outcome }
     }
 
-    /// Sends the command to the node to which the client is connected.
-    fn send(&self, client: &mut Client, key: Option<&Key>, sending: Sending) -> Result<JobId, Error> {
-        let node = client.current.as_ref().expect("the caller has connected").peer();
+    fn has_key(&self) -> bool {
+        self.key.is_some() || self.options.has_key
+    }
+
+    fn command(&self, sending: Sending) -> Vec<Vec<u8>> {
         let timeout = millis(self.replication_timeout()).to_string();
         let mut command =
             words(&[b"ADDJOB", self.queue.as_bytes(), self.body.as_bytes(), timeout.as_bytes()]);
-        if let Some(Key { text, window }) = key {
+        if let Some(Key { text, window }) = &self.key {
             command.extend(words(&[b"DEDUP", text.as_bytes(), b"WINDOW", duration(*window).as_bytes()]));
             command.extend((sending == Sending::Resend).then(|| b"WITHSTATE".to_vec()));
         }
         command.extend(self.options.words.iter().cloned());
-        self.caller.announce_add(node.address.to_string())?;
-        let resend = if key.is_some() || self.options.has_key { Resend::ByCaller } else { Resend::Unsafe };
-        let reply = client.run(&command, resend, Duration::ZERO).inspect_err(|error| {
-            // NOREPL must mean that the job was not added, but a server may keep one that has a key.
-            if let Some(key) = key.filter(|_| was_admitted(error)) {
-                let cancel = words(&[b"CANCEL", b"KEY", self.queue.as_bytes(), key.text.as_bytes()]);
-                drop(client.run_at(&node, &cancel));
-            }
-        })?;
-        let id = reply.elements().and_then(<[_]>::first).unwrap_or(&reply);
-        job_id(id).ok_or_else(|| unexpected(&command, &reply))
+        command
     }
 
     /// Returns what is left of the call's timeout, unless the options give less.
@@ -147,9 +195,4 @@ fn connect(client: &mut Client, caller: &Caller) -> Result<Peer, Error> {
         caller.connect(client)?;
     }
     Ok(client.current.as_ref().expect("it is connected").peer())
-}
-
-/// Whether the node had accepted the job before it found that replicas are missing.
-fn was_admitted(error: &Error) -> bool {
-    matches!(error, Error::Refused { text, .. } if crate::client::may_exist(text.as_bytes()))
 }

@@ -71,3 +71,19 @@ pub(super) fn is_outage(error: &client::Error) -> bool {
 pub(super) fn is_ruled_out(error: &client::Error) -> bool {
     matches!(error.code(), Some("ERR" | "NOPERM"))
 }
+
+/// Copies the error of a connection or a command, for another call that it has failed.
+pub(super) fn duplicate(error: &client::Error) -> client::Error {
+    use client::Error::{Denied, Lost, Refused, Unreachable};
+    match error {
+        Unreachable { tried } => Unreachable { tried: tried.clone() },
+        Denied { node, text } => Denied { node: node.clone(), text: text.clone() },
+        Refused { node, code, text } => {
+            Refused { node: node.clone(), code: code.clone(), text: text.clone() }
+        }
+        Lost { node, command, reason } => {
+            Lost { node: node.clone(), command: command.clone(), reason: reason.clone() }
+        }
+        other => Unreachable { tried: vec![("any node".to_owned(), other.to_string())] },
+    }
+}

@@ -49,6 +49,8 @@ mod after;
 mod capture;
 mod options;
 mod outage;
+mod outbox;
+mod pipeline;
 mod producer;
 mod waiting;
 

@@ -117,6 +117,14 @@ impl Policies {
         lock(&self.0).insert(queue.to_owned(), (Instant::now(), Arc::clone(&policy)));
         Ok(policy)
     }
+
+    /// Like [`Policies::of`], but never fails with `Lost`, which would say that the job may exist.
+    pub(super) fn before_add(&self, client: &mut Client, queue: &str) -> Result<Arc<Policy>, Error> {
+        self.of(client, queue).map_err(|error| match error {
+            Error::Lost { node, reason, .. } => Error::Unreachable { tried: vec![(node, reason)] },
+            error => error,
+        })
+    }
 }
 
 fn read_policy(client: &mut Client, queue: &str) -> Result<Policy, Error> {

@@ -9,6 +9,7 @@ use super::after::AfterSupport;
 use super::capture::Capture;
 use super::options::Policies;
 use super::outage::{Health, SILENCE_MIN};
+use super::outbox::Outbox;
 use super::threads::{Call, Threads};
 use super::waiting::Waiters;
 use super::{Error, lock};
@@ -37,8 +38,9 @@ pub(super) struct Shared {
     pub(super) waiters: Waiters,
     /// Takes the place of the cluster in a test.
     pub(super) capture: Option<Capture>,
-    calls: Threads<Call>,
-    health: Arc<Health>,
+    pub(super) calls: Threads<Call>,
+    pub(super) outbox: Outbox,
+    pub(super) health: Arc<Health>,
 }
 
 impl Disque {
@@ -75,6 +77,7 @@ impl Disque {
             policies: Arc::default(),
             after: Arc::default(),
             capture,
+            outbox: Outbox::default(),
             health: Arc::default(),
         };
         Disque { shared: Arc::new(shared), prefix: Arc::default() }
@@ -91,21 +94,27 @@ impl Disque {
         timeout: Duration,
         work: impl FnOnce(&mut Client, &Caller) -> Result<T, client::Error> + Send + 'static,
     ) -> Result<T, client::Error> {
-        let Shared { config, calls, health, .. } = &*self.shared;
+        let health = Arc::clone(&self.shared.health);
+        let call = |caller: Arc<Caller>| {
+            self.shared.calls.call(move |client| {
+                let outcome = caller.connect(client).and_then(|()| work(client, &caller));
+                caller.record(&health, &outcome);
+                outcome
+            })
+        };
+        self.within_deadline(timeout, call).await
+    }
+
+    /// Starts a call, unless there is an outage, and waits for it until its deadline.
+    pub(super) async fn within_deadline<T, Outcome: Future<Output = Result<T, client::Error>>>(
+        &self,
+        timeout: Duration,
+        call: impl FnOnce(Arc<Caller>) -> Outcome,
+    ) -> Result<T, client::Error> {
+        let Shared { config, health, .. } = &*self.shared;
         health.admit(config).await?;
         let caller = Waiting(Arc::new(Caller::new(config, bounded(timeout))));
-        let (seen_by_thread, health_of_thread) = (Arc::clone(&caller.0), Arc::clone(health));
-        let outcome = calls.call(move |client| {
-            let outcome = seen_by_thread.connect(client).and_then(|()| work(client, &seen_by_thread));
-            match &outcome {
-                Err(client::Error::Unreachable { tried }) if !seen_by_thread.has_left() => {
-                    health_of_thread.record_outage(tried);
-                }
-                Err(client::Error::Unreachable { .. } | client::Error::Lost { .. }) => {}
-                _ => health_of_thread.record_reply(),
-            }
-            outcome
-        });
+        let outcome = call(Arc::clone(&caller.0));
         if timeout.is_zero() {
             return outcome.await;
         }
@@ -176,12 +185,21 @@ impl Caller {
 
     /// Connects the client, unless it is connected. Unlike the client's own search, this one ends with the caller.
     pub(super) fn connect(&self, client: &mut Client) -> Result<(), client::Error> {
+        self.connect_while(client, || !self.has_left())
+    }
+
+    /// Like [`Caller::connect`], for a connection that several callers wait for.
+    pub(super) fn connect_while(
+        &self,
+        client: &mut Client,
+        is_awaited: impl Fn() -> bool,
+    ) -> Result<(), client::Error> {
         client.config.rounds = 1;
         client.config.reply_timeout = self.reply_timeout;
         client.config.connect_timeout = self.connect_timeout.min(FIRST_CONNECT_TIMEOUT);
         let (mut outcome, mut pause) = (client.session().map(drop), client.config.backoff_min);
         for _ in 1..self.rounds {
-            if !matches!(outcome, Err(client::Error::Unreachable { .. })) || self.has_left() {
+            if !matches!(outcome, Err(client::Error::Unreachable { .. })) || !is_awaited() {
                 break;
             }
             std::thread::sleep(pause);
@@ -203,7 +221,16 @@ impl Caller {
         Ok(())
     }
 
-    fn has_left(&self) -> bool {
+    /// Records what the outcome of this call says about the cluster.
+    pub(super) fn record<T>(&self, health: &Health, outcome: &Result<T, client::Error>) {
+        match outcome {
+            Err(client::Error::Unreachable { tried }) if !self.has_left() => health.record_outage(tried),
+            Err(client::Error::Unreachable { .. } | client::Error::Lost { .. }) => {}
+            _ => health.record_reply(),
+        }
+    }
+
+    pub(super) fn has_left(&self) -> bool {
         lock(&self.state).has_left
     }
 

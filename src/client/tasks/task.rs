@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::callbacks::{self, Batch, Member};
 use super::options::Declared;
-use super::{Disque, Error, Handle, State, adding, json};
+use super::{Disque, Error, Handle, State, adding, json, outbox};
 use crate::client::options::duration;
 use crate::client::{self, AddOptions, JobId};
 
@@ -211,15 +211,13 @@ async fn add(
         return Ok(capture.add(&queue, json, state));
     }
     let (body, stated) = (callbacks::wrap(json, &batch), declared.merge(options));
+    if batch.members.is_empty() {
+        let adding = |caller| outbox::add(&disque.shared, caller, (queue, body), stated);
+        return disque.within_deadline(declared.enqueue_timeout, adding).await;
+    }
     let (policies, after) = (Arc::clone(&disque.shared.policies), Arc::clone(&disque.shared.after));
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let policy = policies.of(client, &queue).map_err(|error| match error {
-            // `Lost` would say that the job may exist.
-            client::Error::Lost { node, reason, .. } => {
-                client::Error::Unreachable { tried: vec![(node, reason)] }
-            }
-            error => error,
-        })?;
+        let policy = policies.before_add(client, &queue)?;
         let send = |options| adding::add(client, caller, (&queue, &body), (options, &policy));
         after.add(&queue, &batch.members, stated, send)
     });

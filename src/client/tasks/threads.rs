@@ -67,6 +67,11 @@ impl<Item: Send + 'static> Threads<Item> {
         }
         Ok(())
     }
+
+    /// Queues an item from one of the pool's threads, which looks at the queue next. So no other thread is started.
+    pub(super) fn requeue(&self, item: Item) {
+        lock(&self.0.state).queue.push_back(item);
+    }
 }
 
 impl<Item> Drop for Threads<Item> {
