@@ -101,6 +101,22 @@ fn the_options_of_a_call_also_win_beside_the_option_after() -> Result<(), Error>
     Ok(())
 }
 
+#[test]
+fn many_jobs_get_the_options_of_their_task_and_are_added_all_or_none() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let (task, capture) = (Task::<f64>::new("q").max_attempts(3), Disque::capture());
+    assert!(block_on(task.enqueue_many(&disque, &[]))?.is_empty());
+    assert!(matches!(block_on(task.enqueue_many(&disque, &[1.0, f64::NAN])), Err(Error::Json(_))));
+    let too_many = block_on(task.enqueue_many(&disque, &vec![1.0; 10_001]));
+    assert!(matches!(too_many, Err(Error::Client(client::Error::Refused { .. }))), "{too_many:?}");
+    let handles = block_on(task.enqueue_many(&disque, &[1.0, 2.0]))?;
+    assert_eq!(options_of(&mut client, &handles[1]), [Some(3), Some(60), Some(3600), Some(30)]);
+    assert_eq!(client.queue_len("q")?, 2);
+    block_on(task.enqueue_many(&capture, &[1.0, 2.0]))?;
+    assert_eq!(task.captured(&capture), [1.0, 2.0]);
+    Ok(())
+}
+
 fn is_sent<T: Serialize + serde::de::DeserializeOwned>(data: T) -> bool {
     match block_on(Task::<T>::new("q").enqueue(&Disque::capture(), &data)) {
         Err(Error::Json(_)) => false,

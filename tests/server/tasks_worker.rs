@@ -118,6 +118,19 @@ fn a_task_without_arguments_takes_the_bodies_of_python_and_node() -> Result<(), 
 }
 
 #[test]
+fn jobs_that_are_enqueued_together_run_like_single_ones() -> Result<(), Error> {
+    let (_server, disque, _) = start();
+    let (task, data) =
+        (Task::<Value, Value>::new("echo"), [json!({ "a": 1 }), json!({ "$barrier": true }), json!(2)]);
+    let running =
+        Running::start(worker(&disque).task(PING, ping).task(task, async |data, _| Ok::<_, Failure>(data)));
+    let handles = block_on(task.enqueue_many(&disque, &data))?;
+    assert_eq!(handles.iter().map(|handle| block_on(handle.result())).collect::<Result<Vec<_>, _>>()?, data);
+    block_on(block_on(PING.enqueue_many(&disque, &[()]))?[0].result())?;
+    running.stop()
+}
+
+#[test]
 fn data_with_a_reserved_shape_arrives_as_data() -> Result<(), Error> {
     let (_server, disque, _) = start();
     let task = Task::<Value, Value>::new("echo");

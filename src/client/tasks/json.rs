@@ -52,6 +52,12 @@ pub(super) fn encode_data<T: Serialize + DeserializeOwned>(data: &T) -> Result<S
         .map(|json| if size_of::<T>() == 0 && json == "null" { NO_ARGUMENTS.to_owned() } else { json })
 }
 
+/// Appends two spaces to data that has fields. For a job without a generated key, they tell Python and Node.js workers
+/// that a field which they do not know must wait for a newer worker.
+pub(super) fn mark_as_typed(json: String) -> String {
+    if json.contains("\":") { json + "  " } else { json }
+}
+
 /// Reads the data of a job. A type without content, such as `()`, takes both ways to say that there are no arguments.
 pub(super) fn decode_data<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<Decoded<T>> {
     if size_of::<T>() == 0 && (json == NO_ARGUMENTS.as_bytes() || json == b"null") {

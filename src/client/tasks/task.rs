@@ -127,6 +127,15 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         self.add(disque, self.encode(data)?, options, Batch::default()).await
     }
 
+    /// Adds up to 10,000 jobs in one command, all or none, and returns their handles in order.
+    ///
+    /// The jobs have no key, so they are not sent again after [`Lost`](client::Error::Lost).
+    pub async fn enqueue_many(self, disque: &Disque, data: &[A]) -> Result<Vec<Handle<R>>, Error> {
+        let jsons = data.iter().map(|each| self.encode(each)).collect::<Result<_, _>>()?;
+        let ids = add_many(disque, self.name, &self.declared, jsons).await?;
+        Ok(ids.into_iter().map(|id| self.handle(disque, id)).collect())
+    }
+
     /// Adds a callback: a job that runs once all jobs of `batch` have ended, in whatever way. It finds their handles in
     /// [`Job::batch`](super::Job::batch).
     ///
@@ -220,6 +229,30 @@ async fn add(
         let policy = policies.before_add(client, &queue)?;
         let send = |options| adding::add(client, caller, (&queue, &body), (options, &policy));
         after.add(&queue, &batch.members, stated, send)
+    });
+    adding.await
+}
+
+async fn add_many(
+    disque: &Disque,
+    task: &str,
+    declared: &Declared,
+    jsons: Vec<String>,
+) -> Result<Vec<JobId>, client::Error> {
+    let queue = disque.queue_of(task);
+    if let Some(capture) = &disque.shared.capture {
+        return Ok(jsons.into_iter().map(|json| capture.add(&queue, json, State::Waiting)).collect());
+    }
+    if jsons.is_empty() {
+        return Ok(Vec::new());
+    }
+    let wrap = |json| callbacks::wrap(json::mark_as_typed(json), &Batch::default());
+    let bodies: Vec<_> = jsons.into_iter().map(wrap).collect();
+    let (stated, policies) = (declared.merge(&AddOptions::new()), Arc::clone(&disque.shared.policies));
+    let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
+        let options = policies.before_add(client, &queue)?.with_defaults(stated).timeout(caller.timeout);
+        caller.announce_add(client.node().unwrap_or_default())?;
+        client.add_many(&queue, &bodies, &options)
     });
     adding.await
 }
