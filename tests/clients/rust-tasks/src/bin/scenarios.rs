@@ -1,6 +1,7 @@
 //! The application of the kind `rust`; ../faults/scenarios/README.md has its contract. With the argument `produce`, it
 //! is its producer.
 
+use std::collections::HashSet;
 use std::error::Error;
 use std::fmt::Display;
 use std::io::Write as _;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -72,6 +74,10 @@ impl App {
     }
 
     async fn call(&self, disque: &Disque, line: &str) -> Outcome<String> {
+        let handle = |task, id: &str| -> Outcome<_> {
+            let id = JobId::parse(id.as_bytes()).map_err(|_| "this is no job ID")?;
+            Ok(self.task::<Value>(task).handle(disque, id))
+        };
         Ok(match Vec::from_iter(line.split(' '))[..] {
             ["ping"] => "pong".to_owned(),
             ["enqueue", task, name, steps] => {
@@ -81,9 +87,19 @@ impl App {
                 let check_after = Duration::from_secs(600);
                 self.task(task).prepare(disque, &self.order(name, steps), check_after).await?.id().to_string()
             }
-            ["status", task, id] => {
-                let id = JobId::parse(id.as_bytes()).map_err(|_| "this is no job ID")?;
-                self.task::<Value>(task).handle(disque, id).status().await?.state.to_string()
+            ["status", task, id] => handle(task, id)?.status().await?.state.to_string(),
+            ["await_result", task, id, seconds] => {
+                let timeout = Duration::from_secs_f64(seconds.parse()?);
+                handle(task, id)?.cast::<Value>().result_within(timeout).await?.to_string()
+            }
+            ["commit", task, id] => handle(task, id)?.commit().await.map(|()| "-".to_owned())?,
+            ["enqueue_at_once", count, task, name, steps] => {
+                let (task, mut calls) = (self.task(task), JoinSet::new());
+                for _ in 0..count.parse::<u32>()? {
+                    let (disque, order) = (disque.clone(), self.order(name, steps));
+                    calls.spawn(async move { task.enqueue(&disque, &order).await.map(|job| job.id()) });
+                }
+                calls.join_all().await.into_iter().collect::<Result<HashSet<_>, _>>()?.len().to_string()
             }
             _ => panic!("there is no command {line}"),
         })
@@ -112,6 +128,12 @@ impl App {
         }
         report("starting", "worker", "-");
         report("ready", "worker", "-");
+        if self.0["drops_worker"] == true {
+            return tokio::select! {
+                outcome = worker.run_until(std::future::pending::<()>()) => Ok(outcome?),
+                _ = terminate.recv() => Ok(()),
+            };
+        }
         Ok(worker.run_until(terminate.recv()).await?)
     }
 }
@@ -120,7 +142,7 @@ async fn run(order: Value, job: Job, options: Value) -> Result<(), Failure> {
     let name = text(&order["name"]);
     report("started", name, job.id());
     for step in text(&order["steps"]).split(',') {
-        if let Err(kind) = perform(name, step).await {
+        if let Err(kind) = perform(name, step, &job).await {
             let is_final =
                 options["give_up_on"] == kind || options.get("retry_on").is_some_and(|only| only != kind);
             return Err(if is_final { Failure::from(kind).for_good() } else { Failure::from(kind) });
@@ -130,7 +152,7 @@ async fn run(order: Value, job: Job, options: Value) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn perform(name: &str, step: &str) -> Result<(), &'static str> {
+async fn perform(name: &str, step: &str, job: &Job) -> Result<(), &'static str> {
     let (step, value) = step.split_once(':').unwrap_or((step, ""));
     let span = || Duration::from_secs_f64(value.parse().expect("the step has seconds"));
     match step {
@@ -147,6 +169,15 @@ async fn perform(name: &str, step: &str) -> Result<(), &'static str> {
         "spin" => loop {
             std::hint::spin_loop();
         },
+        "thread" => {
+            let (name, span, job) = (name.to_owned(), span(), job.clone());
+            let work = tokio::task::spawn_blocking(move || {
+                std::thread::sleep(span);
+                report("returned", &name, job.id());
+            });
+            work.await.expect("no panic");
+        }
+        "crash" => std::process::exit(137),
         "fail" => return Err("Transient"),
         "reject" => return Err("Permanent"),
         _ => panic!("there is no step {step}"),

@@ -1,0 +1,93 @@
+"""Scenarios in which a limit, a crash or an exit of the worker must not harm its other jobs."""
+
+import re
+
+from processes import wait_until
+from stage import Stage, fields, scenario
+
+
+@scenario("rust")
+def idle_limited_task(stage: Stage) -> str:
+    """A task with a concurrency of 1 and no jobs does not make the worker fetch the others one by one."""
+    stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=100)
+    mails = [stage.enqueue("mail", "hold") for _ in range(100)]
+    stage.worker()
+    stage.wait("started", None, len(mails))
+    fetches = int(re.findall(rb"cmdstat_getjob:calls=(\d+)", stage.nodes[0].ask("INFO", "commandstats"))[0])
+    assert fetches < len(mails) / 2, f"{fetches} fetches"
+    stage.finish_once(*mails, stage.enqueue("video"))
+    return f"{fetches} fetches"
+
+
+@scenario("rust")
+def single_connection(stage: Stage) -> None:
+    """A worker whose tenant may have one connection renews, acknowledges and fails its jobs on it."""
+    stage.start({"report": {"lease": 4, "max_attempts": 1}, "mail": {"max_attempts": 2}}, queue_prefix="shop.")
+    node = stage.nodes[0]
+    node.ask("QCONF", "SET", "shop.*", "tenant-max-connections", 1)
+    node.ask("ACL", "SETUSER", "shop", "on", ">secret", "~shop.*", "+@all")
+    worker = stage.worker(url=node.url.replace("//", "//shop:secret@"))
+    report = stage.begin("report", "sleep:6")
+    stage.check_end(stage.enqueue("mail", "fail"), "failed", starts=2)
+    stage.finish_once(report, *(stage.enqueue("mail") for _ in range(20)))
+    stage.stop(worker)
+
+
+@scenario()
+def crash_beside_others(stage: Stage) -> None:
+    """A job that kills its process is dead-lettered alone. A worker that has ended is restarted, as systemd does."""
+    stage.start({"mail": {"lease": 2, "max_attempts": 3, "backoff": 0.1}}, slots=10)
+    healthy = [stage.enqueue("mail", "sleep:0.6") for _ in range(4)]
+    crasher = stage.enqueue("mail", "sleep:0.2", "crash")
+    healthy += [stage.enqueue("mail", "sleep:0.6") for _ in range(5)]
+    workers = [stage.worker(waits=False)]
+
+    def have_all_ended() -> bool:
+        if workers[-1].poll() is not None:
+            workers.append(stage.worker(waits=False))
+        return not stage.nodes[0].unfinished("mail")
+
+    wait_until(have_all_ended, "all jobs have ended")
+    stage.check_end(crasher, "failed")
+    for job in healthy:
+        stage.check_end(job, "succeeded")
+
+
+@scenario("rust")
+def long_job_beside_suspect(stage: Stage) -> None:
+    """A long job does not keep a job that should run alone waiting for ever, and neither of them stops new jobs."""
+    stage.start({"video": {"max_attempts": 2, "backoff": 0.1}, "report": {}})
+    video, report = stage.enqueue("video", "hold"), stage.enqueue("report", "hold")
+    stage.nodes[0].ask("GETJOB", "LEASE", "100ms", "FROM", "video")
+    worker = stage.worker()
+    stage.wait("started", video)
+    assert "runs alone" in worker.log.read_text()
+    stage.probe()
+    stage.finish_once(video, report)
+
+
+@scenario("rust")
+def dropped_worker(stage: Stage) -> None:
+    """An application that drops its worker and exits gives the jobs back, and they use up no attempt."""
+    stage.start({"report": {"max_attempts": 1}})
+    worker = stage.worker(drops_worker=True)
+    reports = [stage.begin("report", "hold") for _ in range(3)]
+    stage.stop(worker)
+    for report in reports:
+        assert fields(stage.nodes[0].ask("SHOW", report.id))["state"] == b"queued", "the job is still leased"
+        stage.release(report)
+    stage.worker()
+    for report in reports:
+        stage.check_end(report, "succeeded", starts=2)
+
+
+@scenario("rust")
+def thread_outlasts_time_limit(stage: Stage) -> None:
+    """The next attempt waits for the thread of the last one, while other jobs run."""
+    stage.start({"video": {"time_limit": 0.2, "max_attempts": 3, "backoff": 0.1}})
+    stage.worker()
+    video = stage.begin("video", "thread:2")
+    stage.probe()
+    stage.check_end(video, "failed")
+    words = [event.word for event in stage.events(job=video)]
+    assert words == ["started", "returned"] * 3, words

@@ -1,0 +1,93 @@
+"""Scenarios for a producer's calls that span a fault: a burst, a wait for a result, and a transaction."""
+
+import contextlib
+import select
+import signal
+import socket
+import socketserver
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from lossy_proxy import LossyProxy
+from processes import PATIENCE, wait_until
+from producers import enqueue_eventually
+from stage import CallFailed, Stage, scenario
+
+BURST = 6000
+ROUND_TRIP = 0.1
+
+
+class DistantProxy(LossyProxy):
+    """Passes on the node's replies once per round trip, and nothing once it is silent."""
+
+    def __init__(self, port: int) -> None:
+        super().__init__(port)
+        self.RequestHandlerClass, self.is_silent = DistantConnection, False
+
+
+class DistantConnection(socketserver.BaseRequestHandler):
+    server: DistantProxy
+
+    def handle(self) -> None:
+        with contextlib.suppress(OSError), socket.create_connection(self.server.target) as node:
+            while True:
+                source = select.select([self.request, node], [], [])[0][0]
+                time.sleep(ROUND_TRIP if source is node else 0)
+                if not (data := source.recv(1 << 20)):
+                    return
+                if not self.server.is_silent:
+                    (self.request if source is node else node).sendall(data)
+
+
+@scenario("rust")
+def frozen_node_in_burst(stage: Stage) -> str:
+    """A node freezes halfway through a burst. Every call succeeds, even past its deadline, and adds one job."""
+    stage.start({"mail": {}}, nodes=3, enqueue_timeout=1)
+    node = stage.nodes[0]
+    proxy = stage.enter_context(DistantProxy(node.port))
+    stage.new_producer(url=proxy.url)
+    enqueue_eventually(stage, "probe")
+    began = time.monotonic()
+    with ThreadPoolExecutor(1) as thread:
+        burst = thread.submit(stage.call, "enqueue_at_once", str(BURST), "mail", "mail", "ok")
+        wait_until(lambda: burst.done() or node.ask("QLEN", "mail") >= BURST / 2, "half of the jobs are added")
+        half = time.monotonic() - began
+        # A key may get a second job if its only replica stalls, so the node first replicates the jobs that it has.
+        proxy.is_silent = True
+        wait_until(lambda: not node.ask("JSCAN", "BUSYLOOP", "STATE", "wait-repl")[1], "the jobs are replicated")
+        node.process.send_signal(signal.SIGSTOP)
+        assert int(burst.result()) == BURST
+    node.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: all(each.sees(2) for each in stage.nodes), "the node is back")
+    wait_until(lambda: len({id for each in stage.nodes for id in each.unfinished("mail")}) == BURST, "each has one job")
+    return f"the first half took {half:.1f} s"
+
+
+@scenario("rust")
+def result_through_restart(stage: Stage) -> None:
+    """A wait for a result outlasts a restart of the only node that takes longer than the deadline of a call."""
+    stage.start({"mail": {}}, enqueue_timeout=1)
+    job, node = enqueue_eventually(stage, "mail"), stage.nodes[0]
+    with ThreadPoolExecutor(1) as thread:
+        result = thread.submit(stage.call, "await_result", job.task, job.id, str(PATIENCE))
+        node.process.terminate()
+        node.process.wait()
+        stage.observe(4, lambda: result.done() and result.result())
+        node.start()
+        stage.worker()
+        result.result()
+
+
+@scenario("rust")
+def commit_of_cancelled_job(stage: Stage) -> None:
+    """The commit of a job that is gone fails. That of the job beside it may be repeated."""
+    stage.start({"mail": {}})
+    gone, healthy = (stage.enqueue("mail", command="prepare") for _ in range(2))
+    stage.nodes[0].ask("CANCEL", gone.id)
+    stage.worker()
+    for _ in range(2):
+        stage.call("commit", healthy.task, healthy.id)
+        stage.finish_once(healthy)
+    with contextlib.suppress(CallFailed):
+        stage.call("commit", gone.task, gone.id)
+        raise AssertionError("the commit has succeeded")
