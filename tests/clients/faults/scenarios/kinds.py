@@ -56,7 +56,7 @@ KINDS = {
     "rust": Kind(
         [RUST_PROGRAMS / "scenarios", "produce"],
         [RUST_PROGRAMS / "scenarios"],
-        {"schedules", "prepared"},
+        {"schedules", "prepared", "rust"},
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",
