@@ -21,6 +21,7 @@ storage:
   className: ""
 
 # Further lines of disque.conf, which override the chart's. A change restarts the pods, one at a time.
+# The lines are visible in an annotation of each pod, so keep secrets out of them.
 config: ""
 
 # The Secret with the clients' password and the cluster secret, which authenticates and encrypts the bus. You create it.

@@ -70,3 +70,21 @@ tls-auth-clients {{ ternary "yes" "no" .Values.tls.clientCertificates }}
 {{ trim . }}
 {{- end }}
 {{- end }}
+
+{{/* A new node waits for its seeds, so all must exist. Prints a list in YAML. */}}
+{{- define "disque.seeds" -}}
+{{- $name := include "disque.name" . -}}
+{{- if gt (int .Values.replicas) 1 -}}
+{{- range until (min .Values.replicas 3 | int) }}
+- {{ $name }}-{{ . }}.{{ $name }}:7711
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* This comes first on the pods' PATH, so that the postStart hook and commands in kubectl exec need no TLS options. */}}
+{{- define "disque.tlsCommand" -}}
+#!/bin/sh
+case " $* " in *" -h "*) ;; *) set -- -h localhost "$@" ;; esac
+exec /usr/local/bin/disque --tls --cacert /etc/disque-tls/ca.crt
+{{- if .Values.tls.clientCertificates }} --cert /etc/disque-tls/tls.crt --key /etc/disque-tls/tls.key{{ end }} "$@"
+{{- end }}

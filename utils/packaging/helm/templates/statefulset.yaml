@@ -17,8 +17,19 @@ spec:
       labels:
         {{- merge (include "disque.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
+        {{- if .Values.plainManifest }}
         # Restarts the pods when the chart changes their configuration.
         checksum/config: {{ include "disque.conf" . | sha256sum | quote }}
+        {{- else }}
+        # Each pod carries its configuration, so that a faulty one reaches only the pod that the rollout has replaced.
+        disque/config: |
+          {{- include "disque.conf" . | nindent 10 }}
+          include /etc/disque/seeds.conf
+        {{- end }}
+        {{- if .Values.tls.existingSecret }}
+        disque/tls-command: |
+          {{- include "disque.tlsCommand" . | nindent 10 }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -72,12 +83,9 @@ spec:
             - /var/lib/disque
             - --cluster-announce-ip
             - $(POD_IP)
-            {{- /* A new node waits for its seeds, so all must exist. With at most three, scaling beyond that restarts no pod. */}}
-            {{- if gt (int .Values.replicas) 1 }}
+            {{- if .Values.plainManifest }}
             - --cluster-seeds
-            {{- range until (min .Values.replicas 3 | int) }}
-            - {{ $name }}-{{ . }}.{{ $name }}:7711
-            {{- end }}
+            {{- include "disque.seeds" . | trim | nindent 12 }}
             {{- end }}
             {{- if .Values.zones.enabled }}
             - --cluster-zone
@@ -144,12 +152,21 @@ spec:
             {{- end }}
       volumes:
         - name: configuration
+          {{- if .Values.plainManifest }}
           configMap: { name: {{ $name }} }
+          {{- else }}
+          projected:
+            sources:
+              - downwardAPI:
+                  items: [{ path: disque.conf, fieldRef: { fieldPath: "metadata.annotations['disque/config']" } }]
+              - configMap: { name: {{ $name }}, items: [{ key: seeds.conf, path: seeds.conf }] }
+          {{- end }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         - name: tls-command
-          configMap: { name: {{ $name }}, items: [{ key: disque, path: disque, mode: 0555 }] }
+          downwardAPI:
+            items: [{ path: disque, mode: 0555, fieldRef: { fieldPath: "metadata.annotations['disque/tls-command']" } }]
         {{- end }}
   {{- /* Kubernetes refuses to change this part too, so it has no labels. */}}
   volumeClaimTemplates:
