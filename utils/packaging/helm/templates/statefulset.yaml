@@ -1,3 +1,4 @@
+{{- include "disque.checkScaleDown" . -}}
 {{- $name := include "disque.name" . -}}
 {{- $secret := include "disque.secret" . | quote -}}
 {{- $scheme := ternary "" ", scheme: HTTPS" (empty .Values.tls.existingSecret) -}}
