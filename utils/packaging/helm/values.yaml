@@ -61,6 +61,38 @@ prometheusRule:
   enabled: false
   labels: {}
 
+# The service NAME-clients, which has the client port and the HTTP port.
+service:
+  # ClusterIP, NodePort or LoadBalancer. Empty means ClusterIP.
+  type: ""
+  # Port 7711 stays open beside another one, because the pods use it.
+  port: 7711
+  annotations: {}
+  labels: {}
+  loadBalancerSourceRanges: []
+
+# The server does not use the Kubernetes API.
+serviceAccount:
+  create: false
+  # Empty means the name of the StatefulSet with `create`, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
+  automount: false
+
+# The name of the StatefulSet, and the prefix of the other names. Changing it later starts a new cluster with empty volumes.
+fullnameOverride: ""
+
+# In these three, each key replaces the chart's key of that name, and null removes it.
+# The chart sets runAsNonRoot, seccompProfile, and 10001 as runAsUser, runAsGroup and fsGroup.
+podSecurityContext: {}
+# For the container. The chart sets allowPrivilegeEscalation, readOnlyRootFilesystem and capabilities.
+securityContext: {}
+# The chart sets a podAntiAffinity that prefers one pod per machine.
+affinity: {}
+
+priorityClassName: ""
+extraVolumes: []
+extraVolumeMounts: []
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}

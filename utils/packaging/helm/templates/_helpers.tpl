@@ -5,7 +5,9 @@ changed for that gets a hash, so that two releases never share one.
 */}}
 {{- define "disque.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-disque" .Release.Name) (contains "disque" .Release.Name) -}}
-{{- if regexMatch "^[a-z][a-z0-9-]{0,51}$" $name -}}
+{{- if .Values.fullnameOverride -}}
+{{- .Values.fullnameOverride -}}
+{{- else if regexMatch "^[a-z][a-z0-9-]{0,51}$" $name -}}
 {{- $name -}}
 {{- else -}}
 {{- printf "disque-%s-%s" (.Release.Name | replace "." "-" | trunc 36) (sha256sum .Release.Name | trunc 8) -}}
@@ -28,6 +30,54 @@ app.kubernetes.io/instance: {{ quote .Release.Name }}
 namespace: {{ quote .Release.Namespace }}
 labels:
   {{- include "disque.labels" . | nindent 2 }}
+{{- end }}
+
+{{/*
+Takes a template's name, a value and the context. Prints the template's map, with the value's keys in place of its own; null
+removes a key. Such defaults are not in values.yaml, because --reuse-values takes that file from the earlier chart.
+*/}}
+{{- define "disque.override" -}}
+{{- $defaults := include (index . 0) (index . 2) -}}
+{{- with index . 1 -}}
+  {{- $map := fromYaml $defaults -}}
+  {{- range $key, $value := . -}}
+    {{- $_ := set $map $key $value -}}
+    {{- if kindIs "invalid" $value }}{{ $_ = unset $map $key }}{{ end -}}
+  {{- end -}}
+  {{- toYaml $map -}}
+{{- else -}}
+  {{- $defaults -}}
+{{- end -}}
+{{- end }}
+
+{{- define "disque.podSecurityContext" -}}
+runAsNonRoot: true
+runAsUser: 10001
+runAsGroup: 10001
+fsGroup: 10001
+seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
+{{- define "disque.securityContext" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ALL] }
+{{- end }}
+
+{{- define "disque.affinity" -}}
+podAntiAffinity:
+  preferredDuringSchedulingIgnoredDuringExecution:
+    - weight: 100
+      podAffinityTerm:
+        topologyKey: kubernetes.io/hostname
+        labelSelector:
+          matchLabels: {{ include "disque.selector" . }}
+{{- end }}
+
+{{- define "disque.serviceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- if .name }}{{ .name }}{{ else if .create }}{{ include "disque.name" $ }}{{ end -}}
+{{- end -}}
 {{- end }}
 
 {{- define "disque.secret" -}}

@@ -1,3 +1,4 @@
+{{- $service := .Values.service | default dict -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,9 +21,25 @@ kind: Service
 metadata:
   name: {{ include "disque.name" . }}-clients
   {{- include "disque.metadata" . | nindent 2 }}
+    {{- with omit ($service.labels | default dict) "app" "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- with $service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  {{- with $service.type }}
+  type: {{ . }}
+  {{- end }}
+  {{- with $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   # Any node that is ready, for programs that do not follow HELLO, and for the dashboard.
   selector: {{ include "disque.selector" . }}
   ports:
     - { name: clients, port: 7711 }
     - { name: http, port: 8711 }
+    {{- if ne (int ($service.port | default 7711)) 7711 }}
+    - { name: clients-custom, port: {{ $service.port }}, targetPort: 7711 }
+    {{- end }}

@@ -36,21 +36,17 @@ spec:
         {{- end }}
     spec:
       terminationGracePeriodSeconds: 120
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ (.Values.serviceAccount).automount | default false }}
+      {{- with include "disque.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        seccompProfile: { type: RuntimeDefault }
+        {{- include "disque.override" (list "disque.podSecurityContext" .Values.podSecurityContext .) | nindent 8 }}
       affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {{ include "disque.selector" . }}
+        {{- include "disque.override" (list "disque.affinity" .Values.affinity .) | nindent 8 }}
       {{- if .Values.zones.enabled }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -141,15 +137,16 @@ spec:
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+            {{- include "disque.override" (list "disque.securityContext" .Values.securityContext .) | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/disque }
             - { name: configuration, mountPath: /etc/disque, readOnly: true }
             {{- if .Values.tls.existingSecret }}
             - { name: tls, mountPath: /etc/disque-tls, readOnly: true }
             - { name: tls-command, mountPath: /usr/local/sbin, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: configuration
@@ -168,6 +165,9 @@ spec:
         - name: tls-command
           downwardAPI:
             items: [{ path: disque, mode: 0555, fieldRef: { fieldPath: "metadata.annotations['disque/tls-command']" } }]
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   {{- /* Kubernetes refuses to change this part too, so it has no labels. */}}
   volumeClaimTemplates:
