@@ -53,6 +53,7 @@ networkPolicy:
   clientsFrom: []
 
 # These two need the Prometheus Operator, which often selects them by a label.
+# With both, the alerts cover only this release. Without the ServiceMonitor, they cover every cluster that Prometheus scrapes.
 serviceMonitor:
   enabled: false
   labels: {}

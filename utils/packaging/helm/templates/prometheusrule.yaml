@@ -9,6 +9,16 @@ metadata:
     {{- end }}
 spec:
   {{- /* The file is a symbolic link to utils/monitoring/alerts.yml, whose contents `helm package` includes. */}}
+  {{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups | required "files/alerts.yml has no groups" }}
+  {{- /* Limits each metric to this release. Only the chart's own ServiceMonitor is known to set these labels. */}}
+  {{- if .Values.serviceMonitor.enabled }}
+    {{- $limited := printf "${1}{namespace=%q,service=%q}" .Release.Namespace (include "disque.name" .) }}
+    {{- range $groups }}
+      {{- range .rules }}
+        {{- $_ := set . "expr" (regexReplaceAll `\b(up|disque_\w+|process_\w+)\b` .expr $limited | replace "}{" ",") }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
   groups:
-    {{- (.Files.Get "files/alerts.yml" | fromYaml).groups | required "files/alerts.yml has no groups" | toYaml | nindent 4 }}
+    {{- toYaml $groups | nindent 4 }}
 {{- end }}
