@@ -1,0 +1,27 @@
+# Mounts the volume of a stopped node. docs/operations/kubernetes.md fills in the image and the claim, and restores a backup.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: disque-restore
+spec:
+  terminationGracePeriodSeconds: 1
+  automountServiceAccountToken: false
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 10001
+    runAsGroup: 10001
+    fsGroup: 10001
+    seccompProfile: { type: RuntimeDefault }
+  containers:
+    - name: restore
+      image: IMAGE
+      imagePullPolicy: IfNotPresent
+      command: [sleep, infinity]
+      workingDir: /var/lib/disque
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities: { drop: [ALL] }
+      volumeMounts: [{ name: data, mountPath: /var/lib/disque }]
+  volumes:
+    - name: data
+      persistentVolumeClaim: { claimName: CLAIM }
