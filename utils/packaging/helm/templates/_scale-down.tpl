@@ -15,7 +15,7 @@ the cluster. Without access to Kubernetes, as in `helm template`, the lookups fi
 {{- if $pods -}}
   {{- $lines := list (printf "replicas=%v would delete pods that are not drained. Run this first:" .Values.replicas) -}}
   {{- range splitList " " $pods -}}
-    {{- $lines = append $lines (printf "  kubectl --namespace %s exec %s -- disque --cluster remove localhost:7711" $.Release.Namespace .) -}}
+    {{- $lines = append $lines (printf "  kubectl --namespace %s exec %s -- sh -c 'disque --cluster remove $(disque CLUSTER MYID)'" $.Release.Namespace .) -}}
   {{- end -}}
   {{- fail (join "\n" $lines) -}}
 {{- end -}}
