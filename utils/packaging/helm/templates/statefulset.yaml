@@ -22,7 +22,7 @@ spec:
         # Restarts the pods when the chart changes their configuration.
         checksum/config: {{ include "disque.conf" . | sha256sum | quote }}
         {{- else }}
-        # Each pod carries its configuration, so that a faulty one reaches only the pod that the rollout has replaced.
+        # Each pod carries its configuration, so that a faulty one reaches only the pods that are created after the upgrade.
         disque/config: |
           {{- include "disque.conf" . | nindent 10 }}
           include /etc/disque/seeds.conf
