@@ -201,7 +201,7 @@ pub(in crate::engine::replication) fn confirm(
         }
         Confirmation::AndCollect => {
             send::send_notice(local, sender, id, got_ack, out);
-            local.store.jobs.confirm_end(index, NodeSet::only(sender));
+            // A former holder must confirm too. Its END has not waited for its AOF, which may still have the job.
             collect::collect(local, index, out);
         }
         Confirmation::Withheld => {}
