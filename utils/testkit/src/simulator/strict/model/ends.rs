@@ -78,7 +78,9 @@ impl<'a> Model<'a> {
                 .families
                 .iter()
                 .any(|other| std::ptr::eq(other.call(), family.call()) && is_delivered(other)),
-            (None, Source::Schedule) => self.members(index).any(Tracked::was_queued),
+            (None, Source::Schedule) => {
+                self.members(index).any(|job| job.was_queued() && !self.is_from_refused_run(job))
+            }
             (None, _) => false,
         }
     }
@@ -504,8 +506,13 @@ impl<'a> Model<'a> {
                         && other.body != family.body
                         && other.sent <= at
                 };
-                // The job that "runs" may be acknowledged already.
-                let has_won = |other: &Tracked<'a>| other.gone() > at || other.was_queued();
+                // The job that "runs" may be acknowledged already, or may have fanned out at its commit.
+                let has_won = |other: &Tracked<'a>| {
+                    other.gone() > at
+                        || other.was_queued()
+                        || self.is_distributed(other)
+                        || self.has_entered_topic_again(other, at)
+                };
                 self.members(job.family).any(|other| is_rival(other) && has_won(other))
                     || self.families.iter().any(is_redefined)
             }

@@ -42,6 +42,9 @@ impl<'a> Model<'a> {
         if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {
             return Some("replaced before its fan-out was recorded");
         }
+        if self.is_undone_by_crash(job) {
+            return Some("undone by a crash");
+        }
         // "A confirmed job is delivered until it is acknowledged": this one is unconfirmed, and its source is back.
         let is_back = |entry: &Entry| {
             entry
@@ -115,6 +118,33 @@ impl<'a> Model<'a> {
         let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
         (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
             .then_some("ASYNC, in a fault")
+    }
+
+    /// Whether a CRON RUN that got NOREPL has added the job. "After a `NOREPL` timeout […] the job or the whole batch may
+    /// exist", so a holder can queue it before its replica is recalled.
+    pub(super) fn is_from_refused_run(&self, job: &Tracked<'a>) -> bool {
+        let schedule = self.family(job).call().word(2);
+        let runs = || self.effective("CRON").filter(|call| (call.word(1), call.word(2)) == ("RUN", schedule));
+        job.attribute("due").is_none()
+            && runs().filter_map(|call| call.reply()).all(|reply| !reply.ids().contains(&job.id.as_str()))
+            && runs().any(|call| {
+                call.error().is_some_and(|error| error.starts_with("NOREPL"))
+                    && call.sent.abs_diff(job.created) <= SKEW
+            })
+    }
+
+    /// Whether a crash has undone the step that made this successor, and a worker got its source afterwards. "A crash
+    /// while the disk is full or hung can forget an end", here that of the source.
+    fn is_undone_by_crash(&self, job: &Tracked<'a>) -> bool {
+        let (born, gone) = (job.born(), job.gone());
+        let has_lost_step = |node: usize| {
+            let faults = |to| self.timeline.during(born, to).filter(move |fault| fault.affects(1 << node));
+            faults(born).any(|fault| fault.kind.stops_writes())
+                && faults(gone).any(|fault| fault.kind.is_crash())
+        };
+        let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
+        sources.any(|source| source.deliveries.iter().any(|delivery| delivery.at >= gone))
+            && nodes_in(job.holders(gone)).all(has_lost_step)
     }
 
     /// Returns the last time at which an at-most-once job moved, became due, or was to become a dead letter.
