@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use disque::bus::Features;
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, Place};
@@ -241,4 +242,19 @@ fn a_chain_that_found_its_key_taken_adds_nothing_when_it_is_repeated() {
     let newer = net.add_job(0, "ADDJOB next newer 0 DEDUP k");
     assert_eq!(net.add_job(1, &chain), other);
     assert_eq!([net.take(0, "next"), net.take(0, "next")], [Some(newer), None]);
+}
+
+#[test]
+fn a_node_that_stalls_during_a_search_asks_again() {
+    const ADD: &str = "ADDJOB q body 5000 DEDUP";
+    let mut net = Net::cluster(3);
+    let [resent, patient] = ["resent", "patient"].map(|key| net.tell(0, &format!("{ADD} {key}")));
+    net.stall(0);
+    net.run(Millis(4000));
+    let job = net.add_job(1, &format!("{ADD} resent"));
+    net.nodes[0].up = true;
+    net.control(0, Control::Stalled(Millis(4000)));
+    net.thaw(0);
+    assert_eq!(net.await_answer(0, resent, Millis(900)), Some(format!("+{job}")));
+    assert!(net.await_answer(0, patient, Millis(900)).expect("an answer").starts_with("+D-"));
 }

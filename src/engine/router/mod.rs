@@ -235,7 +235,7 @@ impl Engine {
                 ownership::announce_stop(&mut self.local, out)
             }
             Input::Control(Control::Stalled(time)) => {
-                self.searches.note_stall(self.local.store.now);
+                self.searches.note_stall(self.local.store.now, time);
                 self.features.joining.node_stalled(&mut self.local, time)
             }
             Input::Control(Control::FastTakeover(is_fast)) => {

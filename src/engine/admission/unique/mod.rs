@@ -172,6 +172,8 @@ pub(super) struct Search {
     ended: Option<Known>,
     /// Whether the predecessor of the THEN was found to have the key.
     is_inherited: bool,
+    /// Whether a stall has restarted the search. Only one does, so that an overloaded node still finishes it.
+    has_stalled: bool,
     /// When the search last started to ask.
     began: UnixMillis,
     /// When `continue_due_searches` continues the search, or `NEVER`.
@@ -231,9 +233,21 @@ impl Searches {
 
     /// Searches for every key for a while. A client that has waited in vain may have sent its job to another node, and
     /// its first request is read only now.
-    pub(crate) fn note_stall(&mut self, now: UnixMillis) {
+    ///
+    /// After a stall so long that other nodes have stopped waiting for this one, the running searches start again. The
+    /// unread answers may say that a key is free, although it has been taken since.
+    pub(crate) fn note_stall(&mut self, now: UnixMillis, stall: Millis) {
         const UNREAD_REQUESTS_TIME: Millis = Millis(10_000);
         self.searches_all_until = now + UNREAD_REQUESTS_TIME;
+        if stall < asking::ANSWER_TIMEOUT {
+            return;
+        }
+        for (key, search) in &mut self.by_key {
+            if search.stage == SearchStage::Asking && !search.has_stalled {
+                (search.stage, search.has_stalled) = (SearchStage::Ready, true);
+                self.ready.push(*key);
+            }
+        }
     }
 
     /// Forgets all searches.
@@ -384,6 +398,7 @@ impl Searches {
             suspension: None,
             ended: None,
             is_inherited: false,
+            has_stalled: false,
             began: UnixMillis(0),
             deadline: UnixMillis::NEVER,
         });
