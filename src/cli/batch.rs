@@ -105,7 +105,7 @@ fn ask(
     printer: &Printer,
     command: &[Vec<u8>],
 ) -> io::Result<Outcome> {
-    let reply = match session.request(command) {
+    let reply = match mistakes::unsupported(command).map_or_else(|| session.request(command), Ok) {
         Ok(reply) => reply,
         // The server confirms SHUTDOWN by closing the connection.
         Err(Lost::Closed) if is(command, "shutdown") => return Ok(Outcome::Answered),

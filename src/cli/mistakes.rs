@@ -15,6 +15,15 @@ pub(super) fn advice(command: &[Vec<u8>], reply: &Reply) -> Option<String> {
     text.starts_with(b"ERR ").then(|| missing_timeout(command).or_else(|| cluster_action(command)))?
 }
 
+/// Returns an error for a command that must not be sent. A session skips pushes, so it would wait forever for the
+/// reply to a subscription.
+pub(super) fn unsupported(command: &[Vec<u8>]) -> Option<Reply> {
+    let subscribes =
+        ["subscribe", "psubscribe", "unsubscribe", "punsubscribe"].iter().any(|name| is(command, name));
+    subscribes
+        .then(|| Reply::Error(b"ERR This program does not support subscriptions; use redis-cli".to_vec()))
+}
+
 /// Detects an ADDJOB whose body is followed by nothing, or by a word instead of a number.
 fn missing_timeout(command: &[Vec<u8>]) -> Option<String> {
     let is_missing = command.get(3).is_none_or(|word| word.first().is_some_and(u8::is_ascii_alphabetic));

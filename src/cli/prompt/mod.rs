@@ -228,7 +228,7 @@ impl Prompt {
             return Ok(Repetition::Over);
         }
         let started = Instant::now();
-        let outcome = self.session.request(command);
+        let outcome = mistakes::unsupported(command).map_or_else(|| self.session.request(command), Ok);
         let reply = match outcome {
             Ok(reply) => reply,
             Err(lost) => match self.after_loss(command, &lost) {
