@@ -32,8 +32,21 @@ const MAX_COMMANDS: usize = 10_000;
 const ENCODING_HEADER: &str = "upstash-encoding";
 
 /// Commands that change the state of a connection, which a proxy may share between clients.
-const REFUSED: [&str; 9] =
-    ["monitor", "quit", "reset", "auth", "multi", "exec", "discard", "watch", "unwatch"];
+const REFUSED: [&str; 13] = [
+    "monitor",
+    "quit",
+    "reset",
+    "auth",
+    "multi",
+    "exec",
+    "discard",
+    "watch",
+    "unwatch",
+    "subscribe",
+    "psubscribe",
+    "unsubscribe",
+    "punsubscribe",
+];
 
 const USAGE: &str = "ERR the body is a command as a list, such as [\"ADDJOB\",\"emails\",\"hello\",\"0\"]; \
                      for /pipeline and /multi-exec a list of such lists";
@@ -340,7 +353,13 @@ mod tests {
 
     #[test]
     fn commands_about_the_connection_are_refused() {
-        for body in [r#"["monitor"]"#, r#"["MULTI"]"#, r#"["HELLO","3"]"#, r#"["client","Reply","off"]"#] {
+        for body in [
+            r#"["monitor"]"#,
+            r#"["subscribe","a"]"#,
+            r#"["MULTI"]"#,
+            r#"["HELLO","3"]"#,
+            r#"["client","Reply","off"]"#,
+        ] {
             assert!(read("/", body).is_err_and(|why| why.contains("about the connection")), "{body}");
         }
         assert!(read("/", r#"["HELLO"]"#).is_ok() && read("/", r#"["CLIENT","LIST"]"#).is_ok());
