@@ -3,10 +3,10 @@
 use std::sync::LazyLock;
 
 use super::category::DECLARED;
-use crate::command::internal::{COMMANDS, CommandSpec, lookup};
+use crate::command::internal::{COMMANDS, CommandSpec, Runs, ShellCommand, lookup};
 
 /// A subcommand, or the main form of a command: all its uses that name no declared subcommand.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Form {
     /// The name in rules, such as `config|get` or `config`.
     pub(crate) name: &'static str,
@@ -32,7 +32,12 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
             bit <<= 1;
         }
     }
+    let hello = table[usize::from(lookup(b"hello").expect("it exists").index)].clone();
     for (forms, spec) in table.iter_mut().zip(&COMMANDS) {
+        if is_part_of_hello(spec) {
+            forms.clone_from(&hello);
+            continue;
+        }
         // `None` sorts first, which puts the main form at index 0.
         forms.sort_by_key(|form| form.subcommand);
         assert_eq!(forms.first().map(|form| form.name), Some(spec.name), "each command has categories");
@@ -40,12 +45,26 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
     table
 });
 
+/// Whether a command has no permission of its own, and needs that of HELLO.
+///
+/// The commands of Sentinel mode reveal only the addresses that HELLO lists. Stored users name their commands one
+/// by one, so those of earlier releases would lack a new permission. Their unchanged lines in the ACL file would
+/// also look edited, which restores deleted users.
+pub(super) fn is_part_of_hello(spec: &CommandSpec) -> bool {
+    matches!(spec.runs, Runs::InShell(ShellCommand::Discovery(_)))
+}
+
+/// Returns the commands that have a permission of their own.
+pub(super) fn commands_in_rules() -> impl Iterator<Item = &'static CommandSpec> {
+    COMMANDS.iter().filter(|spec| !is_part_of_hello(spec))
+}
+
 /// The bit for the commands of later versions, which only `+@all` allows.
 const FUTURE_COMMANDS: u128 = 1 << 127;
 
 impl Form {
     pub(super) fn all() -> impl Iterator<Item = &'static Form> {
-        FORMS.iter().flatten()
+        commands_in_rules().flat_map(Form::all_of)
     }
 
     /// Returns the forms of a command, the main form first.

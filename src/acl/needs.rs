@@ -220,6 +220,7 @@ pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'stati
         | ShellCommand::Quit
         | ShellCommand::Reset
         | ShellCommand::HelloHandshake
+        | ShellCommand::Discovery(_)
         | ShellCommand::Info
         | ShellCommand::Command
         | ShellCommand::Time

@@ -2,7 +2,8 @@
 //! `-flushall`.
 //!
 //! Rules with these names are accepted and have no effect. Any other unknown name is an error, because a
-//! misspelled `-shutdown` must not pass.
+//! misspelled `-shutdown` must not pass. ROLE and the subscription commands exist, but have no permission of their
+//! own (`command_set.rs`).
 
 const NAMES: &str = "\
     @keyspace @string @list @set @sortedset @hash @bitmap @hyperloglog @geo @stream @pubsub @scripting \

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use super::category::members;
-use super::command_set::{CommandSet, Form};
+use super::command_set::{CommandSet, Form, commands_in_rules, is_part_of_hello};
 use super::needs::Right;
 use super::redis::is_only_in_redis;
 use super::user::{PasswordHash, QueueRule, User, hash};
-use crate::command::internal::{COMMANDS, CommandSpec};
+use crate::command::internal::{CommandSpec, lookup};
 
 impl User {
     /// Applies one rule, or returns why it is invalid. The error never quotes the rule, which may be a
@@ -138,7 +138,7 @@ impl User {
         // Only `+@all` allows the commands of future versions, so that bit shows how the rules began.
         let by_default = self.commands.has_future_commands();
         let mut text = String::from(if by_default { "+@all" } else { "-@all" });
-        for spec in &COMMANDS {
+        for spec in commands_in_rules() {
             let allowed = is_allowed(spec);
             if allowed != by_default {
                 text.extend([sign(allowed), spec.name]);
@@ -176,7 +176,12 @@ fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
         return members(category).or_else(of_redis).ok_or("there is no such category; see ACL CAT");
     }
     let forms = |form: &Form| form.subcommand.map_or(CommandSet::of(form.spec), |_| CommandSet::only(form));
-    Form::named(name).map(forms).or_else(of_redis).ok_or("there is no such command or subcommand")
+    Form::named(name).map(forms).or_else(of_redis).ok_or_else(|| {
+        match name.split(|byte| *byte == b'|').next().and_then(lookup) {
+            Some(spec) if is_part_of_hello(spec) => "this command follows the rule for hello",
+            _ => "there is no such command or subcommand",
+        }
+    })
 }
 
 /// Parses a password hash in hexadecimal.

@@ -5,11 +5,11 @@
 //! category.
 
 use super::category::members;
-use super::command_set::{CommandSet, Form};
+use super::command_set::{CommandSet, Form, commands_in_rules};
 use super::user::User;
 use super::users::{Users, plain_text};
 use crate::command::Flags;
-use crate::command::internal::{COMMANDS, CommandSpec};
+use crate::command::internal::CommandSpec;
 use crate::engine::UserRules;
 
 /// Corrects `edits`, the users whose lines in the ACL file `text` differ from `last_read`, the rules stored
@@ -61,7 +61,7 @@ impl User {
 /// Returns the commands that a category had before 0.2.0.
 fn earlier_members(category: &[u8]) -> impl Iterator<Item = &'static CommandSpec> {
     let current = members(category).unwrap_or(CommandSet::NONE);
-    COMMANDS.iter().filter(move |spec| match (category, spec.name) {
+    commands_in_rules().filter(move |spec| match (category, spec.name) {
         (b"read", _) => spec.flags.has(Flags::READONLY),
         (b"write", _) => spec.flags.has(Flags::WRITE),
         (_, "client" | "acl") => matches!(category, b"connection" | b"slow"),

@@ -32,6 +32,7 @@ mod policy;
 mod queue;
 pub mod reply;
 mod scan;
+mod sentinel;
 mod server;
 mod spec;
 mod table;
@@ -66,6 +67,7 @@ pub(crate) mod internal {
     pub use super::reply::encoding::encode_reply;
     pub(crate) use super::reply::refusal::DISK_LOW;
     pub use super::reply::refusal::refusal_text;
+    pub use super::sentinel::{Discovery, SubscriptionKind};
     pub use super::spec::{CommandSpec, Parser, Runs, ShellCommand};
     pub use super::table::{COMMANDS, CommandTable, lookup, resolve};
 }

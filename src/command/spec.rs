@@ -5,6 +5,7 @@
 //! before it runs.
 
 use super::error::CommandError;
+use super::sentinel::Discovery;
 use crate::engine::internal::Request;
 use crate::types::Args;
 
@@ -413,6 +414,8 @@ pub enum ShellCommand {
     Readonly,
     /// READWRITE.
     Readwrite,
+    /// A command of a library's Sentinel mode.
+    Discovery(Discovery),
 }
 
 #[cfg(test)]

@@ -5,10 +5,12 @@ use std::fmt;
 
 use super::error::CommandError;
 use super::spec::CommandSpec;
-use super::{ack, cluster, connection, cron, job, policy, queue, scan, server, topics, transaction};
+use super::{
+    ack, cluster, connection, cron, job, policy, queue, scan, sentinel, server, topics, transaction,
+};
 use crate::types::Args;
 
-const COUNT: usize = 56;
+const COUNT: usize = 62;
 
 /// All commands. The first 32 are those of Disque 1.0-rc1 in its order, which INFO commandstats keeps.
 pub static COMMANDS: [CommandSpec; COUNT] = ROWS;
@@ -70,6 +72,12 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     topics::QREAD,
     topics::REPLAY,
     server::ACL,
+    sentinel::SENTINEL,
+    sentinel::ROLE,
+    sentinel::SUBSCRIBE,
+    sentinel::PSUBSCRIBE,
+    sentinel::UNSUBSCRIBE,
+    sentinel::PUNSUBSCRIBE,
 ]);
 
 /// Sets the `index` of each row to its position.
@@ -219,6 +227,12 @@ impl CommandTable {
     /// All commands under their built-in names.
     pub const fn new() -> CommandTable {
         CommandTable { hidden: 0, renamed: Vec::new() }
+    }
+
+    /// The first `count` commands, with all later ones disabled.
+    #[cfg_attr(test, allow(dead_code, reason = "the unit tests are built without the facade"))]
+    pub(crate) const fn of_first(count: usize) -> CommandTable {
+        CommandTable { hidden: u64::MAX << count, renamed: Vec::new() }
     }
 
     /// Renames a command, or disables it if `new` is empty. The command keeps its built-in name wherever it

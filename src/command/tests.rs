@@ -73,7 +73,7 @@ fn the_first_commands_are_those_of_the_reference_server() {
         .collect();
     assert_eq!(ours, published);
     let added: Vec<&str> = COMMANDS.iter().skip(published.len()).map(|spec| spec.name).collect();
-    let expected = "echo select reset quit multi exec discard watch unwatch readonly readwrite qconf qpurge cancel waitjob move cron addjobs qbind qunbind qbindings qread replay acl";
+    let expected = "echo select reset quit multi exec discard watch unwatch readonly readwrite qconf qpurge cancel waitjob move cron addjobs qbind qunbind qbindings qread replay acl sentinel role subscribe psubscribe unsubscribe punsubscribe";
     assert_eq!(added.join(" "), expected);
 }
 
@@ -120,7 +120,8 @@ fn every_command_is_found_in_any_case_and_nothing_else_is() {
             assert_eq!(found, Some(spec.index), "{name}");
         }
         for name in [format!("{}x", spec.name), spec.name[1..].to_owned(), format!("{}\0", spec.name)] {
-            assert!(lookup(name.as_bytes()).is_none(), "{name:?}");
+            // Without its first letter, PSUBSCRIBE is another command.
+            assert!(lookup(name.as_bytes()).is_none_or(|other| other.name == name), "{name:?}");
         }
     }
     // Bytes that only differ from letters in bit 5.
@@ -192,14 +193,17 @@ fn only_few_commands_run_without_password_or_while_loading() {
     assert_eq!(names(CommandSpec::is_allowed_without_auth), "auth reset quit");
     assert_eq!(
         names(CommandSpec::is_allowed_while_loading),
-        "auth info shutdown client command latency select reset quit"
+        "auth info shutdown client command latency select reset quit sentinel subscribe psubscribe unsubscribe punsubscribe"
     );
     assert_eq!(
         names(CommandSpec::needs_working_aof),
         "ping addjob loadjob move cron addjobs qbind qunbind replay"
     );
     assert_eq!(names(|spec| spec.flags.has(Flags::BLOCKING)), "addjob getjob waitjob cron addjobs qread");
-    assert_eq!(names(|spec| spec.flags.has(Flags::NO_MULTI)), "auth shutdown monitor waitjob cron qread");
+    assert_eq!(
+        names(|spec| spec.flags.has(Flags::NO_MULTI)),
+        "auth shutdown monitor waitjob cron qread subscribe psubscribe unsubscribe punsubscribe"
+    );
     assert_eq!(names(|spec| spec.flags.has(Flags::AT_ONCE)), "reset quit multi exec discard watch");
     let handshake = with_args(&["HELLO", "3"], |args| resolve(&CommandTable::new(), &args)).expect("exists");
     assert!(handshake.is_allowed_without_auth() && handshake.is_allowed_while_loading());

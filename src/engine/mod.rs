@@ -31,6 +31,7 @@ mod replication;
 mod router;
 mod runtime;
 mod segments;
+mod sentinel;
 mod store;
 mod stored;
 #[cfg(test)]
@@ -91,6 +92,8 @@ pub(crate) mod internal {
     pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
     pub use super::replication::shortage_scan::ReplicaShortage;
     pub use super::router::Engine;
+    pub(crate) use super::sentinel::MASTER_NAME;
+    pub use super::sentinel::{Failover, FailoverDetector, SentinelView};
     pub(crate) use super::store::derived::{is_derived_queue_hidden_from, is_result_queue};
 }
 

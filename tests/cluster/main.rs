@@ -52,6 +52,7 @@ mod scaling;
 mod schedules;
 mod searches;
 mod selection;
+mod sentinel;
 mod shares;
 mod sick;
 mod talk;

@@ -6,7 +6,8 @@ use std::path::Path;
 use crate::pages;
 
 /// The files of the server in which the texts of errors stand.
-const ERROR_TEXTS: [&str; 4] = [
+const ERROR_TEXTS: [&str; 5] = [
+    "src/net/connections/sentinel.rs",
     "src/command/error.rs",
     "src/command/reply/refusal.rs",
     "src/net/security/login.rs",

@@ -78,6 +78,7 @@ mod releases;
 mod rolling;
 mod rollout;
 mod secret;
+mod sentinel;
 mod spill;
 mod spill_faults;
 mod spill_files;

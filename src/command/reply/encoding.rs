@@ -68,7 +68,9 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             scan_head(*cursor, jobs.len(), bytes);
             jobs.iter().for_each(|job| details::job(job, effects, protocol, out));
         }
-        Reply::Hello { me, nodes } => hello(me, nodes, &|_| None, ctx).encode(protocol, bytes),
+        Reply::Hello { me, nodes } => {
+            hello(me, nodes, |node| node_address(me, node, ctx)).encode(protocol, bytes)
+        }
         Reply::NodeId(id) => write::bulk(bytes, &id.text()),
         Reply::Nodes(conf) => {
             // Clients expect six words per line, so omit the fields that only `nodes.conf` has.
@@ -204,28 +206,30 @@ fn scan_head(cursor: u64, len: usize, out: &mut Vec<u8>) {
 /// Builds the reply to HELLO. Each node must have exactly four bulk strings, because client libraries check
 /// that.
 ///
-/// `hostname` returns the name that a node announces, which replaces its address.
-pub(crate) fn hello<'a>(
+/// `address` returns a node's host and port.
+pub(crate) fn hello(
     me: &NodeId,
     nodes: &[HelloNode],
-    hostname: &dyn Fn(&NodeId) -> Option<&'a str>,
-    ctx: &ReplyContext,
+    address: impl Fn(&HelloNode) -> (String, u16),
 ) -> Value {
     // The 1 is the version of the reply's format.
     let mut items = vec![Value::Int(1), node_id(me)];
     items.extend(nodes.iter().map(|node| {
-        // If this node does not know its own address, use the one that the client connected to. Another node
-        // without an address gets an empty string.
-        let myself = node.id == *me;
-        let known = node.ip.or(ctx.local_ip.filter(|_| myself));
-        let ip = known.map_or(String::new(), |ip| ip.to_canonical().to_string());
-        let port = if myself && node.ip.is_none() && node.port == 0 { ctx.port } else { node.port };
-        let host = hostname(&node.id).filter(|_| myself || node.ip.is_some()).map_or(ip, str::to_owned);
+        let (host, port) = address(node);
         let texts = [host, port.to_string(), node.priority.to_string()];
         let fields = texts.into_iter().map(|text| Value::Bulk(text.into_bytes()));
         Value::Array(std::iter::once(node_id(&node.id)).chain(fields).collect())
     }));
     Value::Array(items)
+}
+
+/// Returns a node's IP address and port. If this node does not know its own address, that is the one that the
+/// client connected to. Another node without an address gets an empty string.
+pub(crate) fn node_address(me: &NodeId, node: &HelloNode, ctx: &ReplyContext) -> (String, u16) {
+    let myself = node.id == *me;
+    let known = node.ip.or(ctx.local_ip.filter(|_| myself));
+    let ip = known.map_or(String::new(), |ip| ip.to_canonical().to_string());
+    (ip, if myself && node.ip.is_none() && node.port == 0 { ctx.port } else { node.port })
 }
 
 fn node_id(id: &NodeId) -> Value {

@@ -17,7 +17,7 @@ use std::net::IpAddr;
 pub use crate::compat::command::{encode, refusal_text};
 pub(crate) use details::job_and_worker_with;
 pub use details::{WorkerFacts, job_and_worker};
-pub(crate) use encoding::hello;
+pub(crate) use encoding::{hello, node_address};
 
 use crate::resp::Protocol;
 

@@ -19,15 +19,21 @@ pub use error::CommandError;
 pub use spec::{COMMANDS, CommandSpec, Parser, Runs, ShellCommand};
 
 /// The commands of one server, some of which may be renamed or disabled.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct CommandTable {
     core: internal::CommandTable,
+}
+
+impl Default for CommandTable {
+    fn default() -> CommandTable {
+        CommandTable::new()
+    }
 }
 
 impl CommandTable {
     /// Creates a table with all commands under their built-in names.
     pub const fn new() -> CommandTable {
-        CommandTable { core: internal::CommandTable::new() }
+        CommandTable { core: internal::CommandTable::of_first(COMMANDS.len()) }
     }
 
     /// Renames a command, or disables it if `new` is empty. COMMAND, statistics and errors still show its

@@ -121,12 +121,8 @@ impl Cluster {
 
     /// Returns the node list of a HELLO reply, with this node first.
     pub(in crate::engine) fn hello(&self, settings: &EngineSettings) -> Vec<HelloNode> {
-        let priority = if self.leaving { PRIORITY_BAD } else { PRIORITY_GOOD };
-        let myself = HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };
-        let members = self.table.members();
-        // Members that refuse this node still answer its pings, but are of no use to its clients.
-        let unheard = if self.is_refused() { members } else { self.unheard() };
-        let members = members.iter().map(|node| hello_member(&self.table[node], unheard.contains(node)));
+        let myself = self.hello_node(NodeIndex::MYSELF, settings);
+        let members = self.table.members().iter().map(|node| self.hello_node(node, settings));
         let handshakes = self.handshakes.iter().map(|handshake| HelloNode {
             id: handshake.name,
             ip: Some(handshake.address.ip),
@@ -134,6 +130,16 @@ impl Cluster {
             priority: PRIORITY_UNLINKED,
         });
         std::iter::once(myself).chain(members).chain(handshakes).collect()
+    }
+
+    /// Describes this node or a member as HELLO does.
+    pub(in crate::engine) fn hello_node(&self, node: NodeIndex, settings: &EngineSettings) -> HelloNode {
+        if node == NodeIndex::MYSELF {
+            let priority = if self.leaving { PRIORITY_BAD } else { PRIORITY_GOOD };
+            return HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };
+        }
+        // Members that refuse this node still answer its pings, but are of no use to its clients.
+        hello_member(&self.table[node], self.is_refused() || self.unheard().contains(node))
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::deliveries::Deliveries;
 use super::fetched_queues::FetchedQueues;
+use super::subscriptions::Subscriptions;
 use super::unconfirmed::{Disconnect, RecentDeliveries};
 use crate::acl::User;
 use crate::command::internal::CommandSpec;
@@ -81,6 +82,7 @@ pub(crate) struct ClientDetails {
     pub(super) is_login_provisional: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: FetchedQueues,
+    pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(super) transaction: Option<Transaction>,
     /// The remaining commands of a running EXEC, kept while its current command is blocked.
     pub(super) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
@@ -401,11 +403,12 @@ impl Client {
         self.details.is_login_provisional = is_provisional;
     }
 
-    /// Whether the client is blocked, monitoring or in a transaction, and so acts on permissions that were checked
-    /// earlier.
+    /// Whether the client is blocked, monitoring, subscribed or in a transaction, and so acts on permissions that
+    /// were checked earlier.
     pub(in crate::net) fn relies_on_earlier_checks(&self) -> bool {
         self.is_blocked()
             || self.is_monitor
+            || self.is_subscriber()
             || self.details.transaction.is_some()
             || !self.details.executing.is_empty()
     }
@@ -466,6 +469,7 @@ impl ClientDetails {
         let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
         let transaction = self.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
         let executing = if self.executing.is_empty() { 0 } else { self.executing_bytes };
-        names + self.fetched_queues.heap_bytes() + transaction + executing
+        let subscriptions = self.subscriptions.as_ref().map_or(0, |own| own.heap_bytes());
+        names + subscriptions + self.fetched_queues.heap_bytes() + transaction + executing
     }
 }

@@ -176,6 +176,12 @@ impl Connections {
 
     pub(in crate::net) fn ping(&mut self, slot: u32, args: &Args<'_>) {
         match args.len() {
+            1 | 2 if self.client_mut(slot).expects_only_events() => {
+                self.reply(
+                    slot,
+                    Value::Array(vec!["pong".into(), Value::bulk(args.get(1).unwrap_or_default())]),
+                );
+            }
             1 => self.reply(slot, Value::status("PONG")),
             2 => self.reply(slot, Value::bulk(args.at(1))),
             _ => self.refuse(slot, &CommandError::WrongArity("ping").text()),
@@ -196,8 +202,8 @@ impl Connections {
         self.close(slot, Closing::AfterReply);
     }
 
-    /// Runs RESET: restores the protocol, reply mode, login and name of a new connection, and ends MULTI and
-    /// MONITOR.
+    /// Runs RESET: restores the protocol, reply mode, login and name of a new connection, and ends MULTI,
+    /// MONITOR and subscriptions.
     pub(in crate::net) fn reset(&mut self, slot: u32) {
         let client = self.client_mut(slot);
         client.protocol = Protocol::Resp2;
@@ -209,6 +215,7 @@ impl Connections {
         if std::mem::take(&mut client.is_monitor) {
             self.monitors.retain(|monitor| *monitor != slot);
         }
+        self.end_subscriptions(slot);
         self.reply(slot, Value::status("RESET"));
     }
 

@@ -173,7 +173,7 @@ impl Connections {
         slots.retain(|slot| {
             let client = self.client_mut(*slot);
             let is_idle = limit.0 > 0 && now.since(client.last_interaction) > limit;
-            if is_idle && !client.is_blocked() && !client.is_monitor {
+            if is_idle && !client.is_blocked() && !client.is_monitor && !client.is_subscriber() {
                 tracing::debug!(peer = client.details.peer, "Closing idle client");
                 return true;
             }

@@ -3,6 +3,7 @@
 //! * `accept.rs`, `input.rs`, `output.rs` and `teardown.rs` handle the stages of a connection's life;
 //! * `client.rs` holds the state of one connection;
 //! * `commands.rs`, `transaction.rs` and `monitor.rs` implement CLIENT, MULTI, MONITOR and similar commands;
+//! * `sentinel.rs`, `subscriptions.rs` and `addresses.rs` tell clients which node to use;
 //! * `limits.rs` and `pause.rs` close clients or make them wait;
 //! * `unsaved.rs` turns success replies into errors when a disk write fails;
 //! * `unconfirmed.rs` and `deliveries.rs` track the jobs that may not have reached their worker.
@@ -15,6 +16,7 @@
 //! may be sent. A *spilled* body is on disk, and a reply that contains it waits until it has been read.
 
 mod accept;
+mod addresses;
 mod client;
 mod commands;
 mod deliveries;
@@ -24,6 +26,8 @@ mod limits;
 mod monitor;
 mod output;
 mod pause;
+mod sentinel;
+mod subscriptions;
 mod teardown;
 mod transaction;
 mod unconfirmed;
@@ -52,11 +56,13 @@ use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 use client::{ClientDetails, InputState, PendingReply, ReplyMode};
 
+pub(super) use addresses::Addresses;
 pub(super) use client::{Client, Closing};
 pub(super) use commands::BAD_NAME;
 pub(super) use deliveries::Deliveries;
 pub(super) use input::{Budget, RunOutcome};
 pub(super) use limits::client_budget;
+pub(super) use subscriptions::ONLY_SUBSCRIPTIONS;
 pub(super) use transaction::QueuedCommand;
 
 /// Owns all client connections, indexed by slot.
@@ -113,6 +119,9 @@ pub(crate) struct Connections {
     log: LogLimit,
     /// Slots of MONITOR connections.
     monitors: Vec<u32>,
+    /// Slots of the connections that have subscriptions.
+    subscribers: BTreeSet<u32>,
+    failover: sentinel::FailoverWatch,
 }
 
 /// Describes the engine step that produced a reply.
@@ -174,10 +183,16 @@ impl Connections {
     /// Returns when the connections next need attention, even without I/O. Time 0 means at once.
     pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
         let over_budget = (self.held > self.budget).then_some(UnixMillis(0));
-        [over_budget, self.paused_until, self.next_idle_check(config), self.next_renewal()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            over_budget,
+            self.paused_until,
+            self.next_idle_check(config),
+            self.next_renewal(),
+            self.failover.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub(in crate::net) fn len(&self) -> usize {
@@ -217,6 +232,7 @@ impl Connections {
     }
 
     pub(in crate::net) fn remove(&mut self, slot: u32) -> Option<Box<Client>> {
+        self.end_subscriptions(slot);
         let client = self.slots.get_mut(slot as usize)?.take()?;
         self.freed.push(slot);
         self.len -= 1;
@@ -346,20 +362,11 @@ impl Connections {
         config: &Configuration,
         cause: Cause,
     ) {
-        let own = Some(config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
-        let hostname = |id: &NodeId| if id == me { own } else { members.hostname(id) };
+        let addresses = Addresses { me: *me, members, config };
         self.answer(id, cause, |client| {
-            let mut nodes = nodes.to_vec();
-            for node in nodes.iter_mut().filter(|_| matches!(client.stream, Stream::Tls(_))) {
-                let port =
-                    if node.id == *me { config.separate_tls_port() } else { members.tls_port(&node.id) };
-                node.port = port.unwrap_or(node.port);
-            }
-            let (protocol, local_ip) = (client.protocol, client.stream.local_ip());
-            let context = ReplyContext { protocol, local_ip, port: config.client_port() };
-            move |output: &mut Output| {
-                reply::hello(me, &nodes, &hostname, &context).encode(protocol, output.bytes_mut())
-            }
+            let (hello, protocol) =
+                (reply::hello(me, nodes, |node| addresses.of(node, client)), client.protocol);
+            move |output: &mut Output| hello.encode(protocol, output.bytes_mut())
         });
     }
 
@@ -480,6 +487,7 @@ impl Connections {
     #[must_use]
     pub(in crate::net) fn revoke(&mut self, slot: u32) -> Vec<ClientId> {
         self.monitors.retain(|monitor| *monitor != slot);
+        self.end_subscriptions(slot);
         self.close(slot, Closing::AfterReply);
         self.withdraw(slot)
     }

@@ -33,6 +33,9 @@ impl Connections {
         let now = self.now;
         let Some(client) = self.get_mut(slot) else { return Action::Wait };
         client.dirty = false;
+        if client.is_subscriber() {
+            client.send_events();
+        }
         if self.is_held(slot, storage) {
             return Action::Wait;
         }

@@ -8,6 +8,7 @@
 //! * `admin.rs`: runs the commands and HTTP calls that involve several subsystems;
 //! * `config.rs`: runs CONFIG;
 //! * `cluster_command.rs`: runs the forms of CLUSTER that the engine cannot;
+//! * `discovery.rs`: serves libraries in Sentinel mode;
 //! * `diagnosis.rs`: detects this node's health conditions.
 //!
 //! The engine does no I/O. Each call of `step` gives it one input, and performs the effects that it returns,
@@ -17,6 +18,7 @@ mod admin;
 mod cluster_command;
 mod config;
 mod diagnosis;
+mod discovery;
 mod requests;
 mod step;
 
@@ -201,6 +203,7 @@ impl Server {
         self.storage.compact_nodes_file(&self.engine);
         self.connections.end_pause();
         self.follow_barrier();
+        self.publish_failover();
         self.security.answer_failed_logins(&mut self.connections);
         self.housekeeping();
         self.storage.continue_rewrite(&self.engine);

@@ -12,7 +12,7 @@ use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, co
 use crate::command::{self, ClusterInShell, Flags, write_command_info};
 use crate::engine::Wait;
 use crate::engine::internal::{GetJob, Input, Refusal, Reply, Request, WorkerRequest};
-use crate::net::connections::{Budget, QueuedCommand, RunOutcome};
+use crate::net::connections::{Budget, ONLY_SUBSCRIPTIONS, QueuedCommand, RunOutcome};
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
@@ -129,7 +129,7 @@ impl Server {
         self.connections.end_command(slot);
     }
 
-    /// Runs the checks that precede a command. Returns `None` if the command was queued for EXEC.
+    /// Runs the checks that precede a command. Returns `None` if the command was answered or queued for EXEC.
     fn admit_command(
         &mut self,
         slot: u32,
@@ -168,7 +168,7 @@ impl Server {
         }
     }
 
-    /// Runs the checks that apply to all users. Returns `None` if the command was queued for EXEC.
+    /// Runs the checks that apply to all users. Returns `None` if the command was answered or queued for EXEC.
     #[inline(always)]
     fn admit_now(
         &mut self,
@@ -178,6 +178,10 @@ impl Server {
     ) -> Result<Option<&'static CommandSpec>, CommandError> {
         let client = self.connections.client_mut(slot);
         client.set_last_command(Some(spec));
+        if client.subscriptions_forbid(spec) {
+            self.connections.refuse(slot, ONLY_SUBSCRIPTIONS);
+            return Ok(None);
+        }
         if let Some(why) = self.storage.refusal_of(spec) {
             return Err(CommandError::AofBroken(why.to_owned()));
         }
@@ -359,6 +363,7 @@ impl Server {
                 self.connections.reply(slot, answer);
             }
             ShellCommand::Monitor => self.connections.monitor(slot),
+            ShellCommand::Discovery(command) => self.run_discovery(slot, command, &args),
             ShellCommand::Debug => self.debug(slot, &args),
             ShellCommand::Command => self.command(slot, &args),
             ShellCommand::Time => self.time(slot),

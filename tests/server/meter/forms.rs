@@ -54,6 +54,7 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("client", "SETINFO", "argument") => &["LIB-NAME;#"],
         ("client", "REPLY" | "NO-EVICT" | "NO-TOUCH", "argument") => &["ON"],
         ("client", "TRACKING", "argument") => &["OFF"],
+        ("sentinel", _, "name") => &["disque"],
         ("acl", "CAT", "argument") => &["read"],
         ("acl", "GENPASS", "argument") => &["4096"],
         (_, _, "field") => &["retry"],

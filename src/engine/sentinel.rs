@@ -1,0 +1,126 @@
+//! Selects the node that Redis libraries in Sentinel mode should use, and decides when to tell them of a change.
+//!
+//! Sentinel calls that node the *master*. Here it is only advice, because every node serves every command. Nodes
+//! agree on it by rendezvous hashing, without messages, and no guarantee depends on their agreement.
+
+use super::api::reply::HelloNode;
+use super::cluster::placement::RendezvousKey;
+use super::internal::Engine;
+use crate::bus::Features;
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The name under which libraries ask for the master.
+pub(crate) const MASTER_NAME: &str = "disque";
+
+/// For this long after a switch, subscribers are not moved away from a node that still answers. A node at its
+/// memory limit can become full many times a second, and each switch closes their connections.
+const MIN_SWITCH_INTERVAL: Millis = Millis(10_000);
+
+/// One node's answer to the question which node to use.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SentinelView {
+    /// The node to use, unless `is_cut_off`.
+    pub master: HelloNode,
+    /// Whether clients should ask another node, because this one cannot speak for the cluster.
+    pub is_cut_off: bool,
+    /// The nodes that answer, support Sentinel's commands and are not leaving, in rendezvous order. They may
+    /// include this one.
+    pub available: Vec<HelloNode>,
+}
+
+impl SentinelView {
+    /// Computes the engine's present view.
+    pub fn of(engine: &Engine) -> SentinelView {
+        let monitoring = engine.monitoring();
+        let (local, nodes) = (monitoring.0, &monitoring.0.nodes);
+        let answering =
+            nodes.mutual_members().without(nodes.silent()).filter(|node| nodes.is_answering(node));
+        let mut available =
+            nodes.without_leaving(answering).intersection(nodes.members_with(Features::SENTINEL));
+        available.set(NodeIndex::MYSELF, !nodes.is_leaving());
+
+        // A full node may refuse jobs, and its producers would be sent back to it.
+        let mut full = nodes.members_with(Features::FULL);
+        full.set(NodeIndex::MYSELF, engine.header().features.is_some_and(|own| own.contains(Features::FULL)));
+        let stable = available.intersection(local.coordinators.candidates());
+        let key = RendezvousKey::of_queue(MASTER_NAME.as_bytes());
+        let first_of = |set: NodeSet| nodes.coordinator_of(key, set);
+        let master = [stable.without(full), stable, available].into_iter().find_map(first_of);
+
+        // Members that have exited cannot be the other side of a partition.
+        let may_be_running = nodes.members().without(nodes.exited(local.store.now));
+        let is_minority = 2 * (answering.len() + 1) < may_be_running.len() + 1;
+        let describe = |node| nodes.hello_node(node, &local.rt.settings);
+        SentinelView {
+            master: describe(master.unwrap_or(NodeIndex::MYSELF)),
+            is_cut_off: is_minority || nodes.is_refused() || monitoring.lacks_seeds(),
+            available: nodes.ranked(key, available).into_iter().map(describe).collect(),
+        }
+    }
+
+    /// Returns the master and the nodes that rank above it, any of which may be naming itself.
+    fn possible_masters(&self) -> impl Iterator<Item = &HelloNode> {
+        self.available.iter().take_while(|node| node.id != self.master.id).chain([&self.master])
+    }
+}
+
+/// An event for subscribers.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Failover {
+    /// The node to leave.
+    pub from: HelloNode,
+    /// The node to use. `None` if this node is cut off, so that subscribers should ask another.
+    pub to: Option<HelloNode>,
+}
+
+/// Turns successive views into events.
+#[derive(Debug)]
+pub struct FailoverDetector {
+    /// The master that subscribers were last told of.
+    master: HelloNode,
+    is_cut_off: bool,
+    /// The nodes that subscribers may have moved to since then, on any node's advice. Jedis leaves a node only
+    /// on an event, so the loss of each needs one, even if this node's own choice stays the same.
+    maybe_in_use: Vec<HelloNode>,
+    next_optional_switch: UnixMillis,
+}
+
+impl FailoverDetector {
+    /// Starts from a view that subscribers already know.
+    pub fn new(view: &SentinelView) -> FailoverDetector {
+        FailoverDetector {
+            master: view.master.clone(),
+            is_cut_off: view.is_cut_off,
+            maybe_in_use: view.possible_masters().cloned().collect(),
+            next_optional_switch: UnixMillis(0),
+        }
+    }
+
+    /// Takes the present view, and returns the event to publish, if there is one.
+    pub fn update(&mut self, view: &SentinelView, now: UnixMillis) -> Option<Failover> {
+        let was_cut_off = std::mem::replace(&mut self.is_cut_off, view.is_cut_off);
+        if view.is_cut_off {
+            return (!was_cut_off).then(|| Failover { from: self.master.clone(), to: None });
+        }
+        for node in view.possible_masters() {
+            if !contains(&self.maybe_in_use, node) {
+                self.maybe_in_use.push(node.clone());
+            }
+        }
+        let is_lost = |node: &&HelloNode| node.id != view.master.id && !contains(&view.available, node);
+        let is_replaced = view.master.id != self.master.id && self.next_optional_switch <= now;
+        let lost = self.maybe_in_use.iter().find(is_lost);
+        let from = lost.or((was_cut_off || is_replaced).then_some(&self.master))?.clone();
+        *self = FailoverDetector {
+            next_optional_switch: now + MIN_SWITCH_INTERVAL,
+            ..FailoverDetector::new(view)
+        };
+        Some(Failover { from, to: Some(view.master.clone()) })
+    }
+}
+
+fn contains(nodes: &[HelloNode], node: &HelloNode) -> bool {
+    nodes.iter().any(|other| other.id == node.id)
+}

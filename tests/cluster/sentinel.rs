@@ -1,0 +1,168 @@
+//! Which node libraries in Sentinel mode are sent to, and when their subscriptions get an event.
+
+use disque::bus::Features;
+use disque::internals::{FailoverDetector, SentinelView};
+use disque::types::{Millis, NodeId};
+
+use crate::net::{Net, Place};
+
+const STEP: Millis = Millis(100);
+
+fn view(net: &Net, place: Place) -> SentinelView {
+    SentinelView::of(&net.nodes[place].engine)
+}
+
+fn me(net: &Net, place: Place) -> NodeId {
+    net.nodes[place].engine.me()
+}
+
+/// The master that a node names, if any.
+fn answer(net: &Net, place: Place) -> Option<NodeId> {
+    Some(view(net, place)).filter(|view| !view.is_cut_off).map(|view| view.master.id)
+}
+
+/// A cluster, and its nodes in the order in which they become the master.
+fn cluster<const SIZE: usize>() -> (Net, [Place; SIZE]) {
+    let mut net = Net::cluster(SIZE);
+    net.run(Millis(2000));
+    let ranked = view(&net, 0).available;
+    let place_of =
+        |rank: usize| (0..SIZE).find(|place| me(&net, *place) == ranked[rank].id).expect("a member");
+    let places = std::array::from_fn(place_of);
+    (net, places)
+}
+
+fn cut_off(net: &mut Net, place: Place) {
+    for other in 0..net.nodes.len() {
+        net.cut(place, other);
+        net.cut(other, place);
+    }
+}
+
+struct Subscriber(Place, FailoverDetector);
+
+impl Subscriber {
+    fn at(net: &Net, place: Place) -> Subscriber {
+        Subscriber(place, FailoverDetector::new(&view(net, place)))
+    }
+
+    /// Lets time pass, and returns the node that each event names as the new master.
+    fn listen(&mut self, net: &mut Net, millis: u64) -> Vec<Option<NodeId>> {
+        let events = (0..millis / STEP.0).filter_map(|_| {
+            net.run(STEP);
+            self.1.update(&view(net, self.0), net.now)
+        });
+        events.map(|event| event.to.map(|node| node.id)).collect()
+    }
+}
+
+#[test]
+fn a_calm_cluster_agrees_and_never_switches() {
+    let (mut net, places) = cluster::<5>();
+    for place in places {
+        assert_eq!(Subscriber::at(&net, place).listen(&mut net, 10_000), []);
+        assert_eq!(answer(&net, place), Some(me(&net, places[0])));
+    }
+}
+
+#[test]
+fn the_loss_of_the_master_is_published_once_and_in_time() {
+    let drain: fn(&mut Net, Place) = |net, place| _ = net.say(place, "CLUSTER LEAVING yes");
+    for (fault, millis) in
+        [(drain, 100), (Net::stop, 100), (Net::kill, 100), (Net::freeze, 3300), (cut_off, 3300)]
+    {
+        let (mut net, [first, second, third]) = cluster();
+        let (mut subscriber, next) = (Subscriber::at(&net, third), Some(me(&net, second)));
+        fault(&mut net, first);
+        assert_eq!(subscriber.listen(&mut net, millis), [next]);
+        assert_eq!(answer(&net, second), next);
+        assert_eq!(subscriber.listen(&mut net, 20_000), []);
+    }
+}
+
+#[test]
+fn a_short_stall_or_the_loss_of_another_node_moves_nobody() {
+    let (mut net, [first, second, third]) = cluster();
+    let mut subscriber = Subscriber::at(&net, third);
+    net.stall(first);
+    assert_eq!(subscriber.listen(&mut net, 1500), []);
+    net.thaw(first);
+    net.kill(second);
+    assert_eq!(subscriber.listen(&mut net, 20_000), []);
+}
+
+#[test]
+fn a_node_that_is_cut_off_names_no_master_until_it_is_back() {
+    let (mut net, [first, _, _]) = cluster();
+    let mut subscriber = Subscriber::at(&net, first);
+    cut_off(&mut net, first);
+    assert_eq!(subscriber.listen(&mut net, 3300), [None]);
+    assert_eq!(subscriber.listen(&mut net, 20_000), []);
+    assert_eq!(answer(&net, first), None);
+    net.heal();
+    assert_eq!(subscriber.listen(&mut net, 20_000), [Some(me(&net, first))]);
+}
+
+#[test]
+fn the_survivor_of_exited_nodes_and_half_of_a_cluster_name_a_master() {
+    let (mut net, [first, second, third]) = cluster();
+    net.kill(first);
+    net.stop(second);
+    assert_eq!(answer_after(&mut net, third, 1500), Some(me(&net, third)));
+    assert_eq!(answer_after(&mut net, third, 20_000), Some(me(&net, third)));
+    let (mut net, [first, second]) = cluster();
+    net.freeze(first);
+    assert_eq!(answer_after(&mut net, second, 3300), Some(me(&net, second)));
+}
+
+fn answer_after(net: &mut Net, place: Place, millis: u64) -> Option<NodeId> {
+    net.run(Millis(millis));
+    answer(net, place)
+}
+
+#[test]
+fn a_master_that_returns_briefly_repeats_the_event() {
+    let (mut net, [first, second, third]) = cluster();
+    let (mut subscriber, next) = (Subscriber::at(&net, third), Some(me(&net, second)));
+    net.kill(first);
+    assert_eq!(subscriber.listen(&mut net, 1000), [next]);
+    let first = net.restart(first);
+    assert_eq!(subscriber.listen(&mut net, 2000), []);
+    net.kill(first);
+    assert_eq!(subscriber.listen(&mut net, 100), [next]);
+    let first = net.restart(first);
+    assert_eq!(subscriber.listen(&mut net, 11_000), [Some(me(&net, first))]);
+}
+
+#[test]
+fn an_older_node_is_never_named_but_counts_as_reached() {
+    const SENTINEL: u32 = 1 << 14;
+    let (mut net, [first, second, third]) = cluster();
+    net.turn_old(first, Features::from_bits(Features::OURS.bits() & !SENTINEL));
+    assert_eq!(answer(&net, third), Some(me(&net, second)));
+    net.freeze(second);
+    assert_eq!(answer_after(&mut net, third, 3300), Some(me(&net, third)));
+}
+
+#[test]
+fn a_full_node_is_named_only_if_all_are_full() {
+    let (mut net, places @ [first, second, third]) = cluster();
+    net.set_disk_failing(first, true);
+    net.run(Millis(2000));
+    assert_eq!(places.map(|place| answer(&net, place)), [Some(me(&net, second)); 3]);
+    net.set_short_of_memory(second, true);
+    net.set_short_of_memory(third, true);
+    net.run(Millis(2000));
+    assert_eq!(places.map(|place| answer(&net, place)), [Some(me(&net, first)); 3]);
+}
+
+#[test]
+fn a_node_at_its_memory_limit_switches_once_in_ten_seconds() {
+    let (mut net, [first, _, _]) = cluster();
+    let mut subscriber = Subscriber::at(&net, first);
+    let events = (0..95).flat_map(|round| {
+        net.set_short_of_memory(first, round % 2 == 0);
+        subscriber.listen(&mut net, 100)
+    });
+    assert_eq!(events.count(), 1);
+}
