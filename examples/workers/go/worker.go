@@ -1,0 +1,89 @@
+// A worker on redigo, with a heartbeat for jobs of any length. Replace perform with your own code.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os/signal"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+)
+
+// perform runs one job. It must be safe to repeat. An error retries it.
+func perform(id string, body []byte) error {
+	var mail struct {
+		To      string
+		Seconds int
+	}
+	if err := json.Unmarshal(body, &mail); err != nil {
+		return err
+	}
+	fmt.Println("sending", id, "to", mail.To)
+	time.Sleep(time.Duration(mail.Seconds) * time.Second)
+	if strings.HasSuffix(mail.To, "@down.example") {
+		return errors.New("the mail server is down")
+	}
+	return nil
+}
+
+// run calls perform in a goroutine, and renews the job's lease until it returns. A panic fails only the job.
+func run(disque *connection, id string, body []byte, token int64, lease int) error {
+	done := make(chan error, 1)
+	go func() {
+		defer func() {
+			if cause := recover(); cause != nil {
+				done <- fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
+			}
+		}()
+		done <- perform(id, body)
+	}()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(time.Duration(lease) * time.Second / 3):
+			if _, err := disque.call("WORKING", id, "FOR", lease, "TOKEN", token); err != nil {
+				log.Printf("cannot renew %s: %v", id, err)
+			}
+		}
+	}
+}
+
+func main() {
+	lease, err := strconv.Atoi(setting("DISQUE_LEASE", "60"))
+	if err != nil || lease < 1 {
+		log.Fatal("DISQUE_LEASE must be a positive number of seconds")
+	}
+	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	var disque connection
+	for running.Err() == nil {
+		jobs, err := redis.Values(disque.call("GETJOB", "TIMEOUT", 1000, "LEASE", lease, "WITHTOKEN", "FROM", "emails"))
+		if errors.Is(err, redis.ErrNil) {
+			_, err = disque.call("SENTINEL", "MASTER", "disque") // This fails on a node that is cut off, so call leaves it.
+		}
+		if err != nil && !errors.Is(err, errUnavailable) {
+			log.Fatal(err)
+		}
+		for _, job := range jobs {
+			fields := job.([]any)
+			id, body, token := string(fields[1].([]byte)), fields[2].([]byte), fields[4].(int64)
+			if failure := run(&disque, id, body, token, lease); failure != nil {
+				_, err = disque.call("NACK", id, "TOKEN", token, "REASON", failure.Error())
+			} else {
+				_, err = disque.call("ACKJOB", id, "TOKEN", token)
+			}
+			if err != nil {
+				log.Printf("cannot report %s: %v", id, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,48 @@
+// Sends commands through a library's Sentinel mode. README.md describes the settings.
+import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+// For node-redis, import from './node-redis.mjs' instead.
+import { connect, isRefusal } from './ioredis.mjs';
+
+/** @typedef {{ nodes: { host: string, port: number }[], username?: string, password?: string, ca?: Buffer }} Settings */
+/** @typedef {{ send(command: string[]): Promise<unknown>, close(): void }} Client */
+
+// Another node may accept the command after these errors.
+const TEMPORARY = /^(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number)/;
+const { DISQUE_NODES = '127.0.0.1:7711', DISQUE_USER: username, DISQUE_PASSWORD: password, DISQUE_CA } = process.env;
+const ca = DISQUE_CA ? readFileSync(DISQUE_CA) : undefined;
+let nodes = DISQUE_NODES.split(',').map((node) => ({ host: node.split(':')[0], port: Number(node.split(':')[1]) }));
+/** @type {Client | undefined} */
+let client;
+
+/** No node has confirmed the command, which may or may not have run. */
+export class Unavailable extends Error {}
+
+/**
+ * Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
+ * @param {...(string | number)} command
+ */
+export async function call(...command) {
+  const deadline = performance.now() + 30_000;
+  for (;;) {
+    const used = (client ??= connect({ nodes, username, password, ca }));
+    try {
+      return await used.send(command.map(String));
+    } catch (error) {
+      if (isRefusal(error) && !TEMPORARY.test(/** @type {Error} */ (error).message)) throw error;
+      console.warn(`reconnecting: ${error}`);
+      // A concurrent call may have replaced the client already.
+      if (client === used) {
+        close();
+        nodes = [...nodes.slice(1), nodes[0]];
+      }
+      if (performance.now() > deadline) throw new Unavailable('no node is available', { cause: error });
+      await sleep(200);
+    }
+  }
+}
+
+export function close() {
+  client?.close();
+  client = undefined;
+}

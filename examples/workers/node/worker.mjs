@@ -1,0 +1,39 @@
+// A worker on ioredis or node-redis. Replace `perform` with your own code.
+import { setTimeout as sleep } from 'node:timers/promises';
+import { call, close, Unavailable } from './connection.mjs';
+
+const LEASE = process.env.DISQUE_LEASE ?? 60;
+
+/**
+ * Runs one job. It must be safe to repeat, and end within the lease. An exception retries it.
+ * @param {string} id
+ * @param {string} body
+ */
+async function perform(id, body) {
+  const { to, seconds = 0 } = JSON.parse(body);
+  console.log('sending', id, 'to', to);
+  await sleep(seconds * 1000);
+  if (to.endsWith('@down.example')) throw new Error('the mail server is down');
+}
+
+let stopping = false;
+for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => (stopping = true));
+
+while (!stopping) {
+  try {
+    const jobs = await call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
+    if (!Array.isArray(jobs)) {
+      await call('SENTINEL', 'MASTER', 'disque'); // This fails on a node that is cut off, so `call` leaves it.
+      continue;
+    }
+    const [[, id, body, , token]] = jobs;
+    const report = await perform(id, body).then(
+      () => ['ACKJOB', id, 'TOKEN', token],
+      (error) => ['NACK', id, 'TOKEN', token, 'REASON', error?.stack ?? error],
+    );
+    await call(...report).catch((error) => console.warn(`cannot report ${id}: ${error}`));
+  } catch (error) {
+    if (!(error instanceof Unavailable)) throw error;
+  }
+}
+close();

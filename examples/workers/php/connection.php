@@ -1,0 +1,48 @@
+<?php
+// Sends commands through Predis or phpredis. README.md describes the settings.
+declare(strict_types=1);
+
+// For phpredis, require phpredis.php instead.
+require __DIR__ . '/predis.php';
+
+/** No node has confirmed the command, which may or may not have run. */
+class Unavailable extends Exception {}
+
+/** The server has answered with an error. */
+class Refused extends Exception {}
+
+class Connection
+{
+    // Another node may accept the command after these errors.
+    private const TEMPORARY = '/^(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number|ERR unknown command .SENTINEL)/';
+    private array $nodes;
+    private ?Closure $send = null;
+
+    public function __construct()
+    {
+        $this->nodes = array_map(fn ($node) => parse_url("//$node"), explode(',', getenv('DISQUE_NODES') ?: '127.0.0.1:7711'));
+    }
+
+    /** Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds. */
+    public function call(string|int ...$command): mixed
+    {
+        $deadline = hrtime(true) + 30e9;
+        while (true) {
+            try {
+                $this->send ??= connect($this->nodes, getenv('DISQUE_USER') ?: 'default', getenv('DISQUE_PASSWORD'), getenv('DISQUE_CA'));
+                return ($this->send)($command);
+            } catch (Exception $error) {
+                if ($error instanceof Refused && !preg_match(self::TEMPORARY, $error->getMessage())) {
+                    throw $error;
+                }
+                error_log("reconnecting: {$error->getMessage()}");
+                $this->send = null;
+                $this->nodes[] = array_shift($this->nodes);
+                if (hrtime(true) > $deadline) {
+                    throw new Unavailable($error->getMessage());
+                }
+                usleep(200_000);
+            }
+        }
+    }
+}

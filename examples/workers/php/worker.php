@@ -1,0 +1,44 @@
+<?php
+// A worker on Predis or phpredis, with the extension pcntl. Replace perform() with your own code.
+declare(strict_types=1);
+
+require __DIR__ . '/connection.php';
+
+/** Runs one job. It must be safe to repeat, and end within the lease. An exception retries it. */
+function perform(string $id, string $body): void
+{
+    $mail = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
+    echo "sending $id to {$mail['to']}\n";
+    sleep($mail['seconds'] ?? 0);
+    if (str_ends_with($mail['to'], '@down.example')) {
+        throw new RuntimeException('the mail server is down');
+    }
+}
+
+// The signals stay blocked and are checked between jobs, because a signal handler would interrupt a job's sleep().
+pcntl_sigprocmask(SIG_BLOCK, [SIGTERM, SIGINT]);
+
+$disque = new Connection();
+while (pcntl_sigtimedwait([SIGTERM, SIGINT], $info, 0, 1) <= 0) {
+    try {
+        $jobs = $disque->call('GETJOB', 'TIMEOUT', 1000, 'LEASE', getenv('DISQUE_LEASE') ?: 60, 'WITHTOKEN', 'FROM', 'emails');
+        if (!$jobs) {
+            $disque->call('SENTINEL', 'MASTER', 'disque'); // This fails on a node that is cut off, so call() leaves it.
+            continue;
+        }
+    } catch (Unavailable) {
+        continue;
+    }
+    [[, $id, $body, , $token]] = $jobs;
+    try {
+        perform($id, $body);
+        $report = ['ACKJOB', $id, 'TOKEN', $token];
+    } catch (Throwable $error) {
+        $report = ['NACK', $id, 'TOKEN', $token, 'REASON', (string) $error];
+    }
+    try {
+        $disque->call(...$report);
+    } catch (Unavailable | Refused $error) {
+        error_log("cannot report $id: {$error->getMessage()}");
+    }
+}

@@ -1,0 +1,39 @@
+# A worker on redis-rb. Replace `perform` with your own code.
+require 'json'
+require_relative 'connection'
+
+LEASE = ENV.fetch('DISQUE_LEASE', '60')
+
+# Runs one job. It must be safe to repeat, and end within the lease. An exception retries it.
+def perform(id, body)
+  mail = JSON.parse(body)
+  puts "sending #{id} to #{mail['to']}"
+  sleep mail.fetch('seconds', 0)
+  raise 'the mail server is down' if mail['to'].end_with?('@down.example')
+end
+
+def work(disque, id, body, token)
+  begin
+    perform(id, body)
+  rescue StandardError => e
+    return disque.call('NACK', id, 'TOKEN', token, 'REASON', ["#{e.class}: #{e.message}", *e.backtrace].join("\n"))
+  end
+  disque.call('ACKJOB', id, 'TOKEN', token)
+rescue Redis::CommandError => e
+  warn "cannot report #{id}: #{e.message}"
+end
+
+$stdout.sync = true
+stopping = false
+%w[TERM INT].each { |signal| trap(signal) { stopping = true } }
+
+disque = Connection.new
+until stopping
+  begin
+    jobs = disque.call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails')
+    disque.call('SENTINEL', 'MASTER', 'disque') unless jobs # This fails on a node that is cut off, so `call` leaves it.
+    jobs&.each { |_queue, id, body, _label, token| work(disque, id, body, token) }
+  rescue Connection::Unavailable
+    next
+  end
+end
