@@ -1,7 +1,7 @@
 # Installs what the suites of tests/clients/run need. That script sources this file.
 
 # What old programs need may become impossible to install; all others must be there.
-readonly DISPENSABLE=" django-q newest oldest newer-node cargo "
+readonly DISPENSABLE=" django-q newest oldest newer-node cargo namespaces "
 mkdir "$work/missing"
 
 # provide NEED REASON COMMAND...: if the command fails, records the reason for the suites that name this need.
@@ -141,10 +141,10 @@ newer_node() {
     [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
 }
 
-# The server of that release is compiled once, and then kept in the user's cache.
+# released_server COMMIT NAME: links $work/NAME to the programs of a release. They are compiled once, and kept in the user's cache.
 released_server() {
     local folder
-    folder=$(../../utils/check-upgrade --build-only --commit "$RELEASE_WITHOUT_AFTER") && ln -s "$folder" "$work/released"
+    folder=$(../../utils/check-upgrade --build-only --commit "$1") && ln -s "$folder" "$work/$2"
 }
 
 node_clients() {
@@ -193,12 +193,24 @@ install_extended() {
     ! "$only_installs" || return 0
     provide kombu-tests "pip cannot download the source of Kombu" kombu_tests
     provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
-    provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" released_server
+    provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" \
+        released_server "$RELEASE_WITHOUT_AFTER" released
     # After `cargo test` there is nothing to compile.
     provide faults-worker "cargo cannot build the example faults-worker" \
         env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
     provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
     provide released-packages "the packages of the releases cannot be built" released_packages 2d50b9f3 6414dd58
+}
+
+install_sentinel() {
+    local packages=(nftables iproute2 haproxy ruby ruby-redis php-cli php-redis php-predis golang-go golang-github-gomodule-redigo-dev)
+    provide namespaces "it needs root and TUN devices" unshare --net --mount test -c /dev/net/tun
+    [ ! -f "$work/missing/namespaces" ] || return 0
+    dpkg --status "${packages[@]}" >/dev/null 2>&1 ||
+        provide failover-tools "apt-get cannot install ${packages[*]}" apt_install "${packages[@]}"
+    python_sets pytest
+    provide older-server "cargo cannot build the server of $RELEASE_WITHOUT_SENTINEL" \
+        released_server "$RELEASE_WITHOUT_SENTINEL" without-sentinel
 }
 
 install_third_party() {
@@ -208,6 +220,7 @@ install_third_party() {
     fi
     [ "${CI:-}" != true ] || example_languages
     python_sets redis8 redis7 hiredis pydisque django-q prometheus hosted-redis
+    install_sentinel
     provide node "npm cannot install package-lock.json" node_clients
     provide cargo "cargo cannot build rust" cargo build "${rust[@]}"
     provide redis-rs "cargo cannot build the tests of rust" cargo test --no-run "${rust[@]}"

@@ -1,0 +1,43 @@
+"""Failover of unmodified Redis libraries. Needs root, because it runs in the private network of the incident drills.
+
+tests/clients/run --only third-party --match Sentinel
+"""
+
+import sys
+
+import pytest
+from deployment import Application, Cluster
+from incidents.network import Network
+from incidents.processes import Process
+from libraries import LIBRARIES, commands_of
+
+
+@pytest.fixture(scope="session")
+def network(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("network")
+    network = Network(3, folder)
+    words = [sys.executable, "-m", "incidents.programs.links", 0, 1000]
+    links = Process(words, folder / "links.log", {"PYTHONPATH": ":".join(sys.path)})
+    links.start()
+    yield network
+    links.kill()
+
+
+@pytest.fixture
+def cluster(network, tmp_path):
+    with Cluster(network, tmp_path) as cluster:
+        yield cluster
+    network.heal()
+    # pytest shows this only for a test that has failed.
+    for log in sorted(tmp_path.glob("*.log")):
+        print(f"-- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
+
+
+@pytest.fixture(params=LIBRARIES)
+def library(request):
+    return request.param
+
+
+@pytest.fixture
+def app(cluster, library, tmp_path):
+    return Application(cluster, commands_of(library, tmp_path / "programs"))

@@ -1,0 +1,48 @@
+"""The producer and the worker of each library. All but those of redis-rs are the ones in examples/workers."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+CLIENTS = Path(__file__).resolve().parents[1]
+EXAMPLES = CLIENTS.parents[1] / "examples/workers"
+ROLES = ("producer", "worker")
+
+# The folder of each library's example, and the edit to its connection file that selects the library.
+VARIANTS = {
+    "redis-py-resp3": ("python", None),
+    "redis-py-resp2": ("python", ('"protocol": 3', '"protocol": 2')),
+    "ioredis": ("node", None),
+    "node-redis": ("node", ("./ioredis.mjs", "./node-redis.mjs")),
+    "redis-rb": ("ruby", None),
+    "predis": ("php", None),
+    "phpredis": ("php", ("/predis.php", "/phpredis.php")),
+    "redigo": ("go", None),
+}
+LIBRARIES = [*VARIANTS, "redis-rs"]
+
+
+def commands_of(library, folder):
+    """Prepares a library's programs in `folder`, and returns the command for each role."""
+    if library == "redis-rs":
+        return {role: [CLIENTS / "rust/target/debug/sentinel", role] for role in ROLES}
+    language, edit = VARIANTS[library]
+    shutil.copytree(EXAMPLES / language, folder, dirs_exist_ok=True)
+    [connection] = folder.glob("connection.*")
+    if edit:
+        assert edit[0] in connection.read_text()
+        connection.write_text(connection.read_text().replace(*edit))
+    if language == "go":
+        # Debian's packages of Go libraries are sources below /usr/share/gocode.
+        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
+        for role in ROLES:
+            subprocess.run(["go", "build", f"{role}.go", "connection.go"], cwd=folder, env=environment, check=True)
+        return {role: [folder / role] for role in ROLES}
+    if language == "node":
+        (folder / "node_modules").mkdir()
+        (folder / "node_modules/ioredis").symlink_to(CLIENTS / "node_modules/ioredis6")
+        (folder / "node_modules/@redis").symlink_to(CLIENTS / "node_modules/redis6/node_modules/@redis")
+    interpreter = sys.executable if language == "python" else language
+    return {role: [interpreter, connection.with_stem(role)] for role in ROLES}

@@ -1,0 +1,92 @@
+"""What the examples do besides failing over."""
+
+import json
+import os
+import re
+import signal
+
+import pytest
+from deployment import LEASE_SECONDS, PROGRAMS, ask
+from incidents.node import fields
+from libraries import VARIANTS
+from processes import PATIENCE, wait_until
+
+
+@pytest.fixture(params=VARIANTS)
+def library(request):
+    return request.param
+
+
+@pytest.fixture
+def node(cluster):
+    return cluster.start([PROGRAMS])
+
+
+def add(node, **mail):
+    return ask(node, "ADDJOB", "emails", json.dumps(mail), 0, "MAXDELIVERIES", 2, "KEEP", "1h").decode()
+
+
+def outcome(node, job):
+    return ask(node, "WAITJOB", "TIMEOUT", PATIENCE * 900, job)[0][2]
+
+
+def test_a_failing_job_is_retried_and_dead_lettered_with_its_error(node, app):
+    app.start(node)
+    failing, healthy = add(node, to="bob@down.example"), add(node, to="alice")
+    assert (outcome(node, failing), outcome(node, healthy)) == (b"dead", b"acknowledged")
+    assert app.started().count((failing, "bob@down.example")) == 2
+    [letter] = ask(node, "JSCAN", "BUSYLOOP", "QUEUE", "emails.dead", "REPLY", "all")[1]
+    assert b"the mail server is down" in fields(letter)["last-error"]
+
+
+def test_the_worker_continues_after_its_job_is_cancelled(node, app):
+    app.start(node)
+    job = add(node, to="carol", seconds=2)
+    wait_until(app.started, "the job runs")
+    ask(node, "CANCEL", job)
+    assert outcome(node, add(node, to="dave")) == b"acknowledged"
+
+
+def test_a_refused_job_is_not_reported_as_added(node, app):
+    ask(node, "PAUSE", "emails", "in")
+    app.start(node)
+    app.submit(1)
+    wait_until(app.producer.exit_code, "the producer fails")
+    assert "PAUSED" in app.producer.log.read_text()
+
+
+def test_a_wrong_password_is_reported(node, app, library):
+    app.start(node, password="wrong")
+    error = "No sentinel server" if library == "predis" else "WRONGPASS|invalid username|AuthenticationError"
+    wait_until(lambda: re.search(error, app.worker.log.read_text()), "the worker logs the error")
+
+
+def test_the_worker_waits_while_the_node_has_too_many_clients(node, app):
+    with node.connect() as operator:
+        operator.call("AUTH", "operator")
+        operator.call("CONFIG", "SET", "maxclients", 1)
+        app.start(node)
+        wait_until(lambda: int(operator.info()["rejected_connections"]) > 2, "the worker keeps trying")
+        operator.call("CONFIG", "SET", "maxclients", 100)
+    app.run_job()
+
+
+def test_sigterm_finishes_the_running_job_and_starts_no_other(node, app):
+    app.start(node)
+    job = add(node, to="frank", seconds=3)
+    wait_until(app.started, "the job runs")
+    os.kill(app.worker.pid, signal.SIGTERM)
+    add(node, to="grace")
+    wait_until(lambda: app.worker.exit_code() is not None, "the worker exits")
+    assert (app.started(), outcome(node, job)) == ([(job, "frank")], b"acknowledged")
+
+
+@pytest.mark.parametrize("library", ["redigo"])
+def test_the_heartbeat_keeps_a_lease_through_the_death_of_its_node(cluster, app):
+    master = cluster.start()
+    app.start(master)
+    other = cluster.others(master)[0]
+    job = add(other, to="carol", seconds=2 * LEASE_SECONDS)
+    wait_until(lambda: b"cmdstat_working" in ask(master, "INFO", "commandstats"), "the lease is renewed")
+    cluster.hit(master, "kill")
+    assert (outcome(other, job), app.started()) == (b"acknowledged", [(job, "carol")])

@@ -1,0 +1,62 @@
+"""A producer and a worker continue when they lose their node."""
+
+import os
+from pathlib import Path
+
+import pytest
+from deployment import FAULTS, PROGRAMS, ask
+from processes import wait_until
+
+
+def fail_over(cluster, app, node, fault):
+    """Hits the node while the producer is busy, and repairs it. Returns the recipients whose jobs were doubled."""
+    app.run_job()
+    app.submit(100)
+    cluster.hit(node, fault)
+    later = app.run_job()
+    # A leaving node still accepts jobs, and passes them on.
+    assert fault == "drain" or cluster.creator_of(later) is not node
+    assert app.add("user1") == app.added()[0][0]
+    cluster.repair(node, fault)
+    return app.finish()
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_every_confirmed_job_runs_and_keeps_its_key(cluster, app, fault):
+    master = cluster.start()
+    app.start(master)
+    assert cluster.creator_of(app.run_job()) is master
+    # The node may have created the job that was under way, and be unable to say so (docs/guarantees.md, "Uniqueness").
+    assert len(fail_over(cluster, app, master, fault)) <= (1 if fault in ("cut", "freeze") else 0)
+
+
+def test_failover_works_over_tls(cluster, app):
+    master = cluster.start(tls=True)
+    app.start(master)
+    assert fail_over(cluster, app, master, "kill") == []
+
+
+def test_an_older_member_may_come_first_in_the_list(cluster, app):
+    master = cluster.start([Path(os.environ["DISQUE_OLD_PROGRAMS"]), PROGRAMS, PROGRAMS])
+    assert master is not cluster.nodes[0]
+    app.start(cluster.nodes[0])
+    assert fail_over(cluster, app, master, "kill") == []
+
+
+def test_a_single_node_can_restart(cluster, app):
+    node = cluster.start([PROGRAMS])
+    app.start(node)
+    app.run_job()
+    app.submit(100)
+    cluster.hit(node, "stop")
+    cluster.repair(node, "stop")
+    assert app.finish() == []
+
+
+@pytest.mark.parametrize("library", ["ioredis", "node-redis"])
+def test_an_event_moves_a_producer_that_gets_no_error(cluster, app):
+    master = cluster.start()
+    app.start(master)
+    assert cluster.creator_of(app.run_job()) is master
+    ask(master, "CLUSTER", "LEAVING", "yes")
+    wait_until(lambda: cluster.creator_of(app.add()) is not master, "the producer has moved")
