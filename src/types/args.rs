@@ -103,6 +103,24 @@ impl<'a> Args<'a> {
         bytes_at(self.spans[index], self.buffer, self.large)
     }
 
+    /// Returns a view for a parser, which may move large bodies out, and the positions of the large arguments that it
+    /// could move. [`Args::put_back`] undoes that.
+    #[cfg(feature = "server")]
+    #[inline]
+    pub(crate) fn lend(&mut self) -> (Args<'_>, Vec<usize>) {
+        let filled = (0..self.large.len()).filter(|at| !self.large[*at].is_empty()).collect();
+        (Args { spans: self.spans, buffer: self.buffer, large: self.large }, filled)
+    }
+
+    /// Returns the bodies that a parser has moved out to their places. They must be in their original order.
+    #[cfg(feature = "server")]
+    pub(crate) fn put_back(&mut self, mut filled: Vec<usize>, bodies: Vec<Vec<u8>>) {
+        filled.retain(|at| self.large[*at].is_empty());
+        for (at, body) in filled.into_iter().zip(bodies.into_iter().filter(|body| !body.is_empty())) {
+            self.large[at] = body;
+        }
+    }
+
     /// Copies all arguments, for requests that are run later (MULTI) or shown later (SLOWLOG).
     pub fn to_vecs(&self) -> Vec<Vec<u8>> {
         self.iter().map(<[u8]>::to_vec).collect()

@@ -7,7 +7,7 @@ use disque::resp::Value;
 
 use crate::acl::{all_text, is_denied, log_in};
 use crate::support::{Connection, Scratch, Server, free_port, request};
-use crate::tools::{PROGRAM, freeze, info_number, launch, text, wait_until, words};
+use crate::tools::{PROGRAM, freeze, info_number, launch, text, wait_blocked, wait_until, words};
 
 const CLOSED: &str = "--cluster-secret 0123456789abcdef";
 
@@ -231,4 +231,61 @@ fn a_job_waits_for_its_users_jobs_on_other_nodes_and_treats_those_of_others_as_u
     assert!(shown[1].ends_with(&format!("body second after {own}")), "{}", shown[1]);
     operator.run(&format!("ACKJOB {own}"));
     assert!(all_text(&tenant.run("GETJOB FROM mine.c")).ends_with("second"));
+}
+
+/// Two nodes with the user `tenant`, who has this permission.
+fn pair_with_tenant(dirs: &[Scratch; 2], permission: &str) -> [Server; 2] {
+    let nodes = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    join(&nodes[0], &nodes[1]);
+    ok(&nodes[0], &format!("ACL SETUSER tenant on >secret {permission} +@all"));
+    wait_for_users(&nodes[1], "default tenant");
+    nodes
+}
+
+#[test]
+fn every_node_refuses_a_member_that_its_user_may_only_write() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let nodes = pair_with_tenant(&dirs, "%W~mine.*");
+    let mut clients = nodes.each_ref().map(|node| log_in(node, "tenant"));
+    let member = text(&clients[0].run("ADDJOB mine.a x 0 REPLICATE 1"));
+    for client in &mut clients {
+        for add in ["ADDJOB mine.b x 0 $", "ADDJOB mine.b x 0 DEDUP k $", "ADDJOBS mine.b 0 $ BODIES x"] {
+            assert!(is_denied(&client.run(&add.replace('$', &format!("AFTER 1 {member}")))), "{add}");
+        }
+        assert!(!is_denied(&client.run(&format!("ADDJOBS mine.b 0 BODIES AFTER 1 {member}"))));
+    }
+}
+
+#[test]
+fn bodies_of_any_size_outlast_the_lookup_of_a_member() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [holder, other] = pair_with_tenant(&dirs, "~mine.*");
+    let (mut tenant, long) = (log_in(&other, "tenant"), "x".repeat(1 << 20));
+    let member = text(&holder.connect().run("ADDJOB mine.a x 0 REPLICATE 1"));
+    let bodies = ["short", &long, "", &long[1..]];
+    let add = [&["ADDJOBS", "mine.b", "0", "AFTER", "1", &member, "BODIES"][..], &bodies].concat();
+    [&add[..], &["MULTI"], &add, &["EXEC"]].into_iter().for_each(|words| tenant.send(words));
+    let [plain, _, _, in_transaction] = [(); 4].map(|()| all_text(&tenant.reply()));
+    for (id, body) in plain.split(' ').zip(bodies).chain(in_transaction.split(' ').zip(bodies)) {
+        assert!(
+            all_text(&tenant.run(&format!("SHOW {id}"))).ends_with(&format!("body {body} after {member}"))
+        );
+    }
+}
+
+#[test]
+fn a_user_gets_the_result_that_a_node_without_a_replica_has_received() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [holder, other] = pair_with_tenant(&dirs, "~mine.*");
+    for mut worker in [other.connect(), log_in(&other, "tenant")] {
+        let [early, late, foreign] = ["mine.a", "mine.a", "theirs"]
+            .map(|queue| text(&holder.connect().run(&format!("ADDJOB {queue} x 0 REPLICATE 1 KEEP 1h"))));
+        let mut tenant = log_in(&other, "tenant");
+        tenant.send(&["WAITJOB", &early]);
+        wait_blocked(&mut other.connect(), 1);
+        worker.run(&format!("ACKJOB {early} {late} {foreign} RESULT answer"));
+        assert!(all_text(&tenant.reply()).ends_with("answer"));
+        assert!(all_text(&tenant.run(&format!("WAITJOB {late}"))).ends_with("answer"));
+        assert!(!all_text(&tenant.run(&format!("WAITJOB TIMEOUT 1 {foreign}"))).contains("answer"));
+    }
 }

@@ -43,7 +43,7 @@ pub enum Request<'a> {
     /// GETJOB … FROM PATTERN.
     GetByPattern(Box<GetByPattern<'a>>),
     /// WAITJOB, with the ACL restrictions of its client.
-    WaitJob(WaitJob<'a>, WaitRestriction),
+    WaitJob(WaitJob<'a>, Box<WaitRestriction>),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
     AckJob {
         /// The jobs.

@@ -18,7 +18,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::WaitsFor;
 use crate::engine::store::{Claim, Cost, Reservation, Store};
-use crate::types::extras::KEPT;
+use crate::types::extras::{ENDED, ENDED_IN, KEPT};
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The delay between two polls for jobs that this node does not hold.
@@ -60,6 +60,8 @@ struct Wait {
     /// The jobs whose outcomes are in [`Results`], and the size of those.
     ended: BTreeSet<JobId>,
     ended_bytes: usize,
+    /// The jobs for which the client's permission can only be checked by the queue in their outcome.
+    unchecked: BTreeSet<JobId>,
     /// Whether the end of any one job completes the wait.
     any: bool,
     poll_at: UnixMillis,
@@ -136,7 +138,7 @@ impl EndWaits {
         local: &mut Local,
         client: ClientId,
         request: &WaitJob<'_>,
-        WaitRestriction { hidden, payer }: &WaitRestriction,
+        WaitRestriction { hidden, unchecked, payer }: &WaitRestriction,
         out: &mut Effects,
     ) {
         let reservation = match local.store.reserve(claim_for(&local.store, request, payer.as_deref())) {
@@ -157,6 +159,7 @@ impl EndWaits {
             open,
             ended: BTreeSet::new(),
             ended_bytes: 0,
+            unchecked: unchecked.clone(),
             any: request.any,
             poll_at: now,
             polls: 0,
@@ -311,6 +314,10 @@ impl EndWaits {
         }
         let outcome = |id: &JobId| wait.ended.contains(id).then(|| &self.results[id].outcome);
         let end = |id: &JobId| match outcome(id) {
+            // Without its queue, the job may or may not be the user's own. Reveal only why it ended.
+            Some(outcome) if wait.unchecked.contains(id) && outcome.get(ENDED_IN).is_none() => {
+                JobEnd::Ended(Extras::of(&[(ENDED, outcome.get(ENDED).unwrap_or_default())]))
+            }
             Some(outcome) => JobEnd::Ended(outcome.clone()),
             None if wait.open.contains_key(id) => JobEnd::Open,
             None => JobEnd::Unknown,

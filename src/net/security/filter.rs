@@ -7,8 +7,8 @@
 use crate::acl::{Need, Right, User};
 use crate::engine::internal::{Engine, QConf, QueueRequest, Refusal, Reply, Request, WorkerRequest};
 use crate::engine::{JobEnd, OnceAdded, ScheduleDetails, TopicRequest};
-use crate::types::extras::{ENDED, ENDED_IN};
-use crate::types::{Extras, JobId, Span};
+use crate::types::extras::ENDED_IN;
+use crate::types::{JobId, Span};
 
 /// Removes the jobs whose queues are unknown from a request, since other nodes would act on them unchecked. `spans`
 /// provides the storage for the filtered list.
@@ -104,23 +104,15 @@ fn filtered<T: Clone>(all: &[T], keeps: impl Fn(&T) -> bool) -> Vec<T> {
     all.iter().filter(|one| keeps(one)).cloned().collect()
 }
 
-/// Filters one WAITJOB outcome. This is checked again in the reply because the completion record may have arrived
-/// from another node after the request was authorized.
-/// Filters one WAITJOB outcome. `record` is the completion record that remains of an ended job: `ENDED` says
-/// why it ended, and `ENDED_IN` in which queue.
+/// Hides a WAITJOB outcome of another user's queue, which may have arrived after the request was authorized.
 ///
-/// The permission is checked again here because the record may have arrived from another node after the
-/// request was authorized.
+/// An outcome names no queue if a node without a replica has recorded it. The engine leaves out its result unless the
+/// job's queue was checked before the wait.
 fn visible_end(user: &User, end: &JobEnd) -> JobEnd {
-    let JobEnd::Ended(record) = end else { return end.clone() };
-    match record.get(ENDED_IN) {
-        Some(queue) if user.may_read(queue) => end.clone(),
-        Some(_) => JobEnd::Unknown,
-        // The queue is not recorded, so the job may be the user's own. Reveal only why it ended.
-        None => {
-            let mut reason = Extras::NONE;
-            reason.set(ENDED, record.get(ENDED).unwrap_or_default());
-            JobEnd::Ended(reason)
+    match end {
+        JobEnd::Ended(record) if record.get(ENDED_IN).is_some_and(|queue| !user.may_read(queue)) => {
+            JobEnd::Unknown
         }
+        _ => end.clone(),
     }
 }

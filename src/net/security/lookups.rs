@@ -3,21 +3,18 @@
 //! Permissions are per queue, and a job ID does not contain its queue. So the command waits while the engine asks
 //! the other nodes, and then runs for the jobs that the user has permission for.
 //!
-//! The server calls `begin_lookup` before such a command, and `queues_found` with the engine's reply. It then
+//! The server calls `begin_lookup` if there are `jobs_to_look_up`, and `queues_found` with the engine's reply. It then
 //! takes the command with `next_looked_up`, runs it, and calls `end_lookup`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Security;
-use crate::acl::User;
+use crate::acl::{self, Need, User};
 use crate::command::internal::CommandSpec;
 use crate::engine::ClientId;
 use crate::engine::internal::{Engine, FoundQueues, Input, QueueRequest, Request};
 use crate::net::connections::{Client, Connections};
-use crate::types::{Args, JobId, UnixMillis};
-
-/// The commands that can change a job on another node. WAITJOB and the option AFTER can reveal one.
-const COMMANDS: [&str; 6] = ["ackjob", "fastack", "nack", "working", "enqueue", "cancel"];
+use crate::types::{JobId, UnixMillis};
 
 /// A command that waits for the queues of its jobs.
 #[derive(Debug)]
@@ -38,6 +35,8 @@ pub(in crate::net) struct Lookups {
     answered: VecDeque<(ClientId, FoundQueues)>,
     /// What was found for the command that is running.
     findings: FoundQueues,
+    /// Whether the command that is running has had its lookup.
+    has_findings: bool,
 }
 
 impl Lookups {
@@ -63,38 +62,52 @@ impl Lookups {
 }
 
 impl Security {
-    /// Blocks the client if its command cannot be authorized without asking other nodes, and returns the lookup
-    /// request for the engine.
-    #[inline(never)]
-    pub(in crate::net) fn begin_lookup(
-        &mut self,
-        slot: u32,
-        client: &mut Client,
-        spec: &'static CommandSpec,
-        args: &Args<'_>,
-        may_wait: bool,
+    /// Returns the jobs whose queues the other nodes must report before a request can be authorized.
+    pub(in crate::net) fn jobs_to_look_up(
+        &self,
+        client: &Client,
+        request: &Request<'_>,
         engine: &Engine,
-    ) -> Option<Input<'static>> {
-        if engine.is_alone() {
-            return None;
-        }
-        // No lookup is needed for a user who has the command's permission on every queue.
-        let only_waits = spec.name == "waitjob"
-            || spec.name.starts_with("addjob") && args.iter().any(|word| word.eq_ignore_ascii_case(b"AFTER"));
+    ) -> Vec<JobId> {
+        // Only these requests can reveal or change a job on another node.
+        let only_waits = match request {
+            Request::WaitJob(..) | Request::AddJob(_) | Request::AddJobs(_) => true,
+            Request::AddUnique(add) => add.unique.once_added.is_none(),
+            Request::AckJob { .. }
+            | Request::FastAck { .. }
+            | Request::Worker(_)
+            | Request::Cancel { .. } => false,
+            _ => return Vec::new(),
+        };
+        // No lookup is needed for a user who has the request's permission on every queue.
         let may_use_any = |user: &User| user.has_all_queues() || (only_waits && user.may_read(b"*"));
-        if !(only_waits || COMMANDS.contains(&spec.name))
+        if engine.is_alone()
+            || self.lookups.has_findings
             || self.user_of(client).is_none_or(|user| may_use_any(user))
         {
-            return None;
+            return Vec::new();
         }
-        let ids = args.iter().filter_map(|word| JobId::parse(word).ok());
-        let unknown: Vec<JobId> = ids.filter(|id| engine.queue_of(id).is_none()).collect();
-        if unknown.is_empty() {
-            return None;
-        }
+        let mut unknown = Vec::new();
+        acl::internal::needs(request, &mut |need| {
+            if let Need::Job(id, _) = need
+                && engine.queue_of(&id).is_none()
+            {
+                unknown.push(id);
+            }
+        });
+        unknown
+    }
+
+    /// Blocks the client and holds its command. Returns the lookup request for the engine.
+    pub(in crate::net) fn begin_lookup(
+        &mut self,
+        client: &mut Client,
+        command: HeldCommand,
+        jobs: Vec<JobId>,
+    ) -> Input<'static> {
         let client = client.block();
-        self.lookups.held.insert(client, HeldCommand { slot, spec, words: args.to_vecs(), may_wait });
-        Some(Input::Request { client, request: Request::Queue(QueueRequest::FindQueues(unknown)) })
+        self.lookups.held.insert(client, command);
+        Input::Request { client, request: Request::Queue(QueueRequest::FindQueues(jobs)) }
     }
 
     /// Whether the client's command waits for a lookup.
@@ -117,7 +130,7 @@ impl Security {
             if let Some(command) = self.lookups.held.remove(&client)
                 && connections.still_waits(command.slot, client)
             {
-                self.lookups.findings = found;
+                (self.lookups.findings, self.lookups.has_findings) = (found, true);
                 return Some(command);
             }
         }
@@ -127,6 +140,7 @@ impl Security {
     /// Clears the lookup results after the command has run, and stores the queue names in the jobs' completion
     /// records.
     pub(in crate::net) fn end_lookup(&mut self, engine: &mut Engine) {
+        self.lookups.has_findings = false;
         for (id, queue) in std::mem::take(&mut self.lookups.findings).queues {
             engine.set_queue_of_outcome(id, &queue);
         }

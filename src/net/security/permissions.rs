@@ -8,6 +8,7 @@
 //! requires, each a `Need` for a queue, a job or all queues. A job whose queue is unknown passes these
 //! checks, and is then removed from the request. The queue name `*` stands for all queues.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Security, filter};
@@ -149,10 +150,21 @@ impl Security {
         let listing = filter::listing(&request);
         let user =
             self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
-        // Treat forbidden jobs of other nodes as unknown, since a denial would reveal that they exist.
+        // Treat forbidden jobs of other nodes as unknown, since a denial would reveal that they exist. That does not
+        // apply to a member that the user may have added: its holders refuse the request, and to ignore the member would
+        // start the new job early.
+        let may_write = |id: &JobId| {
+            self.lookups.queue_of(id, engine).is_some_and(|queue| user.has_right(queue, Right::Write))
+        };
+        let own_members: BTreeSet<JobId> = added_job(&request)
+            .into_iter()
+            .flat_map(|job| after::members(&job.extras, 0))
+            .filter(may_write)
+            .collect();
         acl::internal::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
                 && engine.queue_of(&id).is_none()
+                && !own_members.contains(&id)
                 && self.check_need(&user, &request, need, engine).is_err()
             {
                 self.lookups.forget(&id);
@@ -202,7 +214,8 @@ impl Security {
             }
             Request::WaitJob(wait, restriction) if !user.may_read(b"*") => {
                 let ids = wait.ids.iter().filter_map(|id| JobId::parse(id).ok());
-                restriction.hidden.extend(ids.filter(is_hidden));
+                let unknown = ids.filter(|id| self.lookups.queue_of(id, engine).is_none());
+                (restriction.hidden, restriction.unchecked) = unknown.partition(is_hidden);
                 // The memory for waiting on jobs of unknown queues is charged to the user's tenant.
                 restriction.payer =
                     user.patterns().find(|name| engine.policies().has_tenant(name)).map(Into::into);
@@ -453,5 +466,15 @@ impl Security {
             (Reply::Words(rows), Some(right)) => Some(filter::visible_rows(rows, user, right)),
             _ => filter::filter_reply(reply, user, engine),
         }
+    }
+}
+
+/// Returns the job that a request adds, or the model of its jobs.
+fn added_job<'r, 'a>(request: &'r Request<'a>) -> Option<&'r AddJob<'a>> {
+    match request {
+        Request::AddJob(job) => Some(job),
+        Request::AddJobs(jobs) => Some(&jobs.model),
+        Request::AddUnique(unique) => Some(&unique.job),
+        _ => None,
     }
 }

@@ -16,7 +16,7 @@ use crate::net::connections::{Budget, ONLY_SUBSCRIPTIONS, QueuedCommand, RunOutc
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
-use crate::types::{Args, Span};
+use crate::types::{Args, BodyArg, Span};
 
 /// Whether a command may block before it replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,11 +229,7 @@ impl Server {
         }
         match spec.runs {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {
-                let (client, may_wait) = (self.connections.client_mut(slot), waiting != Waiting::Forbidden);
-                match self.security.begin_lookup(slot, client, spec, &args, may_wait, &self.engine) {
-                    Some(lookup) => self.step(lookup),
-                    None => self.run_checked(slot, spec, args, may_wait),
-                }
+                self.run_checked(slot, spec, args, waiting != Waiting::Forbidden)
             }
             Runs::InEngine(parse) => match parse(args) {
                 Ok(request) => self.ask_engine(Requester { slot, listing: None }, request),
@@ -245,19 +241,35 @@ impl Server {
 
     /// Runs an engine command after checking it against the user's permissions.
     #[inline(never)]
-    pub(super) fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
+    pub(super) fn run_checked(
+        &mut self,
+        slot: u32,
+        spec: &'static CommandSpec,
+        mut args: Args<'_>,
+        may_wait: bool,
+    ) {
         let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
-        let request = match parse(args) {
+        let (lent, filled) = args.lend();
+        let request = match parse(lent) {
             Ok(request) => request,
             Err(error) => return self.connections.refuse(slot, &error.text()),
         };
         if may_wait
             && self.security.allows_unchanged(self.connections.client_mut(slot), &request, &self.engine)
         {
-            self.ask_engine(Requester { slot, listing: None }, request);
-        } else {
-            self.authorize_and_run(slot, request, may_wait);
+            return self.ask_engine(Requester { slot, listing: None }, request);
         }
+        let unknown =
+            self.security.jobs_to_look_up(self.connections.client_mut(slot), &request, &self.engine);
+        if unknown.is_empty() {
+            return self.authorize_and_run(slot, request, may_wait);
+        }
+        // The request borrows from the read buffer, so the command is parsed again after the lookup.
+        let bodies = owned_bodies(request);
+        args.put_back(filled, bodies);
+        let command = HeldCommand { slot, spec, words: args.to_vecs(), may_wait };
+        let lookup = self.security.begin_lookup(self.connections.client_mut(slot), command, unknown);
+        self.step(lookup);
     }
 
     /// Makes all permission checks on a request, and passes the part that is allowed to the engine.
@@ -466,4 +478,18 @@ fn without_waiting(request: Request<'_>) -> Request<'_> {
         }
         other => other,
     }
+}
+
+/// Returns the bodies that parsing has moved from the arguments into the request.
+fn owned_bodies(request: Request<'_>) -> Vec<Vec<u8>> {
+    let bodies = match request {
+        Request::AddJob(job) => vec![job.body],
+        Request::AddJobs(jobs) => jobs.bodies,
+        Request::AddUnique(unique) => vec![unique.job.body],
+        _ => Vec::new(),
+    };
+    bodies
+        .into_iter()
+        .filter_map(|body| if let BodyArg::Owned(bytes) = body { Some(bytes) } else { None })
+        .collect()
 }

@@ -24,6 +24,8 @@ impl Restriction {
 pub struct WaitRestriction {
     /// The jobs that the user may not see. They are treated as if no node knew them.
     pub(crate) hidden: BTreeSet<JobId>,
+    /// The jobs whose queues could not be looked up, so that they may be another user's.
+    pub(crate) unchecked: BTreeSet<JobId>,
     /// A name within the user's tenant. That tenant is charged for waiting on jobs whose queue is unknown.
     pub(crate) payer: Option<Box<[u8]>>,
 }
