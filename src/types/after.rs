@@ -1,27 +1,65 @@
 //! The list of jobs that a job waits for (ADDJOB … AFTER), as the job stores it in its extras.
 //!
-//! The jobs in the list are its *members*. The value of the extra is their IDs, 24 bytes each.
+//! The jobs in the list are its *members*. The value of the extra is their IDs, 24 bytes each. Its tag is `AFTER` while
+//! the job waits and `MEMBERS` afterwards, because version 0.7.0 takes every job with `AFTER` for a waiting one.
 
-use super::extras::AFTER;
+use super::extras::{AFTER, MEMBERS, REDRIVEN};
 use super::{Extras, JobId};
 
 /// The maximum number of members of one job.
 pub(crate) const MAX_MEMBERS: usize = 10_000;
 /// How many members of a job the dashboard gets.
 pub(crate) const MAX_SHOWN_MEMBERS: usize = 500;
+/// How many redrives of a member a redriven job follows: all that [`JobId::later_ids`] covers.
+const FOLLOWED_REDRIVES: usize = 3;
 
-/// Returns a job's members, from the one at `first` on.
+/// Returns a job's members, from the one at `first` on, whether or not it still waits for them.
 pub(crate) fn members<'a>(extras: &'a Extras<'_>, first: usize) -> impl ExactSizeIterator<Item = JobId> + 'a {
-    let ids = extras.get(AFTER).unwrap_or_default().as_chunks().0;
+    let ids = list(extras).unwrap_or_default().as_chunks().0;
     ids.get(first..).unwrap_or_default().iter().copied().map(JobId::from_bytes)
+}
+
+/// Returns the jobs that a waiting job waits for, from the one at `first` on. These are its members, and for a redriven
+/// job also the jobs that redrives make of them, most of which never exist.
+pub(crate) fn awaited<'a>(extras: &'a Extras<'_>, first: usize) -> impl Iterator<Item = JobId> + 'a {
+    let per_member = if is_redriven(extras) { 1 + FOLLOWED_REDRIVES } else { 1 };
+    // Every second ID is that of a dead letter.
+    let ids_of =
+        move |member: JobId| [member].into_iter().chain(member.later_ids()).step_by(2).take(per_member);
+    members(extras, first / per_member).flat_map(ids_of).skip(first % per_member)
+}
+
+/// Returns the encoded members of a job that was added with AFTER.
+pub(crate) fn list<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+    extras.get(AFTER).or_else(|| extras.get(MEMBERS))
+}
+
+/// Whether a redrive has made the job.
+pub(crate) fn is_redriven(extras: &Extras<'_>) -> bool {
+    extras.get(REDRIVEN).is_some()
 }
 
 /// Replaces a job's members. A job without members gets no extra, and so does not wait.
 pub(crate) fn set_members(extras: &mut Extras<'_>, members: &[JobId]) {
+    let tag = if extras.get(MEMBERS).is_some() { MEMBERS } else { AFTER };
     if members.is_empty() {
-        return extras.remove(AFTER);
+        return extras.remove(tag);
     }
-    extras.set(AFTER, &members.iter().flat_map(|id| *id.bytes()).collect::<Vec<u8>>());
+    extras.set(tag, &members.iter().flat_map(|id| *id.bytes()).collect::<Vec<u8>>());
+}
+
+/// Marks a job as no longer waiting, and keeps its members.
+pub(crate) fn end_wait(extras: &mut Extras<'_>) {
+    if let Some(list) = extras.get(AFTER) {
+        *extras = extras.without(AFTER).with(MEMBERS, list);
+    }
+}
+
+/// Makes a job that has members wait for them again.
+pub(crate) fn wait_again(extras: &mut Extras<'_>) {
+    if let Some(list) = extras.get(MEMBERS) {
+        *extras = extras.without(MEMBERS).with(AFTER, list);
+    }
 }
 
 /// Removes the members for which `keep` returns false.
@@ -32,7 +70,7 @@ pub(crate) fn retain_members(extras: &mut Extras<'_>, keep: impl FnMut(&JobId) -
     }
 }
 
-/// Whether a job with these extras waits for other jobs.
+/// Whether a job with these extras still waits for other jobs.
 #[inline(always)]
 pub(crate) fn has_members(extras: &Extras<'_>) -> bool {
     !extras.is_empty() && extras.get(AFTER).is_some()

@@ -27,6 +27,7 @@ pub const LEGACY: Features = Features::from_bits(1 | 2 | 4 | 16 | 32 | 64 | 128 
 /// The feature bit that no older node knows.
 const OWNERSHIP: u32 = 4096;
 const LATENCY: Millis = Millis(1);
+const SLOW_LATENCY: Millis = Millis(20);
 
 /// A node of the test, by its place in the list.
 pub type Place = usize;
@@ -115,6 +116,8 @@ pub struct Net {
     cuts: BTreeSet<(Place, Place)>,
     /// The frames that wait for each stalled node.
     unread: BTreeMap<Place, Vec<(Via, Vec<u8>)>>,
+    /// The sender and receiver whose frames take `SLOW_LATENCY`.
+    pub slow_link: Option<(Place, Place)>,
     pub lose: Option<Box<Loses>>,
     /// Whether a message may be lost, as in a server, since its receiver has not said on a new link that it knows such messages.
     pub drops_unknown: bool,
@@ -564,14 +567,19 @@ impl Net {
         while let Some(len) = rest.get(4..8) {
             let len = u32::from_be_bytes(len.try_into().expect("four bytes")) as usize;
             let (frame, behind) = rest.split_at(len);
-            self.schedule(Event::Frame { to: receiver, via, bytes: frame.to_vec() });
+            let latency = if self.slow_link == Some((sender, receiver)) { SLOW_LATENCY } else { LATENCY };
+            self.schedule_in(latency, Event::Frame { to: receiver, via, bytes: frame.to_vec() });
             rest = behind;
         }
     }
 
     fn schedule(&mut self, event: Event) {
+        self.schedule_in(LATENCY, event);
+    }
+
+    fn schedule_in(&mut self, latency: Millis, event: Event) {
         self.next += 1;
-        self.events.insert((self.now + LATENCY, self.next), event);
+        self.events.insert((self.now + latency, self.next), event);
     }
 
     /// A frame from nowhere, as an attacker or a strange server sends it. What is answered on its link.

@@ -67,8 +67,10 @@ fn job_with(
         .extras
         .get(HISTORY)
         .map(|history| ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect())));
-    let members = after::has_members(&job.extras).then(|| {
-        ("after", Value::Array(after::members(&job.extras, 0).map(|id| bulk(&id.text())).collect()))
+    let members = after::list(&job.extras).map(|_| {
+        // Clients take a job with the field `after` for a waiting one.
+        let name = if after::has_members(&job.extras) { "after" } else { "members" };
+        (name, Value::Array(after::members(&job.extras, 0).map(|id| bulk(&id.text())).collect()))
     });
     let more = more.iter().chain(&members).chain(&history);
     let bytes = out.bytes_mut();

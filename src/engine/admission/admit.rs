@@ -27,7 +27,7 @@ use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
-use crate::types::after::has_members;
+use crate::types::after::{awaited, has_members};
 use crate::types::extras::{AFTER, BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
@@ -236,7 +236,13 @@ pub(crate) fn derived_job<'a>(
 /// Computes a job's TTL, retry time and number of replicas. A retry time of zero means at most once.
 #[inline(always)]
 fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
-    let base_ttl = job.ttl.unwrap_or_else(|| default_ttl(job, policy));
+    let base_ttl = match job.ttl {
+        // The TTL that a redrive restores may be too short for the new wait.
+        ttl if (ttl.is_none() || source.is_some()) && has_members(&job.extras) => {
+            ttl_beyond_members(&local.store, job, policy).max(ttl.unwrap_or(Millis(0)))
+        }
+        ttl => ttl.unwrap_or_else(|| default_ttl(job, policy)),
+    };
     // RC1 counts a given TTL from the command. A default one, and any with AT, counts from the due time.
     let ttl = if job.ttl.is_some() && job.at.is_none() {
         base_ttl
@@ -283,6 +289,13 @@ pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
     let ttl = policy.ttl.millis();
     let waits = !job.extras.is_empty() && TagSet::of(&job.extras).has_any(&[BARRIER, AFTER]);
     if waits { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
+}
+
+/// Returns the default TTL of a job with AFTER, which leaves it the queue's TTL after its last member has expired.
+#[cold]
+fn ttl_beyond_members(store: &Store, job: &AddJob<'_>, policy: &Policy) -> Millis {
+    let longest = awaited(&job.extras, 0).map(|member| store.longest_time_left(&member).0).max().unwrap_or(0);
+    Span32::new(Millis(longest.saturating_add(policy.ttl.millis().0))).millis().max(default_ttl(job, policy))
 }
 
 /// Adjusts the terms of a derived job to the delivery guarantee and the replicas of its source.

@@ -50,6 +50,7 @@ pub(super) fn check_queue_capacity(
         });
         if let Some(id) = id {
             used.gain(replicator.reserved_in(id));
+            used.gain(store.outcomes.dependencies.reserved_in(id));
             let queue = store.queues.queue(id);
             used.gain(
                 queue.map_or(Usage::default(), |queue| Usage {
@@ -69,6 +70,7 @@ pub(super) fn check_queue_capacity(
 /// of this step.
 fn about_to_fan_out(store: &Store, replicator: &Replicator, topic: QueueId) -> Usage {
     let mut usage = replicator.reserved_in(topic);
+    usage.gain(store.outcomes.dependencies.reserved_in(topic));
     for event in &store.agenda.events {
         if let Event::HeldJobDue(id) = event
             && let Some(index) = store.jobs.find(id).filter(|index| store.jobs[*index].queue == topic)

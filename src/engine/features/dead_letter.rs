@@ -29,7 +29,7 @@ use crate::types::extras::{
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
-use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32, after};
 
 /// How long after an expiry the other holders wait for the responsible holder to queue the dead letter.
 const TAKEOVER_DELAY: Millis = Millis(2000);
@@ -122,7 +122,7 @@ pub(super) fn retry_dead_letter(
     why.is_some_and(|why| dead_letter(local, replicator, index, why, out))
 }
 
-/// Creates the dead letter of an expiring job if its queue is configured for that, if the job is a barrier, or if it
+/// Creates the dead letter of an expiring job if its queue is configured for that, if the job is a barrier or has members, or if it
 /// has failed but had deliveries left. Returns whether the job gets a dead letter. The caller ends the job.
 ///
 /// The job expires on all holders at once, and the responsible holder may be down or have no replica. The others
@@ -136,7 +136,7 @@ pub(super) fn dead_letter_expired(
 ) -> bool {
     let job = &local.store.jobs[index];
     let extras = local.store.jobs.extras_at(index);
-    let is_expected = local.store.queues.policy(job.queue).dead_letters_expired(extras)
+    let is_expected = local.store.queues.policy(job.queue).dead_letters_expired(extras, job.is_spent())
         || extras.get(DEAD_LETTER_PENDING).is_some();
     let is_limited = retry::retry_rules(&local.store, index).max_deliveries > 0;
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
@@ -265,7 +265,9 @@ fn admit_dead_letter(
     ] {
         Pairs::push(&mut metadata, (name.as_bytes(), value));
     }
-    let mut extras = store.jobs.extras(job).for_another_job();
+    let mut extras = store.jobs.extras(job).borrowed();
+    after::end_wait(&mut extras);
+    let mut extras = extras.for_another_job();
     extras.set(DEAD_LETTER, &metadata);
     [ORIGINAL_QUEUE, ORIGINAL_TTL, HAD_NO_FAN_OUT].into_iter().for_each(|tag| extras.remove(tag));
     let is_bound_in_topic = job.flags.contains(JobFlags::BOUND) && store.queues.policy(job.queue).is_topic();

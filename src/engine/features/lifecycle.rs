@@ -122,7 +122,7 @@ impl FeatureSet {
         self.resumption.resume_suspended_jobs(&mut local.store);
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
         self.end_waits.poll_for_due_ends(local, out);
-        self.waiting_jobs.continue_waits(local, replicator, out);
+        self.waiting_jobs.continue_waits(local, replicator, &self.bulk, out);
         self.schedules.run_schedules(local, replicator, searches, out);
         self.moves.continue_moves(local, replicator, out);
         self.shipments.continue_shipping(local, out);

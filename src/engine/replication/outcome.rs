@@ -40,7 +40,7 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
         Some(index) => {
             // Add the key and the queue, because the sender may know only the job's ID.
             store.jobs.note_key(index, &mut extras, store.now);
-            store.note_queue(index, &mut extras);
+            store.note_origin(index, &mut extras);
             let why = extras.get(ENDED).and_then(EndReason::from_name);
             // An ended job's record has no body to retain.
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {

@@ -127,7 +127,9 @@ impl Engine {
             Event::Offered(queue) => delivery.match_supply_and_demand(local, queue, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
             Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
-            Event::Dependency(event) => features.waiting_jobs.on_event(local, replicator, event, out),
+            Event::Dependency(event) => {
+                features.waiting_jobs.on_event(local, replicator, &features.bulk, event, out)
+            }
             Event::Purged(name) => features.queues_were_purged(local, replicator, &name, out),
             Event::QueuePurged(queue) => features.purges.queue_was_purged(local, replicator, queue, out),
             Event::PurgedJobSkipped(job) => purge::end_skipped(local, replicator, job, out),

@@ -8,7 +8,7 @@
 use super::handles::QueueId;
 use crate::bus::Counts;
 use crate::engine::api::{ClientId, OnceAdded, Refusal};
-use crate::types::{Ctime, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, EndReason, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// An event for a component in a higher layer. `router/events.rs` maps each to its handler.
 #[derive(Debug)]
@@ -91,8 +91,8 @@ pub(crate) enum Dependency {
     Waits(JobId),
     /// That job was released, has ended, or has another owner.
     NoLongerWaits(JobId),
-    /// A watched member has ended, or else is no longer held here. `subscribers` are the nodes that have asked for it.
-    MemberGone { id: JobId, has_ended: bool, subscribers: NodeSet },
+    /// A watched member has ended for the reason `why`, or else is no longer held here. `subscribers` are the nodes that have asked for it.
+    MemberGone { id: JobId, why: Option<EndReason>, subscribers: NodeSet },
 }
 
 /// The result of suspending a job that is about to be replaced.

@@ -1,24 +1,38 @@
 //! The store's part of ADDJOB … AFTER: which waiting jobs this node owns, and which jobs are watched for their end.
 //!
 //! A waiting job has the extra `AFTER`, and is in [`Phase::AwaitingMembers`] on all of its holders. To *release* it is
-//! to remove that extra, which makes it an ordinary delayed job. `features/after` decides when.
+//! to rename that extra, which makes it an ordinary delayed job. `features/after` decides when.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::Job;
-use super::{Change, JobTable, Phase, Store};
+use super::{Change, JobTable, Phase, Store, Usage};
 use crate::engine::runtime::event::Dependency;
-use crate::engine::runtime::{Event, JobIndex};
-use crate::types::extras::{AFTER, ENDED, ORIGINAL_DELAY};
-use crate::types::{EndReason, JobId, NodeIndex, NodeSet};
+use crate::engine::runtime::{Event, JobIndex, QueueId};
+use crate::types::extras::{ENDED, ORIGINAL_DELAY};
+use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, after};
 
 /// What this node knows about a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
     Ended,
+    /// The job was cancelled or purged. The same command may be about to remove the jobs that wait for it.
+    Removed,
     /// This node holds the job, which has not ended.
     Unfinished,
     Unknown,
+}
+
+impl MemberState {
+    /// Returns the state of a job that has left this node, or has ended here for the reason `why`.
+    pub(crate) fn after_end(why: Option<EndReason>) -> MemberState {
+        match why {
+            // DELJOB leaves the replicas of other nodes.
+            None | Some(EndReason::Deleted) => MemberState::Unknown,
+            Some(EndReason::Cancelled | EndReason::Purged) => MemberState::Removed,
+            Some(_) => MemberState::Ended,
+        }
+    }
 }
 
 /// Who watches a job.
@@ -36,8 +50,10 @@ impl Watchers {
 
 #[derive(Debug, Default)]
 pub(crate) struct Dependencies {
-    /// The waiting jobs that this node owns.
-    owned: BTreeSet<JobIndex>,
+    /// The waiting jobs that this node owns. A redriven one has the size of its body, as counted in `reserved`.
+    owned: BTreeMap<JobIndex, Option<u32>>,
+    /// The queue capacity that redriven jobs hold while they wait, so that their release makes no queue overflow.
+    reserved: BTreeMap<QueueId, Usage>,
     watched: BTreeMap<JobId, Watchers>,
 }
 
@@ -49,7 +65,26 @@ impl Dependencies {
 
     /// The bytes that count against the memory limit. A tree is about half full.
     pub(crate) fn bytes(&self) -> usize {
-        2 * (self.owned.len() * size_of::<JobIndex>() + self.watched.len() * size_of::<(JobId, Watchers)>())
+        2 * (self.owned.len() * size_of::<(JobIndex, Option<u32>)>()
+            + self.watched.len() * size_of::<(JobId, Watchers)>())
+    }
+
+    /// Whether a job of this or another node is known to wait for this one.
+    pub(super) fn is_watched(&self, id: &JobId) -> bool {
+        self.watched.contains_key(id)
+    }
+
+    pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
+        self.reserved.get(&queue).copied().unwrap_or_default()
+    }
+
+    fn release_capacity(&mut self, queue: QueueId, body: u32) {
+        match self.reserved_in(queue) {
+            Usage { jobs: jobs @ 2.., bytes } => {
+                self.reserved.insert(queue, Usage { jobs: jobs - 1, bytes: bytes - u64::from(body) })
+            }
+            _ => self.reserved.remove(&queue),
+        };
     }
 
     /// Asks for an event when a job ends or leaves this node.
@@ -92,13 +127,30 @@ impl Store {
                     .or_else(|| self.tombstones.removed.reason(id, self.now))
             }
         };
-        if why.is_some_and(is_end_everywhere) { MemberState::Ended } else { MemberState::Unknown }
+        MemberState::after_end(why)
+    }
+
+    /// Returns how much longer a job can live. If it may be on another node, that is the TTL in its ID, which cannot
+    /// express more than 45 days.
+    pub(crate) fn longest_time_left(&self, id: &JobId) -> Millis {
+        match self.jobs.find_live(id) {
+            Some(index) => self.jobs[index].expires_at().since(self.now),
+            None if self.membership.is_alone || self.member_state(id) != MemberState::Unknown => Millis(0),
+            // The minutes are rounded down, and their lowest bit has another meaning.
+            None => Millis::from_secs(60 * (u64::from(id.ttl_minutes() | 1) + 1)),
+        }
     }
 
     /// Reports a waiting job that this node has come to own. Does nothing for any other job.
     pub(super) fn begin_awaiting(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if is_awaited_here(job) && self.outcomes.dependencies.owned.insert(index) {
+        let Dependencies { owned, reserved, .. } = &mut self.outcomes.dependencies;
+        if is_awaited_here(job) && !owned.contains_key(&index) {
+            let is_redriven = after::is_redriven(self.jobs.extras(job));
+            owned.insert(index, is_redriven.then(|| job.body().len() as u32));
+            if is_redriven {
+                reserved.entry(job.queue).or_default().add(job);
+            }
             self.statistics.delayed.add(job.queue);
             self.emit(Event::Dependency(Dependency::Waits(job.id)));
         }
@@ -108,7 +160,12 @@ impl Store {
     #[inline]
     pub(super) fn stop_awaiting(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if job.phase == Phase::AwaitingMembers && self.outcomes.dependencies.owned.remove(&index) {
+        if job.phase == Phase::AwaitingMembers
+            && let Some(reserved) = self.outcomes.dependencies.owned.remove(&index)
+        {
+            if let Some(body) = reserved {
+                self.outcomes.dependencies.release_capacity(job.queue, body);
+            }
             self.statistics.delayed.remove(job.queue);
             self.emit(Event::Dependency(Dependency::NoLongerWaits(job.id)));
         }
@@ -118,7 +175,7 @@ impl Store {
     pub(crate) fn release_from_members(&mut self, index: JobIndex) {
         self.stop_awaiting(index);
         let mut extras = self.jobs.extras_at(index).clone();
-        extras.remove(AFTER);
+        after::end_wait(&mut extras);
         // The wait counts as a delay, and so neither as time in the queue nor towards `working-limit`.
         let waited = self.now.since(self.jobs[index].ctime.millis());
         extras.set(ORIGINAL_DELAY, &waited.max(self.jobs.first_delay(index)).0.to_le_bytes());
@@ -137,15 +194,14 @@ impl Store {
         if is_watched_here {
             self.outcomes.dependencies.watch(id);
         }
-        let has_ended = why.is_some_and(is_end_everywhere);
-        self.emit(Event::Dependency(Dependency::MemberGone { id, has_ended, subscribers }));
+        self.emit(Event::Dependency(Dependency::MemberGone { id, why, subscribers }));
     }
 
     /// Checks the set of owned waiting jobs, and that only unfinished jobs have subscribers.
     pub(super) fn audit_dependencies(&self) -> Result<(), String> {
         let exist: BTreeSet<JobIndex> =
             self.jobs.iter().filter(|(_, job)| is_awaited_here(job)).map(|(index, _)| index).collect();
-        if exist != self.outcomes.dependencies.owned {
+        if !exist.iter().eq(self.outcomes.dependencies.owned.keys()) {
             return Err(format!(
                 "waiting jobs: {:?} listed, {exist:?} exist",
                 self.outcomes.dependencies.owned
@@ -163,9 +219,4 @@ impl Store {
 /// Whether a job waits for its members, and this node is the one that checks them.
 pub(super) fn is_awaited_here(job: &Job) -> bool {
     job.phase == Phase::AwaitingMembers && job.is_owned()
-}
-
-/// Whether an end concerns all replicas of a job. DELJOB leaves those of other nodes.
-fn is_end_everywhere(why: EndReason) -> bool {
-    why != EndReason::Deleted
 }

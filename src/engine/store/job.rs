@@ -154,6 +154,11 @@ impl Job {
         self.phase == Phase::Replicating && self.flags.contains(JobFlags::ON_DISK)
     }
 
+    /// Whether the job runs at most once and was delivered, so that no worker gets it again.
+    pub(crate) fn is_spent(&self) -> bool {
+        self.is_at_most_once() && self.flags.contains(JobFlags::DELIVERED)
+    }
+
     /// Returns how long a holder waits for another node to act on the job: the retry time, but for a replicated job at
     /// least [`MIN_HOLDER_TIMEOUT`].
     pub(crate) fn holder_timeout(&self) -> Millis {

@@ -4,7 +4,7 @@
 //!
 //! * an *outcome* (the record of how a job ended), unless it reserves a user's key or retains its job;
 //! * the long result in any outcome;
-//! * a delivered at-most-once job, which is never delivered again;
+//! * a delivered at-most-once job, which is never delivered again, unless another job waits for it;
 //! * a job that only stores a result for Celery or Django.
 //!
 //! A *tenant* is a set of queues with a quota of its own. Its leftovers do not count against that quota. They have an
@@ -21,7 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Store;
 use super::derived::is_stored_result;
 use super::heap::tree_entry_bytes;
-use super::job::JobFlags;
 use super::memory::meter::Cost;
 use super::phase::Phase;
 use super::tenants::cost_of;
@@ -251,10 +250,9 @@ impl Store {
     /// Whether an unfinished job can be evicted without losing work.
     fn is_leftover(&self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
-        let is_spent = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED);
         job.phase != Phase::Ended
             && job.queue != QueueId::NONE
-            && (is_spent || is_stored_result(self.queues.name(job.queue), self.jobs.extras(job)))
+            && (job.is_spent() || is_stored_result(self.queues.name(job.queue), self.jobs.extras(job)))
     }
 
     /// Lists a job if it is a leftover. Call this when a job with extras is inserted, and when an at-most-once job is

@@ -15,7 +15,7 @@ pub(crate) mod reservations;
 
 use super::Store;
 use super::heap::SharedBlocks;
-use super::job::{Job, JobFlags};
+use super::job::Job;
 use super::leftovers::Leftovers;
 use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
@@ -309,7 +309,7 @@ impl Store {
             }
             self.memory.evict_cursor = (self.memory.evict_cursor + 1) % slots;
             let index = JobIndex(self.memory.evict_cursor as u32);
-            if let Some(job) = self.jobs.get(index).filter(|job| may_be_evicted(job)) {
+            if let Some(job) = self.jobs.get(index).filter(|job| may_be_evicted(self, job)) {
                 if job.phase == Phase::Ended {
                     // The tombstone lets this node still report the end to the other holders for a minute or two.
                     self.note_removed(job.id, job.end_reason());
@@ -391,7 +391,7 @@ fn unchecked_sum<const N: usize>(parts: [usize; N]) -> usize {
 }
 
 /// Whether a job can be evicted safely. Losing an acknowledgement can only cause a duplicate, and a delivered
-/// at-most-once job is never delivered again.
-fn may_be_evicted(job: &Job) -> bool {
-    job.phase == Phase::Ended || (job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED))
+/// at-most-once job is never delivered again. But it may still be running, and its end would start the jobs that wait for it.
+fn may_be_evicted(store: &Store, job: &Job) -> bool {
+    job.phase == Phase::Ended || job.is_spent() && !store.outcomes.dependencies.is_watched(&{ job.id })
 }

@@ -30,8 +30,8 @@ use super::topic_successors::TopicSuccessors;
 use crate::engine::api::ClientId;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PREPARED, REPEATABLE, RESULT, RESULT_DROPPED,
-    SPILLED, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PREPARED, REDRIVEN, REPEATABLE, RESULT,
+    RESULT_DROPPED, SPILLED, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 pub(super) use eviction::EvictedFor;
@@ -384,15 +384,21 @@ impl Store {
         let mut outcome = end_at(self.now, why, result);
         self.note_purge(index, why, &mut outcome);
         self.jobs.note_key(index, &mut outcome, self.now);
-        self.note_queue(index, &mut outcome);
+        self.note_origin(index, &mut outcome);
         if keep.is_some() {
             self.note_retained(index, why, &mut outcome);
         }
         self.keep_outcome(id, self.now + keep.unwrap_or(SHORT_KEEP), outcome);
     }
 
-    /// Copies the job's queue into its outcome. Permissions and the dashboard's lists depend on it.
-    pub(crate) fn note_queue(&self, index: JobIndex, outcome: &mut Extras<'static>) {
+    /// Copies the job's queue into its outcome. Permissions and the dashboard's lists depend on it. Also copies the mark
+    /// of a redrive, by which a callback tells a redriven member from a dead letter that was moved elsewhere.
+    pub(crate) fn note_origin(&self, index: JobIndex, outcome: &mut Extras<'static>) {
+        if self.jobs[index].id.may_be_derived()
+            && let Some(mark) = self.jobs.extras_at(index).get(REDRIVEN)
+        {
+            outcome.set(REDRIVEN, mark);
+        }
         if let Some(queue) = self.queues.name_of(&self.jobs[index])
             && queue.len() <= MAX_ENDED_IN
             && outcome.get(ENDED_IN) != Some(queue)

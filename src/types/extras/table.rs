@@ -122,9 +122,11 @@ extras! {
     /// In a job of a batch that is replicated separately: the first job's ID, and the number of jobs in four
     /// bytes.
     50: pub(crate) BATCH_PART, Dropped;
+    /// In a job and its outcome: a redrive has made the job. The value is 1, in eight bytes.
+    54: pub(crate) REDRIVEN, Dropped, shown(19, "redriven", Integer, 8, Observers);
     /// The progress that the worker last reported for the current attempt.
     55: pub(crate) PROGRESS, Dropped, shown(16, "progress", Text, MAX_PROGRESS, Observers);
-    /// The IDs of the jobs that the job waits for, as `after.rs` encodes them. Removed when they have all ended.
+    /// The IDs of the jobs that the job waits for, as `after.rs` encodes them. Becomes `MEMBERS` when the wait ends.
     56: pub(crate) AFTER, Dropped;
     /// The job waits until all earlier jobs of its group have ended. The value is 1, in eight bytes.
     57: pub(crate) BARRIER, Inherited, shown(18, "barrier", Integer, 8, Observers);
@@ -136,6 +138,8 @@ extras! {
     60: pub ENDED_IN, Inherited;
     /// In an outcome: the limit that prevented the result from being stored.
     61: pub(crate) RESULT_DROPPED, Inherited, shown(17, "result-dropped", Text, 32, Observers);
+    /// The value of `AFTER`, in a job that no longer waits and in a dead letter.
+    62: pub(crate) MEMBERS, Inherited;
     /// In an outcome: the time of a purge that does not remove it, in eight bytes.
     65: pub(crate) SURVIVES_PURGE, Inherited;
     /// In an AOF record or an outcome: the segment, offset and length of the spilled body, four bytes each, and

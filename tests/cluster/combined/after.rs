@@ -1,15 +1,16 @@
 //! ADDJOB … AFTER across nodes, restarts and versions, and with many jobs.
 
 use disque::bus::Features;
+use disque::internals::Control;
 use disque::types::Millis;
 
-use super::support::{HOUR, assert_error, cluster, each, values};
+use super::support::{DAY, HOUR, assert_error, cluster, each, pairs, values};
 use crate::net::Net;
 
 const FOREIGN: &str = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-05a1";
 const DEPENDENCIES: u32 = 1 << 30;
 
-fn after(members: &[String]) -> String {
+pub(super) fn after(members: &[String]) -> String {
     members.iter().fold(format!("AFTER {}", members.len()), |words, id| words + " " + id)
 }
 
@@ -222,4 +223,115 @@ fn thousands_wait_for_one_with_the_traffic_of_one() {
         bytes
     });
     assert!(traffic[1] < traffic[0] * 5 / 4, "{traffic:?}");
+}
+
+#[test]
+fn a_bulk_cancel_starts_no_job_that_it_removes_and_releases_the_others() {
+    each([1, 3], |nodes| {
+        let mut net = cluster(nodes);
+        let bodies = " x".repeat(250);
+        let member = values(&net.must(0, &format!("ADDJOBS q 1000 DELAY 600 BODIES{bodies}"))).remove(0);
+        net.must(nodes - 1, &format!("ADDJOBS q 1000 AFTER 1 {member} BODIES{bodies}"));
+        net.add_job(0, &format!("ADDJOB other x 1000 AFTER 1 {member}"));
+        assert_eq!(net.must(0, "CANCEL IN q STATE delayed"), ":500");
+        await_queued(&mut net, "other", Millis(100));
+    });
+}
+
+#[test]
+fn a_removal_that_arrives_after_the_end_of_the_member_does_not_start_the_job() {
+    each(pairs(&["CANCEL IN q STATE delayed", "QPURGE q", "CANCEL $"], &[1, 3]), |(command, replicas)| {
+        let mut net = cluster(3);
+        let member = net.add_job(1, &format!("ADDJOB q x 1000 REPLICATE {replicas} DELAY 600"));
+        let job = net.add_job(2, &format!("ADDJOB q x 1000 REPLICATE {replicas} AFTER 1 {member}"));
+        let worker = net.tell(2, "GETJOB FROM q");
+        net.run(Millis(100));
+        net.slow_link = Some((0, 2));
+        net.must(0, &command.replace('$', &format!("{member} {job}")));
+        assert_eq!(net.await_answer(2, worker, Millis(5000)), None);
+        assert_eq!(net.nodes[2].engine.job_count(), 0);
+    });
+}
+
+#[test]
+fn a_cancelled_member_releases_the_job_although_the_only_other_node_is_down() {
+    let mut net = cluster(2);
+    let member = net.add_job(0, "ADDJOB m x 1000");
+    net.add_job(0, &format!("ADDJOB q x 1000 AFTER 1 {member}"));
+    net.kill(1);
+    net.must(0, &format!("CANCEL {member}"));
+    await_queued(&mut net, "q", Millis(3100));
+}
+
+#[test]
+fn a_chain_behind_a_long_delay_runs_in_order() {
+    each([1, 3], |replicas| {
+        let mut net = cluster(3);
+        let mut options = "DELAY 3d".to_owned();
+        for step in 0..3 {
+            options =
+                after(&[net.add_job(step, &format!("ADDJOB q {step} 1000 REPLICATE {replicas} {options}"))]);
+        }
+        net.skip_seconds(3 * DAY - 10);
+        assert_waits(&mut net, "q", Millis(9000));
+        let order: Vec<String> = net.work_for(3, "q", "ACKJOB %").into_iter().map(|job| job.body).collect();
+        assert_eq!(order, ["0", "1", "2"]);
+    });
+}
+
+#[test]
+fn a_released_job_that_expires_becomes_a_dead_letter_unless_it_has_had_its_only_delivery() {
+    let mut net = cluster(3);
+    let member = net.add_job(0, "ADDJOB m x 1000");
+    net.add_job(1, &format!("ADDJOB once x 1000 TTL 3 RETRY 0 REPLICATE 1 AFTER 1 {member}"));
+    net.add_job(1, &format!("ADDJOB q late 1000 TTL 3 AFTER 1 {member}"));
+    net.must(0, &format!("ACKJOB {member}"));
+    net.fetch(1, "FROM once");
+    (0..3).for_each(|place| _ = net.reboot(place));
+    assert_waits(&mut net, "once.dead", Millis(10_000));
+    let letter = net.only_job("q.dead");
+    assert_eq!(net.field_of(letter.place, &format!("SHOW {}", letter.id), "members"), Some(member));
+}
+
+#[test]
+fn a_job_that_expired_while_it_waited_waits_again_after_a_redrive() {
+    each(["MOVE q.dead q", "ENQUEUE IN q STATE dead"], |redrive| {
+        let mut net = cluster(3);
+        let member = net.add_job(0, "ADDJOB m x 1000");
+        net.add_job(1, &format!("ADDJOB q late 1000 TTL 2 AFTER 1 {member}"));
+        net.run(Millis(5000));
+        net.must(1, redrive);
+        assert_waits(&mut net, "q", Millis(2000));
+        net.kill(1);
+        assert_waits(&mut net, "q", Millis(10_000));
+        net.must(0, &format!("ACKJOB {member}"));
+        await_queued(&mut net, "q", Millis(100));
+    });
+}
+
+#[test]
+fn redriven_jobs_that_wait_again_do_not_make_their_queue_overflow() {
+    let mut net = cluster(3);
+    let jobs = values(&net.must(0, &format!("ADDJOBS q 1000 AFTER 1 {FOREIGN} BODIES a b c d e")));
+    net.must(0, &format!("NACK {} DEAD", jobs.join(" ")));
+    net.must(0, "QCONF SET q max-length 2 overflow drop-oldest");
+    net.must(0, "MOVE q.dead q");
+    assert_eq!(net.work_for(2, "q", "ACKJOB %").len(), 5);
+}
+
+#[test]
+fn running_at_most_once_jobs_are_evicted_unless_they_are_awaited() {
+    each(pairs(&[0, 1], &[80, 100]), |(place, percent)| {
+        let mut net = cluster(2);
+        net.nodes[0].settings.maxmemory = 100 << 20;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        let add = format!("ADDJOB m {} 1000 RETRY 0 REPLICATE 1", "x".repeat(4 << 20));
+        let [first, last, other] = [(); 3].map(|()| net.add_job(0, &add));
+        net.add_job(place, &format!("ADDJOB q x 1000 AFTER 1501{} {last}", format!(" {first}").repeat(1500)));
+        net.must(0, "GETJOB COUNT 3 FROM m");
+        net.control(0, Control::ShellMemory(percent << 20));
+        assert_waits(&mut net, "q", Millis(1000));
+        assert_eq!([other, first, last].map(|id| net.must(0, &format!("ACKJOB {id}"))), [":0", ":1", ":1"]);
+        await_queued(&mut net, "q", Millis(100));
+    });
 }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod after;
+mod after_graphs;
 mod at_most_once;
 mod attempts;
 mod barriers;

@@ -298,9 +298,11 @@ impl Policy {
     }
 
     /// Whether a job with these extras is dead-lettered when it expires, even if it has never failed. A
-    /// barrier always is, and so is a job that still waits for the jobs of its AFTER.
-    pub(crate) fn dead_letters_expired(&self, extras: &Extras<'_>) -> bool {
-        self.dead_expired || extras.get(BARRIER).is_some() || crate::types::after::has_members(extras)
+    /// barrier always is. So is a job that was added with AFTER, unless it `is_spent`: it runs at most once, and was delivered.
+    pub(crate) fn dead_letters_expired(&self, extras: &Extras<'_>, is_spent: bool) -> bool {
+        self.dead_expired
+            || extras.get(BARRIER).is_some()
+            || !is_spent && crate::types::after::list(extras).is_some()
     }
 }
 

@@ -4,6 +4,10 @@
 //! node makes jobs wait. A member that nobody has in two complete rounds in a row has ended. One round would not do,
 //! because the job can move from a node that answers late to one that has answered early.
 //!
+//! A member that may have been cancelled or purged gets one more round, which *confirms* its end. Links keep their order,
+//! so the answer of the node that ran the command arrives after the command. This round waits for a silent node only
+//! until its timeout.
+//!
 //! A node that has an unfinished member reports its end. In case that report is lost, a slow *poll* asks about all such
 //! members again.
 
@@ -31,16 +35,25 @@ const POLL_PAUSE: Millis = Millis(10);
 /// How far the search for one member has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Inquiry {
-    /// The member waits for a round. `was_missing` says that nobody had it in the last one.
+    /// The member waits for a round.
     Unasked {
-        was_missing: bool,
+        known: Known,
     },
     Asked {
         round: u64,
-        was_missing: bool,
+        known: Known,
     },
     /// Another node has the member, and will report its end.
     Unfinished,
+}
+
+/// What was known about a member before its next or current round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Known {
+    Nothing,
+    /// Nobody had it in the last round.
+    Missing,
+    Ended,
 }
 
 #[derive(Debug)]
@@ -85,10 +98,24 @@ impl Inquiries {
         self.by_member[&member] == Inquiry::Unfinished
     }
 
-    /// Starts to search for a member, and discards what was found so far.
+    /// Starts to search for a member, and discards what was found so far, except its end.
     pub(super) fn ask_again(&mut self, member: JobId) {
-        self.by_member.insert(member, Inquiry::Unasked { was_missing: false });
-        self.unasked.push_back(member);
+        self.await_round(member, Known::Nothing);
+    }
+
+    /// Has the next round confirm the end of a member.
+    pub(super) fn confirm_end(&mut self, member: JobId) {
+        self.await_round(member, Known::Ended);
+    }
+
+    fn await_round(&mut self, member: JobId, known: Known) {
+        match self.by_member.get(&member) {
+            Some(Inquiry::Unasked { known: Known::Ended } | Inquiry::Asked { known: Known::Ended, .. }) => {}
+            _ => {
+                self.by_member.insert(member, Inquiry::Unasked { known });
+                self.unasked.push_back(member);
+            }
+        }
     }
 
     pub(super) fn forget(&mut self, member: &JobId) {
@@ -103,10 +130,12 @@ impl Inquiries {
 
     /// Starts a round if any member is due for one. Returns the members that turn out to have ended.
     pub(super) fn send_requests(&mut self, local: &mut Local, out: &mut Effects) -> Vec<JobId> {
-        let now = local.store.now;
+        let (now, mut ended) = (local.store.now, Vec::new());
         if let Some(entry) = self.rounds.first_entry().filter(|entry| entry.get().until <= now) {
             let (number, round) = entry.remove_entry();
-            self.still_asked(number, round.jobs).into_iter().for_each(|(member, _)| self.ask_again(member));
+            for (member, known) in self.still_asked(number, round.jobs) {
+                if known == Known::Ended { ended.push(member) } else { self.ask_again(member) }
+            }
         }
         // New members come first, so that a poll of many others does not delay them.
         if self.unasked.is_empty() && self.poll_at.is_some_and(|at| at <= now) {
@@ -117,20 +146,21 @@ impl Inquiries {
         let mut jobs = Vec::new();
         for member in self.unasked.drain(..self.unasked.len().min(JOBS_PER_ROUND)) {
             if let Some(inquiry) = self.by_member.get_mut(&member)
-                && let Inquiry::Unasked { was_missing } = *inquiry
+                && let Inquiry::Unasked { known } = *inquiry
             {
-                *inquiry = Inquiry::Asked { round: number, was_missing };
+                *inquiry = Inquiry::Asked { round: number, known };
                 jobs.push(member);
             }
         }
         if jobs.is_empty() {
-            return Vec::new();
+            return ended;
         }
         let message = Message::AskJobs { round: number, jobs: jobs.clone() };
         local.nodes.send_if_supported(local.nodes.responsive(), &message, out);
         self.rounds.insert(number, Round { jobs, answered: NodeSet::EMPTY, until: now + ROUND_TIMEOUT });
         self.last_round = number;
-        self.finish_if_complete(local, number)
+        ended.extend(self.finish_if_complete(local, number));
+        ended
     }
 
     /// Has the next part of the unfinished members asked about again.
@@ -159,7 +189,8 @@ impl Inquiries {
     ) -> Vec<JobId> {
         let Some(round) = self.rounds.get_mut(&number) else { return Vec::new() };
         round.answered = round.answered.union(NodeSet::only(sender));
-        for (member, _) in self.still_asked(number, unfinished.to_vec()) {
+        let found = self.still_asked(number, unfinished.to_vec());
+        for (member, _) in found.into_iter().filter(|(_, known)| *known != Known::Ended) {
             self.by_member.insert(member, Inquiry::Unfinished);
             self.poll_at.get_or_insert(local.store.now + MIN_POLL_PERIOD);
         }
@@ -176,25 +207,24 @@ impl Inquiries {
         }
         let jobs = self.rounds.remove(&number).map_or(Vec::new(), |round| round.jobs);
         let mut ended = Vec::new();
-        for (member, was_missing) in self.still_asked(number, jobs) {
+        for (member, known) in self.still_asked(number, jobs) {
             match local.store.member_state(&member) {
+                _ if known == Known::Ended => ended.push(member),
                 // The member has moved to this node, whose store now reports its end.
                 MemberState::Unfinished => self.forget(&member),
-                MemberState::Unknown if !was_missing => {
-                    self.by_member.insert(member, Inquiry::Unasked { was_missing: true });
-                    self.unasked.push_back(member);
-                }
+                MemberState::Removed => self.confirm_end(member),
+                MemberState::Unknown if known == Known::Nothing => self.await_round(member, Known::Missing),
                 MemberState::Unknown | MemberState::Ended => ended.push(member),
             }
         }
         ended
     }
 
-    /// Returns those of `members` whose latest round is `number` and that it has not found, each with whether the round
-    /// before did not find it either.
-    fn still_asked(&self, number: u64, members: Vec<JobId>) -> Vec<(JobId, bool)> {
+    /// Returns those of `members` whose latest round is `number` and that it has not found, each with what was known
+    /// before.
+    fn still_asked(&self, number: u64, members: Vec<JobId>) -> Vec<(JobId, Known)> {
         let asked = |member| match self.by_member.get(&member) {
-            Some(&Inquiry::Asked { round, was_missing }) if round == number => Some((member, was_missing)),
+            Some(&Inquiry::Asked { round, known }) if round == number => Some((member, known)),
             _ => None,
         };
         members.into_iter().filter_map(asked).collect()

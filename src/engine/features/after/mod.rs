@@ -8,29 +8,36 @@
 //!    reports when that job ends or leaves it.
 //! 3. When the watched members have ended, the walk goes on. At the end of the list the job is released.
 //!
+//! A command that cancels or purges a member may remove the waiting job too, and must not start it first. Such an end
+//! therefore counts only when the command has reached this node (`inquiries.rs`) and has finished here (`deferred.rs`).
+//!
 //! | Message | Meaning |
 //! | --- | --- |
 //! | ASKJOBS | asks which of these jobs are unfinished, and subscribes to those |
 //! | JOBSTATES | answers ASKJOBS; with round 0, reports the end of a subscribed job |
-//! | JOBLEFT | reports that the sender no longer holds a subscribed job, which may live elsewhere |
+//! | JOBLEFT | reports that the sender no longer holds a subscribed job, which may live elsewhere or was cancelled or purged |
 
+mod deferred;
 mod inquiries;
 mod waiters;
 
+use deferred::Deferred;
 use inquiries::Inquiries;
 use waiters::Waiters;
 
+use super::bulk::by_state::BulkOperations;
 use super::timers;
 use crate::bus::Counts;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
+use crate::engine::api::request::Order;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::JobIndex;
 use crate::engine::runtime::event::Dependency;
 use crate::engine::store::dependencies::MemberState;
 use crate::engine::store::{Cause, Due, Reservation, Store};
-use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis, after};
 
 /// The round of a JOBSTATES message that answers no request.
 const UNASKED: u64 = 0;
@@ -40,13 +47,21 @@ const UNASKED: u64 = 0;
 pub(crate) struct WaitingJobs {
     waiters: Waiters,
     inquiries: Inquiries,
+    /// The ended members that a running CANCEL IN may have removed.
+    ends: Deferred,
+    /// The redriven jobs whose members a running ENQUEUE IN may have yet to redrive.
+    redriven: Deferred,
     reservation: Reservation,
     reserved_bytes: usize,
 }
 
 impl WaitingJobs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        if self.waiters.has_work() { Some(UnixMillis(0)) } else { self.inquiries.next_deadline() }
+        let work = self.waiters.has_work().then_some(UnixMillis(0));
+        [work, self.inquiries.next_deadline(), self.ends.next_deadline(), self.redriven.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Handles an event of the store about a waiting job or a member.
@@ -54,31 +69,43 @@ impl WaitingJobs {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
+        bulk: &BulkOperations,
         event: Dependency,
         out: &mut Effects,
     ) {
         let has_backlog = self.waiters.has_work();
         match event {
-            Dependency::Waits(job) => self.waiters.add(job),
+            Dependency::Waits(job) => match local.store.jobs.find(&job) {
+                Some(index) if after::is_redriven(local.store.jobs.extras_at(index)) => {
+                    self.redriven.extend([job], local.store.now)
+                }
+                _ => self.waiters.add(job),
+            },
             Dependency::NoLongerWaits(job) => {
                 self.waiters.remove(&mut local.store, &mut self.inquiries, &job)
             }
-            Dependency::MemberGone { id, has_ended, subscribers } => {
+            Dependency::MemberGone { id, why, subscribers } => {
+                let state = MemberState::after_end(why);
                 if !subscribers.is_empty() {
-                    let message = match has_ended {
-                        true => {
+                    let message = match state {
+                        MemberState::Ended => {
                             Message::JobStates { round: UNASKED, unfinished: Vec::new(), ended: vec![id] }
                         }
-                        false => Message::JobLeft { job: id },
+                        _ => Message::JobLeft { job: id },
                     };
                     local.nodes.send_if_supported(subscribers, &message, out);
                 }
-                if has_ended { self.member_has_ended(id) } else { self.member_has_left(id) }
+                match state {
+                    MemberState::Ended => self.member_has_ended(id),
+                    MemberState::Removed if local.nodes.is_alone() => self.ends.extend([id], local.store.now),
+                    MemberState::Removed if self.waiters.is_awaited(&id) => self.inquiries.confirm_end(id),
+                    _ => self.member_has_left(id),
+                }
             }
         }
         // Usually a job is thus queued in the step that ends its last member. A backlog is left to the background work.
         if !has_backlog {
-            self.release_complete_jobs(local, replicator, out);
+            self.release_complete_jobs(local, replicator, bulk, out);
         }
         self.settle(&mut local.store);
     }
@@ -93,10 +120,16 @@ impl WaitingJobs {
     ) {
         match message {
             Message::AskJobs { round, jobs } => answer(local, sender, round, jobs, out),
+            Message::JobStates { round: UNASKED, ended, .. } => {
+                ended.into_iter().for_each(|id| self.member_has_ended(id))
+            }
             Message::JobStates { round, unfinished, ended } => {
-                ended.into_iter().for_each(|id| self.member_has_ended(id));
-                let missing = self.inquiries.on_answer(local, sender, round, &unfinished);
-                missing.into_iter().for_each(|id| self.member_has_ended(id));
+                ended
+                    .into_iter()
+                    .filter(|id| self.waiters.is_awaited(id))
+                    .for_each(|id| self.inquiries.confirm_end(id));
+                self.ends
+                    .extend(self.inquiries.on_answer(local, sender, round, &unfinished), local.store.now);
             }
             Message::JobLeft { job } => self.member_has_left(job),
             _ => unreachable!("the router passes only these messages"),
@@ -126,20 +159,33 @@ impl WaitingJobs {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
+        bulk: &BulkOperations,
         out: &mut Effects,
     ) {
         if self.next_deadline().is_none_or(|at| at > local.store.now) {
             return;
         }
-        self.release_complete_jobs(local, replicator, out);
-        for id in self.inquiries.send_requests(local, out) {
-            self.member_has_ended(id);
-        }
+        self.release_complete_jobs(local, replicator, bulk, out);
+        self.ends.extend(self.inquiries.send_requests(local, out), local.store.now);
         self.settle(&mut local.store);
     }
 
     /// Checks one batch of members, and releases the jobs whose members have all ended.
-    fn release_complete_jobs(&mut self, local: &mut Local, replicator: &mut Replicator, out: &mut Effects) {
+    fn release_complete_jobs(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        bulk: &BulkOperations,
+        out: &mut Effects,
+    ) {
+        for member in self.ends.take_due(|| bulk.busy_since(Order::End), local.store.now) {
+            self.member_has_ended(member);
+        }
+        for job in self.redriven.take_due(|| bulk.busy_since(Order::Queue), local.store.now) {
+            if local.store.jobs.find_waiting(&job).is_some() {
+                self.waiters.add(job);
+            }
+        }
         for job in self.waiters.advance(&mut local.store, &mut self.inquiries) {
             let Some(index) = local.store.jobs.find_waiting(&job) else { continue };
             release(&mut local.store, index);
@@ -152,8 +198,11 @@ impl WaitingJobs {
     fn settle(&mut self, store: &mut Store) {
         self.next_deadline().into_iter().for_each(|at| store.agenda.work_by(at.max(store.now)));
         store.memory.shrink(&mut self.reservation, self.reserved_bytes);
-        self.reserved_bytes =
-            self.waiters.bytes() + self.inquiries.bytes() + store.outcomes.dependencies.bytes();
+        self.reserved_bytes = self.waiters.bytes()
+            + self.inquiries.bytes()
+            + self.ends.bytes()
+            + self.redriven.bytes()
+            + store.outcomes.dependencies.bytes();
         store.memory.extend(&mut self.reservation, self.reserved_bytes);
     }
 }
@@ -180,7 +229,7 @@ fn answer(local: &mut Local, sender: NodeIndex, round: u64, jobs: Vec<JobId>, ou
     let (mut unfinished, mut ended) = (Vec::new(), Vec::new());
     for id in jobs {
         match local.store.member_state(&id) {
-            MemberState::Ended => ended.push(id),
+            MemberState::Ended | MemberState::Removed => ended.push(id),
             MemberState::Unfinished => {
                 local.store.outcomes.dependencies.subscribe(id, sender);
                 unfinished.push(id);

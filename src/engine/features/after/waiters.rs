@@ -2,6 +2,9 @@
 //!
 //! A job watches one *window* of its list at a time: the members that this node does not know, up to the first member
 //! that it knows to be unfinished. Where every node holds every job, that is a single member.
+//!
+//! If a member runs at most once, the window grows to the whole list, because only a watch keeps such a job from being
+//! evicted while it runs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +14,7 @@ use crate::engine::store::Store;
 use crate::engine::store::dependencies::MemberState;
 use crate::types::{JobId, after};
 
-/// How many members one step checks, and how many waiting jobs it wakes. Also the largest window.
+/// How many members one step checks, and how many waiting jobs it wakes. A window grows by at most so many.
 const BATCH: usize = 1024;
 /// How many jobs one step releases.
 const RELEASES_PER_STEP: usize = 256;
@@ -30,6 +33,8 @@ struct Waiter {
     window: Vec<JobId>,
     /// How many members of the window have not ended.
     unfinished: usize,
+    /// Whether the window is to cover the whole list.
+    watches_all: bool,
 }
 
 #[derive(Debug, Default)]
@@ -94,13 +99,12 @@ impl Waiters {
             checked += 1;
             // The event that says that a job no longer waits may still be on its way.
             let Some(index) = store.jobs.find_waiting(&job) else { continue };
-            let Some(waiter) = self.by_job.get(&job).filter(|waiter| waiter.unfinished == 0) else {
-                continue;
-            };
-            if after::members(store.jobs.extras_at(index), waiter.next).len() == 0 {
+            let Some(waiter) = self.by_job.get(&job) else { continue };
+            let is_at_end = after::awaited(store.jobs.extras_at(index), waiter.next).next().is_none();
+            if is_at_end && waiter.unfinished == 0 {
                 self.by_job.remove(&job);
                 complete.push(job);
-            } else {
+            } else if !is_at_end && (waiter.unfinished == 0 || waiter.watches_all) {
                 checked += self.open_window(store, inquiries, index);
             }
         }
@@ -128,17 +132,25 @@ impl Waiters {
         }
     }
 
-    /// Starts to watch a job's next window. Returns how many members it has checked.
+    /// Starts to watch a job's next window, or more of the present one. Returns how many members it has checked.
     fn open_window(&mut self, store: &mut Store, inquiries: &mut Inquiries, index: JobIndex) -> usize {
         let job = store.jobs[index].id;
         let waiter = self.by_job.get_mut(&job).expect("the caller has found it");
         let size = if self.watches.len() < MANY_WATCHES { BATCH } else { SMALL_WINDOW };
-        let (mut checked, mut window) = (0, Vec::new());
-        for member in after::members(store.jobs.extras_at(index), waiter.next).take(size) {
+        let (extras, mut checked, mut window) = (store.jobs.extras_at(index), 0, Vec::new());
+        if waiter.next == 0 {
+            waiter.watches_all = after::members(extras, 0).any(|member| !member.is_at_least_once());
+        }
+        waiter.watches_all &= self.watches.len() < MANY_WATCHES;
+        for member in after::awaited(extras, waiter.next).take(size) {
             checked += 1;
             let is_unfinished = match store.member_state(&member) {
                 MemberState::Ended => continue,
-                MemberState::Unknown if store.membership.is_alone => continue,
+                MemberState::Unknown | MemberState::Removed if store.membership.is_alone => continue,
+                MemberState::Removed => {
+                    inquiries.confirm_end(member);
+                    false
+                }
                 MemberState::Unknown => inquiries.ask(member),
                 MemberState::Unfinished => true,
             };
@@ -146,16 +158,20 @@ impl Waiters {
             if self.watches.insert((member, job)) {
                 window.push(member);
             }
-            if is_unfinished {
+            if is_unfinished && !waiter.watches_all {
                 break;
             }
         }
-        window.shrink_to_fit();
         window.iter().for_each(|member| store.outcomes.dependencies.watch(*member));
-        if window.is_empty() {
+        if window.is_empty() || waiter.watches_all {
             self.ready.push_back(job);
         }
-        *waiter = Waiter { next: waiter.next + checked, unfinished: window.len(), window };
+        if waiter.unfinished == 0 {
+            waiter.window.clear();
+        }
+        (waiter.next, waiter.unfinished) = (waiter.next + checked, waiter.unfinished + window.len());
+        waiter.window.extend(window);
+        waiter.window.shrink_to_fit();
         checked
     }
 }

@@ -101,6 +101,7 @@ struct Task {
     /// The redriven dead letters whose holders may not have confirmed the hand-off yet.
     in_transit: Vec<JobId>,
     done: Tally,
+    began: UnixMillis,
     next_at: UnixMillis,
     /// The node that gets the count, and its request ID.
     asked_by: NodeId,
@@ -137,6 +138,11 @@ impl BulkOperations {
 
     pub(crate) fn is_busy(&self) -> bool {
         !self.tasks.is_empty()
+    }
+
+    /// Returns when the oldest unfinished task of this kind reached this node.
+    pub(crate) fn busy_since(&self, order: Order) -> Option<UnixMillis> {
+        self.tasks.iter().chain(&self.waiting).find(|task| task.order == order).map(|task| task.began)
     }
 
     /// Stops waiting for the nodes that have stopped answering since an operation began.
@@ -238,6 +244,7 @@ impl BulkOperations {
             created_until,
             in_transit: Vec::new(),
             done: Tally { jobs: 0, omission: is_draining.then_some(Omission::Draining) },
+            began: local.store.now,
             next_at: local.store.now,
             asked_by,
             request,

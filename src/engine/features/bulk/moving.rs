@@ -35,10 +35,10 @@ use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::{Phase, Store, successor_of};
 use crate::types::extras::{
     DEAD_LETTER, GROUP, HAD_NO_FAN_OUT, HISTORY, LAST_ERROR, NO_FAN_OUT, ORIGINAL_QUEUE, ORIGINAL_RETRY,
-    ORIGINAL_TTL,
+    ORIGINAL_TTL, REDRIVEN,
 };
 use crate::types::{
-    Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
+    Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis, after,
 };
 
 /// The default for RATE, in jobs per second.
@@ -438,7 +438,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
 
 /// Hands a job off to a successor in the queue `to`. If that is refused, the job stays as it is.
 ///
-/// A dead letter becomes a live job again, unless `to` holds dead letters too.
+/// A dead letter becomes a live job again, unless `to` holds dead letters too. A redriven job waits for its members again.
 pub(crate) fn move_job(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -475,6 +475,10 @@ pub(crate) fn move_job(
             [LAST_ERROR, HISTORY, ORIGINAL_RETRY, ORIGINAL_TTL, HAD_NO_FAN_OUT, ORIGINAL_QUEUE]
                 .into_iter()
                 .for_each(|tag| next.extras.remove(tag));
+            next.extras.set(REDRIVEN, &1_u64.to_le_bytes());
+            if !local.nodes.has_member_without(Features::DEPENDENCIES) {
+                after::wait_again(&mut next.extras);
+            }
         } else {
             next.extras.set(ORIGINAL_QUEUE, &source_queue);
         }

@@ -115,7 +115,7 @@ fn may_expire_in_transit(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     let margin = BID_TIMEOUT.min(Millis(job.expires_at().since(job.ctime.millis()).0 / 10));
     job.expires_at() <= store.now + margin
-        && store.queues.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index))
+        && store.queues.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index), job.is_spent())
 }
 
 /// Transfers a job, in any stage, to a node that has confirmed its replica. Returns false if that node cannot take it.

@@ -21,7 +21,7 @@ use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::tag_set::TagSet;
 use crate::types::extras::{
     BACKOFF, COMMITTED, DEAD_LETTER, GROUP, KEEP, KEY, MAX_DELIVERIES, NO_FAN_OUT, ORIGINAL_DELAY, PLACE,
-    PREPARED, PRIORITY, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
+    PREPARED, PRIORITY, REDRIVEN, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
 };
 use crate::types::extras::{HISTORY, LAST_ERROR};
 use crate::types::{Extras, KeyMark};
@@ -77,6 +77,7 @@ const COMMON: TagSet = TagSet::new(&[
     PREPARED,
     COMMITTED,
     ORIGINAL_DELAY,
+    REDRIVEN,
 ]);
 /// The tags by which a job is indexed or counted.
 const INDEXED: [Tag; 6] = [GROUP, PLACE, KEY, DEAD_LETTER, LAST_ERROR, HISTORY];

@@ -67,8 +67,11 @@ impl Store {
             Kind::Job => {
                 let index = self.jobs.find(&id).expect("every listed job exists");
                 self.unlist_job(index);
-                // A job that still waits for its replicas stays, and expires like any other.
-                if !self.is_leftover(index) || self.jobs[index].phase == Phase::Replicating {
+                // A job that still waits for its replicas, or that another job waits for, stays and expires like any other.
+                if !self.is_leftover(index)
+                    || self.jobs[index].phase == Phase::Replicating
+                    || self.outcomes.dependencies.is_watched(&id)
+                {
                     return true;
                 }
                 self.memory.reclaimed.results += u64::from(!self.jobs[index].is_at_most_once());

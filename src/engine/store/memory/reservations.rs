@@ -17,7 +17,7 @@ use crate::engine::store::outcomes::OUTCOME_BYTES;
 use crate::engine::store::retained::RETAINED_BYTES;
 use crate::types::Extras;
 use crate::types::extras::{
-    ATTRIBUTES, DEAD_LETTER, GROUP, HISTORY, KEEP, KEY, LAST_ERROR, Pairs, TARGETS, WINDOW,
+    AFTER, ATTRIBUTES, DEAD_LETTER, GROUP, HISTORY, KEEP, KEY, LAST_ERROR, MEMBERS, Pairs, TARGETS, WINDOW,
 };
 
 /// An outcome's end reason, time and queue tag.
@@ -88,7 +88,9 @@ pub(crate) fn fan_out_bytes(
 pub(crate) fn inherited_bytes(extras: &Extras<'_>) -> usize {
     /// An allowance for the rest of the list, beyond the values that are counted here.
     const LIST_OVERHEAD_BYTES: usize = 48;
-    let texts = [ATTRIBUTES, DEAD_LETTER, LAST_ERROR, HISTORY].into_iter().filter_map(|tag| extras.get(tag));
+    let texts = [ATTRIBUTES, DEAD_LETTER, LAST_ERROR, HISTORY, AFTER, MEMBERS]
+        .into_iter()
+        .filter_map(|tag| extras.get(tag));
     let group = extras.get(GROUP).map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
     let values = texts.map(<[u8]>::len).sum::<usize>() + group;
     if values == 0 {
