@@ -30,12 +30,11 @@ impl<'a> Model<'a> {
         let is_attempted =
             !job.deliveries.is_empty() || self.timeline.during(job.expires, job.expires).any(is_unread);
         let is_cut_short = limit.is_some() && is_attempted;
-        let may_be_waiting = self.family(job).has("AFTER") && job.queue == self.family(job).queue;
-        let expired = (is_cut_short
-            || may_be_waiting
-            || self.is_barrier(job)
-            || policy("dead-expired").may_be(&["yes"]))
-        .then(|| job.expires.saturating_sub(SKEW));
+        // "If it expires, before or after its wait, it becomes a dead letter."
+        let has_members = self.family(job).has("AFTER");
+        let expired =
+            (is_cut_short || has_members || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
+                .then(|| job.expires.saturating_sub(SKEW));
         // A job is dead-lettered early if its next attempt would fall after its TTL.
         let backoff = self.longest_backoff(job, by);
         let too_late = job.deliveries.iter().find(|delivery| {
@@ -89,9 +88,8 @@ impl<'a> Model<'a> {
             .unwrap_or(0)
     }
 
-    /// Whether expiry must leave a dead letter: because of `dead-expired`, because the job is a barrier or still waits
-    /// for others, or because
-    /// it expires in backoff with attempts left.
+    /// Whether expiry must leave a dead letter: because of `dead-expired`, because the job is a barrier or has members, or
+    /// because it expires in backoff with attempts left.
     pub(super) fn needs_dead_letter(&self, job: &Tracked<'a>) -> bool {
         let is_topic = self.policies.routes(&job.queue, &[], job.admitted(), job.born()).may_be_topic;
         let is_uncommitted = self.family(job).has("PREPARED") && job.deliveries.is_empty();
@@ -116,8 +114,8 @@ impl<'a> Model<'a> {
         });
         // An at-most-once job (`retry` 0) is finished by its first delivery.
         let is_unfinished = job.retry > 0 || job.deliveries.is_empty();
-        let is_waiting = job.is_root() && self.member_that_holds_back(job, job.expires + SKEW).is_some();
-        ((by_policy || is_waiting || self.is_barrier(job)) && is_unfinished) || (in_backoff && job.retry > 0)
+        let has_members = job.is_root() && self.awaited_by(job).next().is_some();
+        ((by_policy || has_members || self.is_barrier(job)) && is_unfinished) || (in_backoff && job.retry > 0)
     }
 
     /// The accepted NACK that ended the job's last delivery.

@@ -23,7 +23,7 @@ impl<'a> Model<'a> {
     }
 
     /// Returns a member because of which the job must still wait at time `at`.
-    pub(super) fn member_that_holds_back(&self, job: &Tracked<'a>, at: u64) -> Option<&Tracked<'a>> {
+    fn member_that_holds_back(&self, job: &Tracked<'a>, at: u64) -> Option<&Tracked<'a>> {
         if self.members(job.family).any(|relative| self.is_enqueued(relative, 0, at)) {
             return None;
         }
@@ -40,7 +40,7 @@ impl<'a> Model<'a> {
         Some(self.awaited_by(job).map(|member| member.gone()).max().unwrap_or(0)).filter(|at| *at != u64::MAX)
     }
 
-    fn awaited_by(&self, job: &Tracked<'a>) -> impl Iterator<Item = &Tracked<'a>> {
+    pub(super) fn awaited_by(&self, job: &Tracked<'a>) -> impl Iterator<Item = &Tracked<'a>> {
         let ids = self.family(job).options.iter().filter(|word| is_id(word));
         ids.flat_map(|id| self.jobs.iter().filter(move |member| member.id == *id))
     }
