@@ -3,9 +3,10 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
+import { deadLetterId, movedId } from '../src/ids.js';
 import { Then, Worker } from '../src/index.js';
 import { capture } from '../src/testing.js';
-import { cluster, eventually } from './servers.js';
+import { cluster, eventually, freePort } from './servers.js';
 import { client, single } from './setup.js';
 import { serve } from './workers.js';
 
@@ -133,6 +134,46 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     }
     await assert.rejects(task.enqueue(null, { onlyIfSucceeded: true }), /needs the option after/);
   });
+
+  test('only the default TTL outlasts the members', async (t) => {
+    const { disque } = await single(t);
+    const [task, day] = [disque.task('report'), 86_400_000];
+    const after = [await task.enqueue(null, { delay: 10 * day })];
+    const days = async ({ id }) => Math.round((await disque.show(id)).ttl / 86_400);
+    assert.equal(await days(await task.enqueue(null, { after })), 70);
+    assert.equal(await days(await task.enqueue(null, { after, ttl: day })), 1);
+  });
+
+  for (const first of ['left', 'bottom'])
+    test(`a diamond is resumed from the dashboard, beginning with ${first}`, async (t) => {
+      const port = await freePort();
+      const { address, disque } = await single(t, '--http-port', port, '--http-page', 'yes');
+      const [worker, runs] = [new Worker(address).on('error', () => {}), []];
+      const step = async (_, { queue, batch }) => {
+        const fails = queue === 'left' && !runs.includes(queue);
+        runs.push(queue);
+        if (fails) throw new Error('a bug');
+        return `${queue}(${await Promise.all(batch.map((member) => member.result()))})`;
+      };
+      const add = (name, ...after) =>
+        worker.task(name, step, { maxAttempts: 1 }).enqueue(null, { after, onlyIfSucceeded: true });
+      const redrive = async (queue) => {
+        const headers = { 'Content-Type': 'application/json', 'X-Disque-Action': 'yes' };
+        const body = JSON.stringify({ order: 'queue', state: 'dead', queue });
+        const answer = await fetch(`http://127.0.0.1:${port}/api/order`, { method: 'POST', headers, body });
+        assert.equal((await answer.json()).jobs, 1);
+      };
+      const top = await add('top');
+      const bottom = await add('bottom', await add('left', top), await add('right', top));
+      serve(t, worker);
+      await assert.rejects(bottom.result(), { name: 'JobFailed' });
+      const resumed = disque.task('bottom').handle(movedId(deadLetterId(bottom.id)));
+      await redrive(first);
+      if (first === 'bottom') await wasPutOff(disque, resumed);
+      await redrive(first === 'left' ? 'bottom' : 'left');
+      assert.equal(await resumed.result(), 'bottom(left(top()),right(top()))');
+      assert.deepEqual(runs.sort(), ['bottom', 'left', 'left', 'right', 'top']);
+    });
 
   test('in a cluster, forgotten members need no long wait, and one on another node is found', async (t) => {
     const nodes = await cluster(t, 3);

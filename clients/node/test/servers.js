@@ -35,7 +35,7 @@ function reserve(port) {
 }
 
 /** Below the ports that the system gives to outgoing connections, and so is the one for nodes, 10000 above. */
-async function freePort() {
+export async function freePort() {
   for (;;) {
     const port = 10_000 + Math.floor(Math.random() * 10_000);
     if ((await reserve(port)) && (await isFree(port)) && (await isFree(port + 10_000))) return port;

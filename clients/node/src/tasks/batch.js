@@ -9,12 +9,13 @@ const { GiveUp, Snooze } = require('../errors.js');
 const { CLUSTER } = require('../internal.js');
 const { isOutage } = require('../replies.js');
 const { hasEnded, possiblyUnfinished } = require('./handle.js');
+const { followRedrives, isSuccess } = require('./redrives.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
  * @typedef {import('../client.js').Job} Job
  * @typedef {import('./body.js').Batch} Batch
- * @typedef {Map<string, string | undefined>} Reasons How each member has ended, by its ID. That of an unknown job is missing.
+ * @typedef {import('./redrives.js').Reasons} Reasons
  */
 
 /** How many members one WAITJOB names. */
@@ -30,7 +31,7 @@ const REMEMBERED_GROUPS = 1000;
 
 /**
  * Throws `Snooze` if a member of the callback's batch has not ended, and `GiveUp` if the callback must never run. A member that
- * no node remembers has ended.
+ * no node remembers has ended. Resolves to the members, with the latest job of each redriven one.
  *
  * @param {Disque} disque
  * @param {Job} job
@@ -46,7 +47,11 @@ async function checkBatch(disque, job, batch) {
     // The last members are the most likely to be unfinished.
     while (end > 0 && (await haveEnded(disque, job, batch, ids.slice(Math.max(0, end - CHUNK), end), reasons)))
       end -= CHUNK;
-    if (end <= 0) return requireSuccess(batch, reasons);
+    const members = end <= 0 && (await followRedrives(disque[CLUSTER], job.id, batch, reasons));
+    if (members) {
+      requireSuccess({ ...batch, members }, reasons);
+      return members;
+    }
   } catch (error) {
     if (!isOutage(error)) throw error;
     // An outage is no failure of the callback.
@@ -95,7 +100,7 @@ function requireSuccess({ members, onlyIfSucceeded }, reasons) {
   if (!onlyIfSucceeded) return;
   for (const [queue, id] of members) {
     const reason = reasons.get(id);
-    if (reason && reason !== 'acknowledged' && reason !== 'distributed')
+    if (reason && !isSuccess(reason))
       throw new GiveUp(`the member ${id} of ${queue} has not succeeded: ${reason}`);
   }
   for (const [queue, id] of members) {

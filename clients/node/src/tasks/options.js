@@ -2,6 +2,7 @@
 
 'use strict';
 
+const { isJobId, ttlMinutes } = require('../ids.js');
 const { JOB_OPTIONS, given, refuseUnknown, warnOnce } = require('../options.js');
 const { jobOptions, milliseconds } = require('../words.js');
 
@@ -93,14 +94,16 @@ const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep:
  *
  * @param {Options} options
  * @param {import('../policies.js').SetFields} policy
+ * @param {string[]} [memberIds] The members of a callback, which its TTL must outlast.
  * @returns {Options}
  */
-function withDefaults(options, policy) {
+function withDefaults(options, policy, memberIds = []) {
+  const wait = 60_000 * memberIds.filter(isJobId).reduce((longest, id) => Math.max(longest, ttlMinutes(id)), 0);
   const defaults = {};
   if (policy['max-deliveries'] === undefined) defaults.maxDeliveries = DEFAULT_ATTEMPTS;
   if (policy.keep === undefined) defaults.keep = DEFAULT_KEEP;
   // The server counts a TTL from the command, so the delay is added to it.
-  if (policy.ttl === undefined) defaults.ttl = DEFAULT_TTL + Number(options.delay ?? 0);
+  if (policy.ttl === undefined) defaults.ttl = DEFAULT_TTL + wait + Number(options.delay ?? 0);
   // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
   const ttl = options.ttl ?? (policy.ttl === undefined ? DEFAULT_TTL : milliseconds(policy.ttl));
   if (policy.retry === undefined && ttl / 10 > DEFAULT_LEASE) defaults.retry = DEFAULT_LEASE;

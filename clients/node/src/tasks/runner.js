@@ -64,17 +64,23 @@ class TaskRunner {
    */
   async open(job) {
     const { batch, isBarrier } = this.unpack(job);
-    if (batch.members.length > 0) await checkBatch(this.#context.disque, job, batch);
+    if (batch.members.length > 0) this.#setBatch(job, await checkBatch(this.#context.disque, job, batch));
     return !isBarrier;
   }
 
   /** The part of `open` that does not wait. @param {Job} job */
   unpack(job) {
     const content = unwrap(job);
-    Object.assign(job, {
-      batch: content.batch.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)),
-    });
+    this.#setBatch(job, content.batch.members);
     return content;
+  }
+
+  /**
+   * @param {Job} job
+   * @param {import('./body.js').Batch['members']} members
+   */
+  #setBatch(job, members) {
+    Object.assign(job, { batch: members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)) });
   }
 
   /** The task's handler. @param {Job} job */

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from . import _ids
+from ._defaults import Default, Fallback
 from ._options import AddOptions
 from ._protocol import Call, T
 from .errors import Refused
@@ -42,6 +43,8 @@ class AfterSupport:
             attributes = {name: text for name, text in attributes.items() if name != HELD_BY_SERVER}
             options = {**options, "attributes": attributes}
         ids = list(dict.fromkeys([*(options.get("after") or ()), *body.member_ids]))
+        if isinstance(ttl := options.get("ttl"), Fallback | Default):  # The default TTL must outlast the members.
+            options = {**options, "ttl": ttl + 60 * max(map(_ids.ttl_minutes, filter(_ids.is_id, ids)), default=0)}
         if not _can_hold(ids, len(bodies), options) or time.monotonic() < self._refused_until.get(queue, 0):
             return (yield from _send_plainly(send, options))
         try:

@@ -9,7 +9,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from . import _markers, _status
+from . import _markers, _redrives, _status
 from ._after import HELD_BY_SERVER, CallbackBody
 from ._core import Core
 from ._protocol import Call
@@ -88,7 +88,16 @@ def check(core: Core, job: Job, batch: Batch) -> Call[Exception | None]:
     for start in range(0, len(ids), CHUNK):
         if not (yield from _have_ended(core, job, batch, ids[start : start + CHUNK], reasons)):
             return Snooze(delay=pause(job._turn))
-    return failure(batch, reasons)
+    latest = yield from _redrives.follow(core, job.id, ids[::-1], reasons, needs_success=batch.only_if_succeeded)
+    if latest is None:
+        return Snooze(delay=pause(job._turn))
+    members = job.__dict__["_members"] = [Member(queue, latest.get(id, id)) for queue, id in batch.members]
+    return failure(batch._replace(members=members), reasons)
+
+
+def members_of(job: Job) -> Sequence[Member]:
+    """The members of a running callback, with the latest job of each redriven one."""
+    return job.__dict__.get("_members") or unwrap(job.body)[0].members
 
 
 def failure(batch: Batch, reasons: Mapping[str, str]) -> GiveUp | None:
@@ -96,7 +105,7 @@ def failure(batch: Batch, reasons: Mapping[str, str]) -> GiveUp | None:
     if not batch.only_if_succeeded:
         return None
     for queue, id in batch.members:
-        if (reason := reasons[id]) and reason not in ("acknowledged", "distributed"):
+        if (reason := reasons[id]) and reason not in _redrives.SUCCESSES:
             return GiveUp(f"the member {id} of {queue} has not succeeded: {reason}")
     for queue, id in batch.members:
         if not reasons[id]:

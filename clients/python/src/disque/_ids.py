@@ -19,9 +19,18 @@ def for_server(id: str) -> str:
 
 def of_dead_letter(id: str) -> str:
     """The ID that the server gives the job's dead letter. Its derivation is the same in every release."""
+    return _derive(id, b"dead-letter")
+
+
+def of_moved_job(id: str) -> str:
+    """The ID that a job has after MOVE, and a dead letter after its redrive."""
+    return _derive(id, b"move")
+
+
+def _derive(id: str, cause: bytes) -> str:
     _, node, random, minutes = for_server(id).split("-")
     packed = bytes.fromhex(node) + base64.b64decode(random) + bytes.fromhex(minutes)
-    digest = hashlib.sha256(b"disque/derive\0" + packed + b"dead-letter\0").digest()
+    digest = hashlib.sha256(b"disque/derive\0" + packed + cause + b"\0").digest()
     return f"D-{node}-{base64.b64encode(digest[:18]).decode()}-{'fffe' if is_at_most_once(id) else 'ffff'}"
 
 
@@ -30,6 +39,11 @@ def is_at_most_once(id: str) -> bool:
     return int(id[-1], 16) % 2 == 0
 
 
+def ttl_minutes(id: str) -> int:
+    """An ID ends with the minutes of its TTL, rounded to odd or even, up to 45 days."""
+    return int(id[-4:], 16)
+
+
 def has_long_ttl(id: str) -> bool:
-    """Whether the TTL is above the server's default of a day. An ID ends with its minutes, rounded to odd or even."""
-    return int(id[-4:], 16) > 24 * 60 + 1
+    """Whether the TTL is above the server's default of a day."""
+    return ttl_minutes(id) > 24 * 60 + 1

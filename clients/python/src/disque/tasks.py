@@ -299,7 +299,7 @@ def current_batch() -> list[TaskHandle[Any]]:
     job = current_job()
     if (task := _running_tasks.get(job.cancellation)) is None:
         raise LookupError("this is no typed task; in a Django task, use disque.django.current_batch")
-    return [task._member(member) for member in _batches.unwrap(job.body)[0].members]
+    return [task._member(member) for member in _batches.members_of(job)]
 
 
 class TaskDecorator(Protocol):

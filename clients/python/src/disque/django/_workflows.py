@@ -69,4 +69,4 @@ def current_batch() -> list[TaskResult]:
     """In a task that was enqueued with `after`, the results of its batch, in order. In any other task, none."""
     job = current_job()
     backend = task_backends[backend_of(job)]
-    return [backend.get_result(member.id) for member in _batches.unwrap(job.body)[0].members]
+    return [backend.get_result(member.id) for member in _batches.members_of(job)]

@@ -1,0 +1,102 @@
+"""Workflows that are resumed by redriving their failed steps."""
+
+import json
+import urllib.request
+
+import disque
+from disque import _ids
+from disque import asyncio as aio
+from servers import PATIENCE, eventually, free_port
+from workers import WorkerTest
+
+RESULT = "bottom(left(top())right(top()))"
+
+
+class Diamond(WorkerTest):
+    def setUp(self):
+        self.http_port = free_port()
+        self.server_options = ("--http-port", str(self.http_port), "--http-page", "yes")
+        super().setUp()
+        self.runs, self.failures = [], 1
+        names = ("top", "left", "right", "bottom")
+        self.tasks = {name: self.worker.task(queue=name, max_attempts=1)(lambda: self.step()) for name in names}
+
+    def step(self):
+        self.runs.append(name := disque.current_job().queue)
+        if name == "left" and self.runs.count(name) <= self.failures:
+            raise ValueError("a bug")
+        return f"{name}({''.join(each.result() for each in disque.current_batch())})"
+
+    def fail_diamond(self, *, only_if_succeeded=True):
+        top = self.tasks["top"].enqueue()
+        sides = [self.tasks[name].after([top]).enqueue() for name in ("left", "right")]
+        bottom = self.tasks["bottom"].after(sides, only_if_succeeded=only_if_succeeded).enqueue()
+        self.start()
+        self.assert_fails(bottom)
+        return sides[0], bottom
+
+    def assert_fails(self, handle):
+        self.assertRaises(disque.JobFailed, handle.result, PATIENCE)
+
+    def assert_waits(self, handle):
+        eventually(lambda: self.disque.show(handle.id)["additional-deliveries"] > 0, "it is put off")
+
+    def redrive(self, handle):
+        """Do what the dashboard's button does, and return the handle of the new job."""
+        action = json.dumps({"order": "queue", "state": "dead", "queue": handle.queue}).encode()
+        headers = {"Content-Type": "application/json", "X-Disque-Action": "yes"}
+        request = urllib.request.Request(f"http://127.0.0.1:{self.http_port}/api/order", action, headers)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+            self.assertEqual(json.load(answer)["jobs"], 1)
+        return self.tasks[handle.queue].handle(_ids.of_moved_job(_ids.of_dead_letter(handle.id)))
+
+
+class EitherOrder(Diamond):
+    def test_the_member_is_redriven_first(self):
+        left, bottom = self.fail_diamond()
+        self.redrive(left)
+        self.assertEqual(self.redrive(bottom).result(PATIENCE), RESULT)
+        self.assertCountEqual(self.runs, ["top", "left", "left", "right", "bottom"])
+
+    def test_the_callback_is_redriven_first(self):
+        left, bottom = self.fail_diamond()
+        self.assert_waits(bottom := self.redrive(bottom))
+        self.redrive(left)
+        self.assertEqual(bottom.result(PATIENCE), RESULT)
+        self.assertCountEqual(self.runs, ["top", "left", "left", "right", "bottom"])
+
+
+class AsyncioEitherOrder(EitherOrder):
+    package = aio
+
+
+class OtherCourses(Diamond):
+    def test_a_callback_fails_each_time_that_its_member_fails_again(self):
+        self.failures = 5
+        left, bottom = self.fail_diamond()
+        for _ in range(self.failures):
+            self.assert_fails(bottom)
+            bottom, left = self.redrive(bottom), self.redrive(left)
+        self.assertEqual(bottom.result(PATIENCE), RESULT)
+
+    def test_a_dead_letter_that_is_acknowledged_in_another_queue_is_no_success(self):
+        _, bottom = self.fail_diamond()
+        self.disque.command("MOVE", "left.dead", "archive")
+        self.disque.ack(self.disque.fetch("archive")[0].id)
+        self.assert_fails(self.redrive(bottom))
+        self.assertNotIn("bottom", self.runs)
+
+    def test_a_plain_callback_runs_without_the_redrive_of_its_member_and_sees_it_if_there_is_one(self):
+        left, bottom = self.fail_diamond(only_if_succeeded=False)
+        self.assert_fails(bottom := self.redrive(bottom))
+        self.redrive(left)
+        self.assertEqual(self.redrive(bottom).result(PATIENCE), RESULT)
+        self.assertEqual(self.runs.count("bottom"), 3)
+
+    def test_a_member_whose_failure_is_forgotten_is_followed(self):
+        left, bottom = self.fail_diamond()
+        self.disque.command("QPURGE", "left", "KEYS")
+        self.disque.command("QPURGE", "left")
+        eventually(lambda: not self.disque.show(left.id), "its outcome is removed")
+        self.redrive(left)
+        self.assertEqual(self.redrive(bottom).result(PATIENCE), RESULT)
