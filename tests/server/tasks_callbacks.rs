@@ -1,9 +1,13 @@
 //! Callbacks of typed tasks in Rust: held by the server, or polled by their worker where AFTER is refused.
 
-use disque::client::Client;
-use disque::tasks::{Disque, Error, Handle, Job, JobId, State, Task};
+use std::sync::{Arc, Mutex};
 
-use crate::client::no_wait;
+use disque::client::Client;
+use disque::tasks::{Disque, Error, Failure, Handle, Job, JobId, State, Task};
+use disque::types::Derivation;
+
+use crate::client::{client, config, no_wait};
+use crate::http::Http;
 use crate::tasks::{SEND, block_on, mail, show, start};
 use crate::tasks_worker::{Running, enqueue, error_of, last_error, worker};
 
@@ -120,4 +124,65 @@ fn a_callback_after_success_names_the_first_failed_member_and_fails_its_own_call
     let why = "of mail is not known; its keep time may have passed";
     assert_eq!(error_of(&unknown), format!("the outcome of the member {} {why}", forgotten.id()));
     running.stop()
+}
+
+#[test]
+fn the_default_ttl_of_a_callback_outlasts_its_members() {
+    let (_server, disque, mut client) = start();
+    let callback = after(&disque, &members::<1>(&disque));
+    assert!(show(&mut client, callback.id()).number("ttl") > Some(59 * 86_400));
+}
+
+const fn step(name: &'static str) -> Task<String, String> {
+    Task::new(name).max_attempts(1)
+}
+
+/// Returns its name and the results of its members, and records that in `runs`. The first run of `left` fails.
+async fn run_step(runs: Arc<Mutex<Vec<String>>>, name: String, job: Job) -> Result<String, Failure> {
+    let mut results = String::new();
+    for member in job.batch::<String>() {
+        results += &member.result().await?;
+    }
+    let (line, mut runs) = (format!("{name}({results})"), runs.lock().expect("no step panics"));
+    let fails = name == "left" && !runs.contains(&line);
+    runs.push(line.clone());
+    if fails { Err(Failure::from("a bug")) } else { Ok(line) }
+}
+
+#[test]
+fn a_diamond_is_resumed_from_the_dashboard_in_either_order() -> Result<(), Error> {
+    for order in [["left", "bottom"], ["bottom", "left"]] {
+        let http = Http::start(&["--http-page", "yes"]);
+        let (disque, mut client) = (Disque::with_config(config(&[&http.server])), client(&http.server));
+        let add = |name: &'static str, batch: &[Handle<String>]| {
+            block_on(step(name).enqueue_after_success(&disque, &name.to_owned(), batch))
+        };
+        let top = [add("top", &[])?];
+        let bottom = add("bottom", &[add("left", &top)?, add("right", &top)?])?;
+        let runs = Arc::new(Mutex::new(Vec::new()));
+        let running = Running::start(["top", "left", "right", "bottom"].into_iter().fold(
+            worker(&disque),
+            |worker, name| {
+                let runs = Arc::clone(&runs);
+                worker.task(step(name), move |name, job| run_step(Arc::clone(&runs), name, job))
+            },
+        ));
+        assert!(error_of(&bottom).ends_with("of left has not succeeded: dead"));
+        let resumed = bottom.id().derive(Derivation::DeadLetter, b"").derive(Derivation::Move, b"");
+        for queue in order {
+            let action = format!(r#"{{"order": "queue", "state": "dead", "queue": "{queue}"}}"#);
+            let fields = "Content-Type: application/json\r\nX-Disque-Action: yes\r\n";
+            assert_eq!(http.post("/api/order", fields, &action).json()["jobs"], 1);
+            if [queue, "left"] == order {
+                assert_eq!(last_error(&mut client, resumed), "the callback waits for its batch");
+            }
+        }
+        let result = block_on(step("bottom").handle(&disque, resumed).result())?;
+        assert_eq!(result, "bottom(left(top())right(top()))");
+        running.stop()?;
+        let mut runs = runs.lock().expect("no step panics");
+        runs.sort();
+        assert_eq!(*runs, [&*result, "left(top())", "left(top())", "right(top())", "top()"]);
+    }
+    Ok(())
 }

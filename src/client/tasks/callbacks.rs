@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 
 use super::after::HELD_BY_SERVER;
 use super::error::is_outage;
-use super::{Job, status};
+use super::{Job, redrives, status};
 use crate::client::{Client, End, Error, Failure, JobId};
 
 /// With this suffix the body is no JSON, so a worker that lacks the option fails instead of running the callback.
@@ -52,7 +52,7 @@ pub(super) struct Content {
 }
 
 /// Why each member has ended. One that no node remembers has no entry.
-type Reasons = HashMap<JobId, String>;
+pub(super) type Reasons = HashMap<JobId, String>;
 
 /// Returns the body of a job that has this data, and waits for this batch.
 pub(super) fn wrap(json: String, batch: &Batch) -> String {
@@ -92,11 +92,12 @@ fn parse_reserved(body: &[u8]) -> Option<Content> {
 
 /// Returns how to give a callback back, unless it may run now.
 pub(super) fn check(client: &mut Client, job: &Job) -> Result<(), Failure> {
-    let why = match reasons_if_ended(client, job) {
-        Ok(Some(reasons)) if job.0.batch.only_if_succeeded => {
-            return check_success(&job.0.batch.members, &reasons);
+    let mut reasons = Reasons::new();
+    let why = match members_if_ended(client, job, &mut reasons) {
+        Ok(Some(members)) => {
+            let members = job.0.latest_members.get_or_init(|| members);
+            return if job.0.batch.only_if_succeeded { check_success(members, &reasons) } else { Ok(()) };
         }
-        Ok(Some(_)) => return Ok(()),
         Ok(None) => "the callback waits for its batch".to_owned(),
         Err(error) if is_outage(&error) => format!("the callback cannot check its batch: {error}"),
         Err(error) => return Err(Failure::from(error)),
@@ -105,11 +106,14 @@ pub(super) fn check(client: &mut Client, job: &Job) -> Result<(), Failure> {
     Err(Failure::from(why).snooze(pause.min(PAUSE_MAX)))
 }
 
+pub(super) fn is_success(reason: &str) -> bool {
+    ["acknowledged", "distributed"].contains(&reason)
+}
+
 /// Names the first member that has failed, or else the first whose outcome is not known.
 fn check_success(members: &[Member], reasons: &Reasons) -> Result<(), Failure> {
     let failed = members.iter().find_map(|Member { queue, id }| {
-        let reason =
-            reasons.get(id).filter(|reason| !["acknowledged", "distributed"].contains(&&reason[..]))?;
+        let reason = reasons.get(id).filter(|reason| !is_success(reason))?;
         Some(format!("the member {id} of {queue} has not succeeded: {reason}"))
     });
     let unknown = || {
@@ -119,23 +123,26 @@ fn check_success(members: &[Member], reasons: &Reasons) -> Result<(), Failure> {
     failed.or_else(unknown).map_or(Ok(()), |why| Err(Failure::from(why).for_good()))
 }
 
-/// Returns `None` while a member is unfinished. One that no node remembers has ended.
-fn reasons_if_ended(client: &mut Client, job: &Job) -> Result<Option<Reasons>, Error> {
+/// Returns the latest job of each member, or `None` while one is unfinished. One that no node remembers has ended.
+fn members_if_ended(
+    client: &mut Client,
+    job: &Job,
+    reasons: &mut Reasons,
+) -> Result<Option<Vec<Member>>, Error> {
     // When the server releases a callback, the end of the last member may still be on its way to this node.
     let was_just_released = job.0.number == 1 && job.attribute(HELD_BY_SERVER.0).is_some();
-    let mut reasons = Reasons::new();
     // The last members are the most likely to be unfinished.
     for members in job.0.batch.members.rchunks(CHUNK) {
         let ids = members.iter().map(|member| member.id).collect();
-        let open = still_open(client, ids, SHORT_WAIT, &mut reasons)?;
+        let open = still_open(client, ids, SHORT_WAIT, reasons)?;
         let Some(last) = open.last() else { continue };
         let is_shown_unfinished =
             !was_just_released && status::find(client, last, |_| true).is_ok_and(|found| found.is_open());
-        if is_shown_unfinished || !still_open(client, open, LONG_WAIT, &mut reasons)?.is_empty() {
+        if is_shown_unfinished || !still_open(client, open, LONG_WAIT, reasons)?.is_empty() {
             return Ok(None);
         }
     }
-    Ok(Some(reasons))
+    redrives::follow(client, job, reasons)
 }
 
 /// Records in `reasons` how these jobs have ended, and returns the others.

@@ -107,6 +107,7 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
         number: 1 + job.nacks + job.additional_deliveries,
         attributes: job.attributes,
         batch: content.batch,
+        latest_members: Default::default(),
         disque: run.disque.clone(),
         reporter: run.renewal.reporter(job.id),
         span,

@@ -8,7 +8,7 @@ use std::time::Instant;
 use tokio::task::AbortHandle;
 use tracing::Span;
 
-use super::callbacks::Batch;
+use super::callbacks::{Batch, Member};
 use super::capture::made_up_id;
 use super::options::{Declared, OWN_OPTIONS};
 use super::{Disque, Handle, lock};
@@ -31,6 +31,8 @@ pub(super) struct Delivery {
     pub(super) number: u64,
     pub(super) attributes: Vec<(Vec<u8>, Vec<u8>)>,
     pub(super) batch: Batch,
+    /// The members of `batch` once it has ended, with the latest job of each redriven one.
+    pub(super) latest_members: OnceLock<Vec<Member>>,
     pub(super) disque: Disque,
     pub(super) reporter: Reporter,
     pub(super) span: Span,
@@ -61,6 +63,7 @@ impl Job {
             number: 1,
             attributes: Vec::new(),
             batch: Batch::default(),
+            latest_members: OnceLock::new(),
             disque: disque.clone(),
             reporter: Box::new(|_| {}),
             span: Span::none(),
@@ -106,12 +109,8 @@ impl Job {
     /// In a callback, returns the handles of its batch, in order. In any other job there are none.
     pub fn batch<R>(&self) -> Vec<Handle<R>> {
         let timeout = Declared::NOTHING.enqueue_timeout;
-        self.0
-            .batch
-            .members
-            .iter()
-            .map(|member| Handle::new(&self.0.disque, member.clone(), timeout))
-            .collect()
+        let members = self.0.latest_members.get().unwrap_or(&self.0.batch.members);
+        members.iter().map(|member| Handle::new(&self.0.disque, member.clone(), timeout)).collect()
     }
 
     /// Reports progress for the job's status and the dashboard, without waiting. The text is cut to 1,024 bytes.

@@ -59,6 +59,7 @@ mod worker;
 
 mod fetching;
 mod periodic;
+mod redrives;
 mod schedule_owner;
 mod watchdog;
 

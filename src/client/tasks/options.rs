@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use super::callbacks::Member;
 use super::error::is_outage;
 use super::lock;
 use crate::client::lease::SERVER_LEASE;
@@ -82,14 +83,20 @@ impl Policy {
         self.0.get("max-deliveries")?.parse().ok()
     }
 
+    /// Adds the default TTL of a callback, which outlasts its members. An ID has its job's TTL, up to 45 days.
+    pub(super) fn with_ttl_beyond(&self, members: &[Member], stated: AddOptions) -> AddOptions {
+        let minutes = members.iter().map(|member| u64::from(member.id.ttl_minutes())).max();
+        let ttl = minutes.map(|minutes| default_ttl(&stated) + Duration::from_secs(60 * minutes));
+        stated.or("TTL", ttl.filter(|_| !self.0.contains_key("ttl")), AddOptions::ttl)
+    }
+
     /// Adds the defaults of those options that neither the application nor this policy has set.
     pub(super) fn with_defaults(&self, stated: AddOptions) -> AddOptions {
         let is_unset = |field| !self.0.contains_key(field);
         let ttl = stated.duration("TTL").or(self.duration("ttl")).unwrap_or(DEFAULT_TTL);
         // A short TTL keeps the server's lease of a tenth of it, or the job would expire before its retry.
         let lease = (is_unset("retry") && ttl / 10 > DEFAULT_LEASE).then_some(DEFAULT_LEASE);
-        // The server counts a TTL from the command, so the delay is added to it.
-        let default_ttl = DEFAULT_TTL + stated.duration("DELAY").unwrap_or_default();
+        let default_ttl = default_ttl(&stated);
         stated
             .or(
                 "MAXDELIVERIES",
@@ -100,6 +107,11 @@ impl Policy {
             .or("TTL", is_unset("ttl").then_some(default_ttl), AddOptions::ttl)
             .or("RETRY", lease, AddOptions::retry)
     }
+}
+
+/// The server counts a TTL from the command, so the delay is added to it.
+fn default_ttl(stated: &AddOptions) -> Duration {
+    DEFAULT_TTL + stated.duration("DELAY").unwrap_or_default()
 }
 
 /// A cache of the policies of queues.

@@ -74,7 +74,7 @@ impl Status {
 
 /// The outcome of a search for a job.
 pub(super) struct Found {
-    shown: Option<Fields>,
+    pub(super) shown: Option<Fields>,
     has_all_answers: bool,
 }
 
@@ -205,7 +205,7 @@ fn is_in(shown: &Fields, state: &str) -> bool {
     shown.get("state").and_then(Reply::bytes) == Some(state.as_bytes())
 }
 
-fn has_ended(shown: &Fields) -> bool {
+pub(super) fn has_ended(shown: &Fields) -> bool {
     is_in(shown, "done") || is_in(shown, "acked")
 }
 

@@ -228,7 +228,7 @@ async fn add(
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
         let policy = policies.before_add(client, &queue)?;
         let send = |options| adding::add(client, caller, (&queue, &body), (options, &policy));
-        after.add(&queue, &batch.members, stated, send)
+        after.add(&queue, &batch.members, policy.with_ttl_beyond(&batch.members, stated), send)
     });
     adding.await
 }
