@@ -1,6 +1,6 @@
-//! Merges the failure groups of one queue and state, and joins those that differ only in a name.
+//! Merges the failure groups of one queue and state, and joins those that differ only in a name or a number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::failure::{self, FailureGroup};
 
@@ -8,6 +8,8 @@ use crate::types::failure::{self, FailureGroup};
 const MAX_GROUPS: usize = 200;
 /// Groups are joined once this many differ in the same place. Fewer words may well be different causes.
 const MIN_NAMES: usize = 4;
+/// Once this many possible status codes occur in one place, they are taken for other numbers, such as IDs.
+const MIN_NUMBERS: usize = 16;
 /// How many of its names a joined group lists, so that an operator can see what was joined.
 const NAMES_LISTED: usize = 6;
 
@@ -44,23 +46,32 @@ impl Causes {
         if let Some(cause) = self.0.get_mut(&pattern) {
             return cause.group.add(&group);
         }
-        let generalizations: Vec<Vec<u8>> = failure::generalizations(&pattern).collect();
-        for general in &generalizations {
-            if let Some(cause) = self.0.get_mut(general) {
-                return cause.add(general, &pattern, &group);
-            }
+        if let Some((general, cause)) = self.0.iter_mut().find(|(known, _)| failure::covers(known, &pattern))
+        {
+            return cause.add(general, &pattern, &group);
         }
         if self.0.len() >= MAX_GROUPS {
             let rest = self.0.entry(Vec::new()).and_modify(|rest| rest.group.add(&group));
             rest.or_insert(Cause { group, names: Vec::new() });
             return;
         }
-        self.0.insert(pattern, Cause { group, names: Vec::new() });
-        let covered = |general: &[u8]| self.0.keys().filter(|known| failure::covers(general, known)).count();
-        let widest = generalizations.into_iter().map(|general| (covered(&general), general)).max();
-        if let Some((MIN_NAMES.., general)) = widest {
-            self.join(general);
-        }
+        self.0.insert(pattern.clone(), Cause { group, names: Vec::new() });
+        self.join(self.widest_generalization(&pattern).unwrap_or(pattern));
+    }
+
+    /// Returns the generalization of `pattern` that covers the most causes, if they are enough to be joined.
+    fn widest_generalization(&self, pattern: &[u8]) -> Option<Vec<u8>> {
+        let by_name = failure::generalizations(pattern).map(|general| {
+            let names = self.0.keys().filter_map(|known| failure::covered_name(&general, known));
+            // Status codes are no evidence of a name.
+            let names: BTreeSet<_> = names.filter(|name| !name.iter().all(u8::is_ascii_digit)).collect();
+            (names.len() >= MIN_NAMES).then_some((names.len(), general))
+        });
+        let by_number = failure::status_generalizations(pattern).map(|general| {
+            let covered = self.0.keys().filter(|known| failure::covers(&general, known)).count();
+            (covered >= MIN_NUMBERS).then_some((covered, general))
+        });
+        by_name.chain(by_number).flatten().max().map(|(_, general)| general)
     }
 
     /// Replaces the causes that `general` covers with one.
@@ -101,6 +112,15 @@ mod tests {
         assert_eq!(causes_of(&lines[..3]).0.len(), 3);
         let joined = &causes_of(&lines).0[&b"no mailbox for <name>"[..]];
         assert_eq!((joined.group.count, joined.names.join(&b' ')), (4, b"ann bob eve joe".to_vec()));
+    }
+
+    #[test]
+    fn numbers_that_only_look_like_status_codes_are_one_group() {
+        for orders in [vec![404, 503, 17], vec![17, 404, 503], (400..600).collect()] {
+            let causes = causes_of(&Vec::from_iter(orders.iter().map(|n| format!("order {n} not found"))));
+            let groups = Vec::from_iter(causes.iter().map(|(pattern, cause)| (pattern, cause.group.count)));
+            assert_eq!(groups, [(&b"order * not found"[..], orders.len() as u64)]);
+        }
     }
 
     /// Each line of the file is one cause, and its variants differ in the values in braces.

@@ -3,7 +3,11 @@
 //! [`pattern`] replaces the values that one line reveals as such, like numbers and paths, with `*`. An unquoted name
 //! looks like any other word, and shows only when many patterns differ in one place. [`generalizations`] lists those
 //! places, and a pattern with [`NAME`] in one of them *covers* the patterns that have any name there.
+//!
+//! One line does not reveal whether `404` is a status code or the number of an order. Such a *possible status* stays,
+//! and a pattern with `*` in its place covers it. So the lines are one group once other numbers occur there.
 
+use std::cell::LazyCell;
 use std::ops::Range;
 
 use crate::types::error_text;
@@ -22,6 +26,7 @@ const MAX_NAME_WORDS: usize = 3;
 /// A message needs this many words besides a name. In `invalid email` or `connection reset`, each word is the cause.
 const MIN_OTHER_WORDS: usize = 2;
 
+const STATUS_LEN: usize = 3;
 const QUOTES: &[u8] = b"'\"`";
 /// A number after one of these words names the error.
 const CODE_WORDS: [&str; 7] = ["code", "errno", "http", "sqlstate", "status", "status_code", "statuscode"];
@@ -42,8 +47,8 @@ const NAMING_CLASSES: [&str; 7] = [
 
 /// Returns the line with `*` in place of its values: quoted texts, paths, and words with a digit or an `@`.
 ///
-/// The exception's class, error codes, hosts, and names from the program or its database stay. A pattern is its own
-/// pattern, so commands accept both a pattern and an example.
+/// The exception's class, error codes, possible statuses, hosts, and names from the program or its database stay. A
+/// pattern is its own pattern, so commands accept both a pattern and an example.
 pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     let mut pattern = masked(error_text::start_of(line.trim_ascii(), LINE_BYTES));
     // A cut may leave a quote open, so mask the rest again.
@@ -53,16 +58,29 @@ pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     pattern
 }
 
-/// Returns whether `wanted` is the pattern itself, or one of its [`generalizations`].
+/// Returns whether `wanted` is the pattern itself, apart from [`NAME`] for a name and `*` for possible statuses.
 pub(crate) fn covers(wanted: &[u8], pattern: &[u8]) -> bool {
-    wanted == pattern || covered_name(wanted, pattern).is_some()
+    end_of_match(wanted, pattern, 0) == Some(pattern.len()) || covered_name(wanted, pattern).is_some()
 }
 
-/// Returns the name that `pattern` has where `general` has [`NAME`], if they are otherwise equal.
+/// Returns the name that `pattern` has where `general` has [`NAME`], if the rest is covered too.
 pub(crate) fn covered_name<'a>(general: &[u8], pattern: &'a [u8]) -> Option<&'a [u8]> {
-    let start = find(general, NAME)?;
-    let name = pattern.strip_prefix(&general[..start])?.strip_suffix(&general[start + NAME.len()..])?;
-    name_places(pattern).contains(&(start..start + name.len())).then_some(name)
+    let (before, after) = general.split_at(find(general, NAME)?);
+    let start = end_of_match(before, pattern, 0)?;
+    let fits = |place: &Range<usize>| {
+        place.start == start && end_of_match(&after[NAME.len()..], pattern, place.end) == Some(pattern.len())
+    };
+    name_places(pattern).into_iter().find(fits).map(|place| &pattern[place])
+}
+
+/// Compares `wanted` with the pattern from `start` on, and returns where the match ends.
+fn end_of_match(wanted: &[u8], pattern: &[u8], start: usize) -> Option<usize> {
+    let statuses = LazyCell::new(|| Masker::of(pattern).possible_statuses);
+    wanted.iter().try_fold(start, |at, byte| match pattern.get(at)? {
+        same if same == byte => Some(at + 1),
+        b'0'..=b'9' if *byte == b'*' && statuses.contains(&at) => Some(at + STATUS_LEN),
+        _ => None,
+    })
 }
 
 /// Returns the pattern with [`NAME`] in each place that could be a name.
@@ -70,6 +88,12 @@ pub(crate) fn generalizations(pattern: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     name_places(pattern)
         .into_iter()
         .map(|place| [&pattern[..place.start], NAME, &pattern[place.end..]].concat())
+}
+
+/// Returns the pattern with `*` in the place of each possible status.
+pub(crate) fn status_generalizations(pattern: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let statuses = Masker::of(pattern).possible_statuses.into_iter();
+    statuses.filter_map(|at| Some([pattern.get(..at)?, b"*", pattern.get(at + STATUS_LEN..)?].concat()))
 }
 
 fn end_if_too_long(pattern: &[u8]) -> Option<usize> {
@@ -81,24 +105,42 @@ fn end_if_too_long(pattern: &[u8]) -> Option<usize> {
 }
 
 fn masked(line: &[u8]) -> Vec<u8> {
-    let class = class_of(line);
-    let mut masker = Masker { class, previous_word: b"", pattern: class.to_vec() };
-    let mut rest = &line[class.len()..];
-    while !rest.is_empty() {
-        rest = &rest[masker.take_next(rest)..];
-    }
-    masker.pattern.trim_ascii_end().to_vec()
+    Masker::of(line).pattern.trim_ascii_end().to_vec()
 }
 
 /// Builds a pattern from left to right.
 struct Masker<'a> {
     class: &'a [u8],
-    /// As it is in the pattern. Empty directly after the class.
+    /// `*` for a value. Empty directly after the class.
     previous_word: &'a [u8],
     pattern: Vec<u8>,
+    /// Where the pattern has numbers that may be status codes, although the words before them do not say so.
+    possible_statuses: Vec<usize>,
 }
 
 impl<'a> Masker<'a> {
+    /// Masks a whole line.
+    fn of(line: &'a [u8]) -> Masker<'a> {
+        let class = class_of(line);
+        let mut masker =
+            Masker { class, previous_word: b"", pattern: class.to_vec(), possible_statuses: Vec::new() };
+        let mut rest = &line[class.len()..];
+        while !rest.is_empty() {
+            rest = &rest[masker.take_next(rest)..];
+        }
+        masker
+    }
+
+    /// Appends what stands for a value: itself if it could be a status code, or else `*`.
+    fn push_value(&mut self, word: &[u8]) {
+        if could_be_status(word) {
+            self.possible_statuses.push(self.pattern.len());
+            self.pattern.extend(word);
+        } else {
+            self.pattern.push(b'*');
+        }
+    }
+
     /// Appends what stands for the first part of `text`, and returns the length of that part.
     fn take_next(&mut self, text: &'a [u8]) -> usize {
         let last = self.pattern.last().copied().unwrap_or(b' ');
@@ -133,8 +175,10 @@ impl<'a> Masker<'a> {
         self.pattern.push(quote);
         if is_status_line || (is_named && is_identifier(quoted)) {
             self.pattern.extend(quoted);
+        } else if let Some(url) = masked_url(quoted) {
+            self.pattern.extend(url);
         } else {
-            self.pattern.extend(masked_url(quoted).unwrap_or_else(|| b"*".to_vec()));
+            self.push_value(first_word(quoted));
         }
         self.pattern.push(quote);
         text.len().min(quoted.len() + 2)
@@ -150,7 +194,11 @@ impl<'a> Masker<'a> {
         let is_value = word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@');
         let stays = !is_value || self.is_code(word, text.get(word.len()).copied());
         self.previous_word = if stays { word } else { b"*" };
-        self.pattern.extend(self.previous_word);
+        if stays {
+            self.pattern.extend(word);
+        } else {
+            self.push_value(word);
+        }
         word.len()
     }
 
@@ -199,6 +247,7 @@ fn name_places(pattern: &[u8]) -> Vec<Range<usize>> {
     if is_one_of(class, &NAMING_CLASSES) {
         return Vec::new();
     }
+    let statuses = Masker::of(pattern).possible_statuses;
     let (mut start, mut words) = (class.len(), Vec::new());
     for word in pattern[class.len()..].split(|byte| *byte == b' ') {
         words.extend((!word.is_empty()).then_some(start..start + word.len()));
@@ -208,11 +257,12 @@ fn name_places(pattern: &[u8]) -> Vec<Range<usize>> {
     let mut places: Vec<_> = words.iter().filter_map(|word| host_in(pattern, word)).collect();
     for (at, word) in words.iter().enumerate() {
         // After a masked number comes its unit or the text of a status, as in `* Bad Gateway`.
-        let follows_value = pattern[..word.start].ends_with(b"* ");
-        let Some(mut place) = name_in(pattern, word).filter(|_| !follows_value) else { continue };
+        let follows_value = pattern[..word.start].ends_with(b"* ")
+            || statuses.iter().any(|at| at + STATUS_LEN + 1 == word.start);
+        let Some(mut place) = name_in(pattern, word, &statuses).filter(|_| !follows_value) else { continue };
         for len in 1..=MAX_NAME_WORDS.min(words.len().saturating_sub(MIN_OTHER_WORDS)) {
             places.push(place.clone());
-            match words.get(at + len).and_then(|word| name_in(pattern, word)) {
+            match words.get(at + len).and_then(|word| name_in(pattern, word, &statuses)) {
                 Some(next)
                     if next.start == place.end + 1 && is_capitalized(&place) && is_capitalized(&next) =>
                 {
@@ -239,10 +289,12 @@ fn host_in(pattern: &[u8], word: &Range<usize>) -> Option<Range<usize>> {
 
 /// Returns where a word has a possible name, without the punctuation or `key=` around it. Words like `ECONNRESET`,
 /// `NoSuchKey` and `card_declined` are error codes.
-fn name_in(pattern: &[u8], word: &Range<usize>) -> Option<Range<usize>> {
+fn name_in(pattern: &[u8], word: &Range<usize>, statuses: &[usize]) -> Option<Range<usize>> {
     let text = without_punctuation(&pattern[word.clone()]);
     // A host may have a port.
-    let text = text.strip_suffix(b":*").unwrap_or(text);
+    let colon = text.iter().rposition(|byte| *byte == b':');
+    let port = colon.filter(|at| &text[at + 1..] == b"*" || could_be_status(&text[at + 1..]));
+    let text = &text[..port.unwrap_or(text.len())];
     let name = text.rsplit(|byte| b"=([".contains(byte)).next()?;
     let is_plain = |part: &[u8]| {
         part.iter().enumerate().all(|(at, byte)| {
@@ -252,7 +304,8 @@ fn name_in(pattern: &[u8], word: &Range<usize>) -> Option<Range<usize>> {
     let is_word = name.first().is_some_and(|byte| is_word_byte(*byte))
         && name.split(|byte| b".-/".contains(byte)).all(is_plain);
     let end = word.start + text.len();
-    (is_word || name == b"*" || name == NAME).then_some(end - name.len()..end)
+    let is_value = name == b"*" || (could_be_status(name) && statuses.contains(&(end - STATUS_LEN)));
+    (is_word || is_value || name == NAME).then_some(end - name.len()..end)
 }
 
 /// Returns the first word of a line if it looks like `S3Error:` or `botocore.exceptions.ClientError:`.
@@ -268,6 +321,11 @@ fn class_of(line: &[u8]) -> &[u8] {
 
 fn is_status(word: &[u8]) -> bool {
     matches!(word, [b'4' | b'5', b'0'..=b'9', b'0'..=b'9'])
+}
+
+/// Includes HTTP's successes and redirections, which a program may not expect either.
+fn could_be_status(word: &[u8]) -> bool {
+    is_status(word) || matches!(word, [b'2' | b'3', b'0', b'0'..=b'8'])
 }
 
 fn is_identifier(text: &[u8]) -> bool {
@@ -306,14 +364,16 @@ mod tests {
             ("KeyError: 'user-17'", "KeyError: '*'"),
             ("ValueError: unknown country 'Narnia'", "ValueError: unknown country '*'"),
             ("ValueError: '' is no country", "ValueError: '*' is no country"),
-            ("HTTPError: 503 Server Error for order 404", "HTTPError: 503 Server Error for order *"),
+            ("HTTPError: 503 Server Error for order 1404", "HTTPError: 503 Server Error for order *"),
             ("S3Error: no object \"a b\" in eu-west-1.", "S3Error: no object \"*\" in *."),
             ("ValueError: alice@example.com can't pay 12.50", "ValueError: * can't pay *"),
             ("Error: connect ECONNREFUSED 10.0.0.7:5432", "Error: connect ECONNREFUSED *:*"),
-            ("Error: status code 503 for order 404", "Error: status code 503 for order *"),
+            ("Error: status code 503 for order 1404", "Error: status code 503 for order *"),
             ("OSError: [Errno 28] No space left", "OSError: [Errno 28] No space left"),
             ("no page (https://ann:secret@example.com:8443/a?b=c).", "no page (https://example.com/*)."),
             ("cannot read /srv/ann/cv.pdf: gone", "cannot read *: gone"),
+            ("API answered 503 for order 17", "API answered 503 for order *"),
+            ("got '401 Unauthorized' after 302", "got '401' after 302"),
             ("job-17: too late", "*: too late"),
             ("lease expired", "lease expired"),
         ] {
@@ -330,6 +390,10 @@ mod tests {
             ("LookupError: user <name> not found", "LookupError: user table is not found", false),
             ("LookupError: user * not found", "LookupError: user ann not found", false),
             ("Error: connect <name> *:*", "Error: connect ECONNRESET 10.0.0.7:80", false),
+            ("LookupError: user <name> not found", "LookupError: user 404 not found", true),
+            ("API answered 503 for order *", "API answered 503 for order 404", true),
+            ("API answered 503 for order *", "API answered 401 for order 503", false),
+            ("exit code *", "exit code 503", false),
             ("ValueError: invalid <name>", "ValueError: invalid email", false),
             ("TypeError: <name> is not a function", "TypeError: send is not a function", false),
         ] {
@@ -345,7 +409,7 @@ mod tests {
         ) {
             let once = pattern(line.as_bytes());
             prop_assert_eq!(String::from_utf8_lossy(&pattern(&once)).into_owned(), String::from_utf8_lossy(&once));
-            for general in generalizations(&once) {
+            for general in generalizations(&once).chain(status_generalizations(&once)) {
                 prop_assert!(covers(&general, &once));
             }
         }
