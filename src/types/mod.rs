@@ -8,6 +8,8 @@ mod args;
 pub(crate) mod attempts;
 mod backoff;
 mod body;
+#[cfg(feature = "server")]
+pub(crate) mod callback;
 mod counted;
 #[cfg(feature = "server")]
 pub(crate) mod criteria;

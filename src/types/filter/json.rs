@@ -10,10 +10,16 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::{Found, Path};
+use crate::types::callback;
 use crate::types::decimal::without_exponent;
 
-/// The lazily parsed body of one job, or `None` if the body is not available.
-pub(crate) struct JsonBody<'a>(Option<Node<'a>>);
+/// The lazily parsed body of one job.
+pub(crate) struct JsonBody<'a> {
+    /// `None` if the body is not available.
+    root: Option<Node<'a>>,
+    /// The arguments of a task's callback. Paths begin there, as they do for the task's other jobs.
+    callback_data: Option<Box<Node<'a>>>,
+}
 
 struct Node<'a> {
     json: Cow<'a, [u8]>,
@@ -35,21 +41,26 @@ impl<'a> JsonBody<'a> {
     pub(crate) fn new(body: &'a [u8]) -> JsonBody<'a> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let json = if body.len() <= JsonBody::MAX_LEN { body.trim_ascii_start() } else { b"" };
-        JsonBody(Some(Node::new(if matches!(json.first(), Some(b'{' | b'[')) { json } else { b"" })))
+        JsonBody {
+            root: Some(Node::root(json)),
+            callback_data: callback::data_of(json).map(|data| Box::new(Node::root(data))),
+        }
     }
 
     /// Represents a body that is not available. All conditions on it hold, so a filter admits the job if it
     /// could with any body.
     pub(crate) fn unknown() -> JsonBody<'a> {
-        JsonBody(None)
+        JsonBody { root: None, callback_data: None }
     }
 
     pub(crate) fn is_unknown(&self) -> bool {
-        self.0.is_none()
+        self.root.is_none()
     }
 
     pub(super) fn find(&self, path: &Path) -> Found<'_> {
-        let Some(root) = &self.0 else { return Found::Unknown };
+        let Some(root) = &self.root else { return Found::Unknown };
+        let names_envelope = || path.first().is_some_and(|key| matches!(&**key, b"$after" | b"$body"));
+        let root = self.callback_data.as_deref().filter(|_| !names_envelope()).unwrap_or(root);
         match path.iter().try_fold(root, |node, key| node.child(key)).map(Node::content) {
             None | Some(Content::Nothing) => Found::Nothing,
             Some(Content::Text(text)) => Found::Text(text),
@@ -59,6 +70,11 @@ impl<'a> JsonBody<'a> {
 }
 
 impl<'a> Node<'a> {
+    /// Returns the node of a text that need not be JSON. Only an object or an array has fields.
+    fn root(text: &'a [u8]) -> Node<'a> {
+        Node::new(if matches!(text.first(), Some(b'{' | b'[')) { text } else { b"" })
+    }
+
     fn new(json: &'a [u8]) -> Node<'a> {
         Node { json: json.into(), content: OnceCell::new() }
     }
@@ -180,6 +196,15 @@ mod tests {
         Filter::parse(filter.as_bytes())
             .expect(filter)
             .admits_job(&Extras::NONE, &JsonBody::new(body.as_bytes()))
+    }
+
+    #[test]
+    fn paths_begin_at_the_arguments_of_a_callback() {
+        let body = r#"{"$after":[["a],\"$body\":","D-1"]],"$body":{"n":7}  }"#;
+        assert!(admits("BODY(n) = 7", body) && !admits("BODY(n) != 7", body));
+        assert!(admits("BODY(n) = 7", &format!("{body} only-if-succeeded")));
+        assert!(admits("BODY('$body', n) = 7 AND BODY('$after', 0) EXISTS", body));
+        assert!(!admits("BODY(n) = 7", r#"{"list":[],"$body":{"n":7}}"#));
     }
 
     #[test]
