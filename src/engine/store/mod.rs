@@ -41,6 +41,7 @@ pub(crate) mod recently_removed;
 pub(crate) mod replica_set;
 pub(crate) mod restore;
 pub(crate) mod retained;
+mod schedule_record;
 pub(crate) mod sequence;
 pub(crate) mod sharded;
 pub(crate) mod slot_map;

@@ -69,6 +69,9 @@ impl Store {
         if let JobState::WaitReplication | JobState::Acked = job.state() {
             return;
         }
+        if matches!(why, EndReason::Cancelled | EndReason::Expired) && self.is_schedule_record(job) {
+            return self.record_outcome(index, why);
+        }
         self.statistics.ended.count(why);
         if let Some(queue) = self.queues.queue_mut(job.queue) {
             queue.count_end(why, self.now);
