@@ -82,7 +82,7 @@ test('queues are sorted by the jobs that workers have, which lead to them', asyn
   await expect(page.locator('#jobs .row')).toHaveCount(1)
   await shows(page, '#jobs-title', 'plain-149')
   assert.deepEqual(await bodies(page), ['first'])
-  await shows(page, '#jobs .when', / left$/)
+  await shows(page, '#jobs .when', /^running for .*, lease ends in /)
 })
 
 test('all of it works by keys: find, choose, look, close', async ({ page }) => {
@@ -228,6 +228,7 @@ test('light and dark follow the system, or what was chosen', async ({ page }) =>
   assert.equal(await page.evaluate(paper), dark)
   await page.keyboard.press('t')
   await shows(page, '#theme', 'Theme: system')
+  await expectNoOverflow(page)
 })
 
 test('a server that is gone is told, and what is known stays', async ({ page, errors }) => {

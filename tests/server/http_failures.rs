@@ -276,11 +276,17 @@ fn a_batch_counts_its_members_by_outcome() {
     let body = json!({ "$after": members.each_ref().map(|id| json!(["q", id])), "$body": {} });
     let callback = query(&text(&client.run(&format!("ADDJOB report {body} 0"))));
     let expected = json!({ "members": 4, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 1, "unknown": 1 });
-    wait_for(&node, &format!("/api/batch?id={callback}"), "", expected);
+    let wait_for_counts = |id: &str, expected: Value| {
+        wait_until(&format!("the batch has {expected}"), || {
+            let mut batch = node.get(&format!("/api/batch?id={id}")).json();
+            batch.as_object_mut().and_then(|batch| batch.remove("listed")).is_some() && batch == expected
+        })
+    };
+    wait_for_counts(&callback, expected);
     let open = text(&client.run("ADDJOB other x 0 REPLICATE 1"));
     let waiting = query(&text(&client.run(&format!("ADDJOB report x 0 AFTER 2 {} {open}", members[0]))));
     let expected = json!({ "members": 2, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0, "waits_for": [open] });
-    wait_for(&node, &format!("/api/batch?id={waiting}"), "", expected);
+    wait_for_counts(&waiting, expected);
     client.run("ADDJOBS imports 0 GROUP run-7 BODIES a b");
     client.run("ADDJOB imports c 0 GROUP run-8");
     let barrier = query(&text(&client.run("ADDJOB imports finish 0 GROUP run-7 BARRIER")));

@@ -30,6 +30,11 @@ impl Timing {
         self.leases = SlotMap::default();
     }
 
+    /// Returns when a job was delivered, if its lease is being timed.
+    pub(crate) fn start_of_lease(&self, index: JobIndex) -> Option<UnixMillis> {
+        self.leases.get(index).map(|(since, _)| *since)
+    }
+
     /// Samples a delivery: records the job's waiting time, and starts timing its lease.
     #[inline(never)]
     pub(super) fn time_delivery(

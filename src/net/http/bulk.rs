@@ -15,9 +15,10 @@ use super::{App, actions, jobs};
 use crate::engine::internal::MAX_JOBS_PER_PAGE;
 use crate::resp::Reply;
 use crate::types::criteria::MAX_SEARCH_IDS;
+use crate::types::extras::PREPARED;
 use crate::types::pages::{Matches, Page, PageRequest};
 use crate::types::search::Search;
-use crate::types::{FoundJob, JobId};
+use crate::types::{FoundJob, JobId, after};
 
 const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …}, and may have either \
                      \"ids\", or \"find\", \"contains\", \"where\" and \"error\", each once\n";
@@ -27,11 +28,13 @@ const MAX_IDS: usize = 100_000;
 
 /// Lists the IDs of the jobs that match a request's search, up to [`MAX_IDS`], and counts the matches beyond those.
 /// `snoozed` repeats those of snoozed jobs, which are listed as delayed, but are retrying for commands.
+/// `dependent` repeats those that wait for other jobs, and `prepared` those that wait for their commit.
 pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
     caller.check_queue(search.queue.as_deref())?;
     let _permit = app.searches.begin(caller).await;
     let (mut ids, mut snoozed, mut seen, mut matches) = (Vec::new(), Vec::new(), BTreeSet::new(), 0);
+    let (mut dependent, mut prepared) = (Vec::new(), Vec::new());
     let take = |_, asked: &PageRequest, page: Page, next: &mut Option<PageRequest>| {
         let PageRequest::Jobs { search, .. } = asked else { return *next = None };
         let Matches { count, jobs } = page.into_matches();
@@ -41,6 +44,8 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
         for found in listed.filter(|found| seen.insert(found.job.id)).take(room) {
             ids.push(found.job.id);
             snoozed.extend(is_snoozed(found).then_some(found.job.id));
+            dependent.extend(after::has_members(&found.job.extras).then_some(found.job.id));
+            prepared.extend(found.job.extras.get(PREPARED).map(|_| found.job.id));
         }
         // A full page may have omitted matches, so ask for the rest of it before the next page.
         let has_rest = jobs.len() == MAX_JOBS_PER_PAGE && ids.len() < MAX_IDS;
@@ -56,8 +61,9 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
     // The jobs of a node that does not answer are not listed, so no action applies to them.
     app.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
     let more = if ids.len() < MAX_IDS { 0 } else { matches.saturating_sub(MAX_IDS as u64) };
-    let [ids, snoozed] = [ids, snoozed].map(|ids| ids.iter().map(JobId::to_string).collect::<Value>());
-    Ok(json!({ "ids": ids, "snoozed": snoozed, "more": more }))
+    let [ids, snoozed, dependent, prepared] =
+        [ids, snoozed, dependent, prepared].map(|ids| ids.iter().map(JobId::to_string).collect::<Value>());
+    Ok(json!({ "ids": ids, "snoozed": snoozed, "dependent": dependent, "prepared": prepared, "more": more }))
 }
 
 /// Runs a bulk action, and returns the number of jobs that it has changed. With `ids`, a job for which the outcome is

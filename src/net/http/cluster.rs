@@ -22,6 +22,7 @@ use super::traffic::{ByNode, Counters};
 use crate::acl::User;
 use crate::engine::internal::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
 use crate::types::criteria::Criteria;
+use crate::types::extras::RUN_TIME;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
 use crate::types::search::Search;
 use crate::types::{EndReason, FoundJob, JobId, NodeId, QueueFigures, UnixMillis};
@@ -130,9 +131,9 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    /// Returns the replica with the most informative state.
+    /// Returns the replica with the most informative state. Only the node that has delivered a job knows its run time.
     pub(super) fn best(&self) -> Option<&FoundJob<'static>> {
-        self.jobs.iter().map(|(_, job)| job).max_by_key(|job| state(job).1)
+        self.jobs.iter().map(|(_, job)| job).max_by_key(|job| (state(job).1, job.job.extras.number(RUN_TIME)))
     }
 }
 

@@ -15,7 +15,7 @@ use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
 use super::traffic::Interval;
-use super::{App, actions, bulk, edits, failures, jobs, json, policy, reports, schedules};
+use super::{App, actions, batches, bulk, edits, failures, jobs, json, policy, reports, schedules};
 use crate::types::pages::Report;
 use crate::types::{EndReason, QueueFigures};
 
@@ -39,6 +39,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("charts.js"),
     script!("attempts.js"),
     script!("batches.js"),
+    script!("bodies.js"),
     script!("failures.js"),
     script!("fields.js"),
     script!("forms.js"),
@@ -101,7 +102,7 @@ pub(super) async fn respond(
         "/api/jobs" => jobs::list(request, caller, app).await?,
         "/api/job-ids" => bulk::matching_ids(request, caller, app).await?,
         "/api/job" => jobs::one(request, caller, app).await?,
-        "/api/batch" => jobs::batch(request, caller, app).await?,
+        "/api/batch" => batches::progress(request, caller, app).await?,
         "/api/failures" => failures::list(request, caller, app).await?,
         "/api/schedules" => schedules::list(caller, app).await?,
         "/api/pause" => actions::run(request, caller, app, json::pause, json::PAUSE_USAGE).await?,

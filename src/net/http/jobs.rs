@@ -1,21 +1,20 @@
-//! The dashboard's job search, one job with its dead letter, and the progress of a batch.
+//! The dashboard's job search, and one job with its dead letter.
 //!
 //! A job continues under a new ID, as its *successor*, when it is dead-lettered or moved. A *redrive* moves a dead
-//! letter back. A *batch* is the set of jobs for which another job waits: either a *barrier*, which waits for the
-//! earlier jobs of its group, or a task's *callback*, whose body lists the jobs.
+//! letter back.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::caller::{Caller, queue_of};
+use super::caller::Caller;
 use super::cluster::{Jobs, Replicas};
 use super::request::Request;
 use super::response::Response;
 use super::{App, json};
 use crate::engine::JobStates;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
-use crate::types::extras::{BARRIER, ENDED, GROUP};
+use crate::types::extras::ENDED;
 use crate::types::search::Search;
-use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, after, failure};
+use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, failure};
 
 /// The default and the largest page size.
 const JOBS_SHOWN: usize = 50;
@@ -128,16 +127,16 @@ pub(super) async fn one(request: &Request, caller: &Caller, app: &App) -> Result
     }
 }
 
-fn id_of(request: &Request) -> Result<JobId, Response> {
+pub(super) fn id_of(request: &Request) -> Result<JobId, Response> {
     let id = request.parameter("id").unwrap_or_default();
     JobId::parse(&id).map_err(|_| Response::text(400, "id=… is not the ID of a job\n"))
 }
 
-fn unknown_job() -> Response {
+pub(super) fn unknown_job() -> Response {
     Response::text(404, "no node knows this job: it has ended, or never existed\n")
 }
 
-async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, Response> {
+pub(super) async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, Response> {
     Ok(app.replicas(Criteria::finding(&id.text()), caller).await?)
 }
 
@@ -148,13 +147,7 @@ async fn successor(
     caller: &Caller,
     app: &App,
 ) -> Result<Option<Replicas>, Response> {
-    let may_have_successor = |replicas: &Replicas| {
-        replicas.best().is_none_or(|job| match job.job.extras.get(ENDED) {
-            Some(reason) => matches!(EndReason::from_name(reason), Some(EndReason::Dead | EndReason::Moved)),
-            None => json::state(job).0 == "done",
-        })
-    };
-    if !may_have_successor(asked) {
+    if !may_have_successor(asked.best()) {
         return Ok(None);
     }
     // If `id` is itself a dead letter, its first successor results from a redrive.
@@ -163,7 +156,7 @@ async fn successor(
     // The IDs of successors are computed from the job's own ID, so try each in order.
     for id in id.later_ids().chain([redriven]).chain(redriven.later_ids().take(2)) {
         let replicas = replicas_of(id, caller, app).await?;
-        if !may_have_successor(&replicas) {
+        if !may_have_successor(replicas.best()) {
             return Ok(Some(replicas));
         }
         if replicas.best().is_some() {
@@ -173,67 +166,10 @@ async fn successor(
     Ok(latest)
 }
 
-/// Returns the progress of the jobs that a barrier, a job with AFTER or a task's callback waits for.
-pub(super) async fn batch(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let id = id_of(request)?;
-    if app.has_older_member().await? {
-        return Err(Response::text(400, "a node of the cluster is too old to report on batches\n"));
-    }
-    let replicas =
-        app.replicas(Criteria { contains: id.text().to_vec(), ..Criteria::default() }, caller).await?;
-    let job = replicas.best().ok_or_else(unknown_job)?;
-    if let Some(group) = job.job.extras.get(BARRIER).and(job.job.extras.get(GROUP)) {
-        let criteria = Criteria { group: group.to_vec(), ..Criteria::default() };
-        let queue = queue_of(job).map(Vec::from);
-        let found =
-            app.cluster_jobs(Search { queue, criteria, most: 1, ..Search::default() }, caller).await?;
-        // The barrier is one of the matches.
-        return Ok(json!({ "group": json::bytes(group), "unfinished": found.matches.saturating_sub(1) }));
-    }
-    let (members, is_truncated) =
-        members_of(job).ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
-    let states = app.states(&members, caller).await?;
-    let count = |is_counted: fn(&FoundJob<'_>) -> bool| states.values().filter(|job| is_counted(job)).count();
-    let succeeded = count(|job| {
-        job.job.extras.get(ENDED).and_then(EndReason::from_name) == Some(EndReason::Acknowledged)
-    });
-    let failed = count(|job| job.job.extras.get(ENDED).is_some()) - succeeded;
-    let unfinished = count(|job| json::state(job).0 != "done");
-    let mut progress = json!({
-        "members": members.len(),
-        "truncated": is_truncated,
-        "unfinished": unfinished,
-        "succeeded": succeeded,
-        "failed": failed,
-        "unknown": members.len() - unfinished - succeeded - failed,
-    });
-    if after::has_members(&job.job.extras) {
-        let waits_for = states.values().filter(|job| json::state(job).0 != "done").take(MAX_LISTED_MEMBERS);
-        progress["waits_for"] = waits_for.map(|member| member.job.id.to_string()).collect();
-    }
-    Ok(progress)
-}
-
-/// How many unfinished members the page of a waiting job links to.
-const MAX_LISTED_MEMBERS: usize = 10;
-
-/// Returns the first members of a job, and whether it may have more. They are those of its AFTER, or else those in the
-/// body of a callback: `{"$after":[[queue, id], …],"$body":…}`.
-fn members_of(found: &FoundJob<'_>) -> Option<(Vec<JobId>, bool)> {
-    let (extras, body) = (&found.job.extras, found.job.body.bytes());
-    let (mut members, is_truncated): (Vec<JobId>, bool) = if after::has_members(extras) {
-        (after::members(extras, 0).collect(), after::members(extras, 0).len() == after::MAX_SHOWN_MEMBERS)
-    } else {
-        let strings = body.strip_prefix(br#"{"$after":"#)?.split(|byte| *byte == b'"');
-        let ids = strings.take_while(|text| *text != b"$body").filter_map(|text| JobId::parse(text).ok());
-        (ids.collect(), (body.len() as u64) < found.size && !has_all_members(body))
-    };
-    members.sort_unstable();
-    members.dedup();
-    Some((members, is_truncated))
-}
-
-/// Whether a callback's body, which may be cut off, reaches beyond its list of members.
-fn has_all_members(body: &[u8]) -> bool {
-    body.split(|byte| *byte == b'"').any(|text| text == b"$body")
+/// Whether a job is unknown, or may have ended by being dead-lettered or moved.
+pub(super) fn may_have_successor(found: Option<&FoundJob<'_>>) -> bool {
+    found.is_none_or(|job| match job.job.extras.get(ENDED) {
+        Some(reason) => matches!(EndReason::from_name(reason), Some(EndReason::Dead | EndReason::Moved)),
+        None => json::state(job).0 == "done",
+    })
 }

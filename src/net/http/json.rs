@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::batches;
 use super::caller::queue_of;
 use super::cluster::{Jobs, Queues, Replicas};
 use super::gather::Overview;
@@ -21,11 +22,12 @@ use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{
-    ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR, ORIGINAL_RETRY, Pairs,
+    CALLBACK_DATA, ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR, ORIGINAL_RETRY,
+    Pairs, RUN_TIME,
 };
 use crate::types::failure::{self, LastFailure};
 use crate::types::{
-    FoundJob, JobId, NodeId, Place, QueueFigures, RetainedJob, UnixMillis, after, error_text,
+    FoundJob, JobId, NodeId, Place, QueueFigures, RetainedJob, UnixMillis, after, callback, error_text,
 };
 
 /// The most bytes of a job's body that a response includes.
@@ -187,6 +189,12 @@ fn job(found: &FoundJob<'_>) -> Value {
     });
     // A body on disk is empty here.
     let retained = job.extras.get(KEPT).and_then(RetainedJob::read).filter(|job| !job.body.is_empty());
+    let callback_data = match retained {
+        Some(retained) => {
+            callback::data_of(retained.body).map(|data| error_text::start_of(data, RETAINED_SHOWN))
+        }
+        None => job.extras.get(CALLBACK_DATA).or_else(|| callback::data_of(job.body.bytes())),
+    };
     json!({
         "id": String::from_utf8_lossy(&job.id.text()),
         "queue": (!job.queue.is_empty() || job.ctime.0 > 0).then(|| bytes(&job.queue)),
@@ -209,6 +217,9 @@ fn job(found: &FoundJob<'_>) -> Value {
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
         "failure": failure,
         "is_waiting_for_jobs": after::has_members(&job.extras),
+        "has_members": batches::has_members(found),
+        "callback_data": callback_data.map(bytes),
+        "run_time": job.extras.number(RUN_TIME),
         "extras": extras.collect::<Vec<_>>(),
         "history": history.map(failed_attempt).collect::<Vec<_>>(),
     })

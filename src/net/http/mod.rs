@@ -14,6 +14,7 @@
 mod accept;
 mod access;
 mod actions;
+mod batches;
 mod budget;
 mod bulk;
 mod call;

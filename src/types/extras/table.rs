@@ -145,6 +145,10 @@ extras! {
     /// In an AOF record or an outcome: the segment, offset and length of the spilled body, four bytes each, and
     /// the segment's key. Never sent to other nodes.
     70: pub(crate) SPILLED, Inherited;
+    /// Only in the dashboard's pages: the start of a callback's data, if its body is cut off.
+    71: pub(crate) CALLBACK_DATA, Inherited;
+    /// Only in the dashboard's pages: for how many milliseconds a worker has had the job, in eight bytes.
+    72: pub(crate) RUN_TIME, Inherited;
 }
 
 /// Sorts rows by their positions, which must be 1 to `N`.

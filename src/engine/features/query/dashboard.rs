@@ -28,13 +28,13 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
 use crate::types::after;
-use crate::types::extras::{DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, RESULT};
+use crate::types::extras::{CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, RESULT, RUN_TIME};
 use crate::types::ownership::Stage;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
 use crate::types::search::Search;
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, NodeId, NodeIndex, NodeSet, Piece, Place,
-    QueueFigures, Span32, SpilledBody, UnixMillis, attempts,
+    QueueFigures, Span32, SpilledBody, UnixMillis, attempts, callback, error_text,
 };
 
 /// How many job slots one page scans.
@@ -175,7 +175,10 @@ fn page_of_tallies(local: &Local, cursor: u64) -> Answer {
     let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
         let part = shown_part(&local.store, job, part_of(&local.store, job));
         let letter = dead_letter_source(local.store.jobs.extras(job));
-        if (part.is_some() || letter.is_some()) && reported_state(local, job, reachable).is_some() {
+        if (part.is_some() || letter.is_some())
+            && reported_state(local, job, reachable).is_some()
+            && !local.store.is_schedule_record(job)
+        {
             let tally = tallies.entry(job.queue.0).or_default();
             match part {
                 Some(ActiveJob::Delayed) => tally.delayed += 1,
@@ -213,8 +216,7 @@ fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads
             let job = &store.jobs[index];
             let part = part_of(store, job);
             let body = reads.whole(job);
-            let mut found =
-                found(store, time_of(job, part, store.now), job, &body[..body.len().min(body_limit)]);
+            let mut found = found(store, time_of(job, part, store.now), index, body, body_limit);
             found.job.nodes = job.holders().iter().map(|node| local.nodes.id(node)).collect();
             Some(found)
         }
@@ -281,9 +283,12 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &Search, reads: &BodyReads) 
     };
     let jobs = listed.into_iter().map(|((at, _), index)| {
         let job = &local.store.jobs[index];
-        // Truncate the body, because the search may have read all of it.
-        let body = reads.head(job);
-        found(&local.store, Ctime(at), job, &body[..body.len().min(SpilledBody::HEAD)])
+        // A callback's data follows its members, and may be beyond the head of a spilled body.
+        let needs_whole = job.body().bytes().is_ok()
+            || (after::members(local.store.jobs.extras(job), 0).len() > 0
+                && reads.used_bytes() + job.body().len() <= MOST_READ);
+        let body = if needs_whole { reads.whole(job) } else { reads.head(job) };
+        found(&local.store, Ctime(at), index, body, SpilledBody::HEAD)
     });
     Answer { page: Page::Jobs(Matches { count: matches, jobs: jobs.collect() }), next }
 }
@@ -338,8 +343,8 @@ pub(super) fn reported_state(
     let is_waiting =
         job.stage() == Stage::Waiting && job.has_announcing_owner() && job.phase == Phase::Standby;
     let state = (if is_waiting { JobState::Queued } else { job.state() }, part_of(&local.store, job));
-    // An active job that is neither delayed, retrying nor with a worker is not reported.
-    (is_reported_here && state != (JobState::Active, None)).then_some(state)
+    // An active job that is neither prepared, delayed, retrying nor with a worker is not reported.
+    (is_reported_here && (state != (JobState::Active, None) || job.phase == Phase::Prepared)).then_some(state)
 }
 
 /// Returns whether an active job is delayed, retrying or with a worker, on this node or on its owner.
@@ -356,19 +361,28 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
 }
 
 /// Returns the state in which the dashboard shows a job. A snoozed job has not failed, so it is shown as delayed. For
-/// the option STATE of commands it is retrying, as in every release.
+/// the option STATE of commands it is retrying, as in every release. A prepared job is shown as delayed too.
 pub(super) fn shown_part(store: &Store, job: &Job, part: Option<ActiveJob>) -> Option<ActiveJob> {
     let is_snoozed = part == Some(ActiveJob::Retrying)
         && job.phase != Phase::HandingOff
         && attempts::is_snoozed(job.nacks().into(), store.jobs.extras(job));
-    if is_snoozed { Some(ActiveJob::Delayed) } else { part }
+    if is_snoozed || job.phase == Phase::Prepared { Some(ActiveJob::Delayed) } else { part }
 }
 
-/// Converts a job to a search result, with `at` as its sort time and `body` as the part of its body to show.
-fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {
+/// Converts a job to a search result, with `at` as its sort time and up to `limit` bytes of `body`.
+fn found(store: &Store, at: Ctime, index: JobIndex, body: &[u8], limit: usize) -> FoundJob<'static> {
+    let job = &store.jobs[index];
     let part = shown_part(store, job, part_of(store, job));
     let mut extras = store.jobs.extras(job).to_static();
     extras.remove(RESULT);
+    if body.len() > limit
+        && let Some(data) = callback::data_of(&body[..body.len().min(LONG_BODY_OF_ONE)])
+    {
+        extras.set(CALLBACK_DATA, error_text::start_of(data, limit.min(BODY_OF_ONE)));
+    }
+    if let Some(since) = store.statistics.timing.start_of_lease(index) {
+        extras.set(RUN_TIME, &store.now.since(since).0.to_le_bytes());
+    }
     let first_members: Vec<JobId> = after::members(&extras, 0).take(after::MAX_SHOWN_MEMBERS).collect();
     after::set_members(&mut extras, &first_members);
     let image = JobImage {
@@ -381,7 +395,7 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
         nacks: job.nacks(),
         additional_deliveries: job.additional_deliveries(),
         queue: store.queues.name(job.queue).to_vec().into(),
-        body: BodyArg::Owned(body.to_vec()),
+        body: BodyArg::Owned(body[..body.len().min(limit)].to_vec()),
         extras,
         ..empty_image(job.id)
     };

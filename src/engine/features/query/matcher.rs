@@ -8,6 +8,7 @@
 use std::cell::Cell;
 
 use super::dashboard::{reported_state, shown_part, time_of};
+use crate::engine::api::JobState;
 use crate::engine::api::request::states::JobStates;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
@@ -32,7 +33,7 @@ pub(crate) struct JobMatcher<'a> {
     /// The text of FIND, unless it is a job ID. The caller looks that job up directly.
     find: &'a [u8],
     pub(super) states: JobStates,
-    /// Whether `states` are those that the dashboard shows, which differ for snoozed jobs.
+    /// Whether `states` are those that the dashboard shows, which differ for snoozed and prepared jobs.
     is_for_dashboard: bool,
     /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
     queue: Option<QueueId>,
@@ -89,7 +90,11 @@ impl<'a> JobMatcher<'a> {
         let (state, part) = reported_state(local, job, self.reachable)?;
         let extras = local.store.jobs.extras(job);
         let selected_part = if self.is_for_dashboard { shown_part(&local.store, job, part) } else { part };
+        // Only a command that names their queue finds the records of periodic tasks.
+        let finds_records = self.queue.is_some() && !self.is_for_dashboard;
         let is_found = self.states.admits(state, selected_part)
+            && (state, selected_part) != (JobState::Active, None)
+            && (finds_records || !local.store.is_schedule_record(job))
             && self.admits_origin(dead_letter_source(extras))
             && (self.search.criteria.is_empty() || self.meets_criteria(job, extras));
         is_found.then(|| time_of(job, part, local.store.now))

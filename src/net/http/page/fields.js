@@ -4,7 +4,7 @@ import { clock, shown, span } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 
-const DURATIONS = ['keep', 'window', 'prepared'];
+const DURATIONS = ['keep', 'window'];
 
 /**
  * A point in time with its distance from now.
@@ -45,6 +45,8 @@ export function fieldRows(name, value, now) {
     return [[label, value.map((pair) => pair.map(shown).join(' = ')).join(', ')]];
   }
   if (typeof value !== 'number') return [[label, shown(value)]];
+  if (name === 'prepared') return [['Status check', `after ${span(value)} without a commit`]];
+  if (name === 'barrier' || name === 'redriven') return [[label, 'yes']];
   if (name === 'ended-at') return [[label, moment(value, now)]];
   return [[label, DURATIONS.includes(name) ? span(value) : String(value)]];
 }

@@ -1,13 +1,14 @@
 // Jobs of all nodes: lists of those in one state, and one job with all that is known of it.
 
 import { firstFailure, historySection } from './attempts.js';
-import { batchSection, waitsForBatch } from './batches.js';
+import { batchSection } from './batches.js';
+import { bodyText, resultText } from './bodies.js';
 import { alikeSection } from './failures.js';
 import { fieldRows, moment } from './fields.js';
 import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
-import { knownJobs, matchingJobs, orderButtons, pauseButtons } from './orders.js';
-import { patch } from './patch.js';
+import { knownJobs, listedJobs, matchingJobs, orderButtons, pauseButtons } from './orders.js';
+import { patch, pointerReleased } from './patch.js';
 import { cards, healthCards, pauseWords } from './queues.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
@@ -28,14 +29,20 @@ export const STATES = [
 
 const extra = (job, wanted) => job.extras.find(([name]) => name === wanted)?.[1];
 
+const isPrepared = (job) => extra(job, 'prepared') !== undefined;
+
 /** What a job waits for, or what became of it. */
 function when(job, now) {
   const left = Math.max(0, job.at - now);
   const past = Math.max(0, now - job.at);
+  if (isPrepared(job)) return 'prepared, waits for its commit';
   switch (job.state) {
     case 'delayed': return job.is_waiting_for_jobs && left === 0 ? 'waits for other jobs' : `${job.snoozed ? 'snoozed, due ' : ''}in ${span(left)}`;
     case 'retrying': return `retry in ${span(left)}`;
-    case 'working': return job.retry === 0 ? `for ${span(past)} at most` : left > 0 ? `${span(left)} left` : 'lease expired';
+    case 'working': {
+      if (job.retry === 0) return `running for ${job.run_time === null ? 'at most ' : ''}${span(job.run_time ?? past)}`;
+      return `${job.run_time === null ? '' : `running for ${span(job.run_time)}, `}lease ${left > 0 ? `ends in ${span(left)}` : 'expired'}`;
+    }
     case 'done': return `${extra(job, 'ended') === 'dead' ? 'dead-lettered' : extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
     default: return `${letterOf(job) === undefined ? '' : 'dead-lettered '}${span(past)} ago`;
   }
@@ -46,9 +53,12 @@ let listed = { matches: 0, jobs: [], after: null, may: {} };
 const stateOf = (job) => (letterOf(job) === undefined ? job.state : 'dead');
 
 /** Names a job for an action. The queue is included, because a tenant may not search all of them. */
-const addressed = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, id: job.id, snoozed: job.snoozed });
+const addressed = (job, state) => ({
+  queue: state === 'dead' ? letterOf(job).from : job.queue,
+  id: job.id, snoozed: job.snoozed, dependent: job.is_waiting_for_jobs, prepared: isPrepared(job),
+});
 
-const isSelectable = (job) => job.state !== 'done' && (job.may.queue || job.may.end);
+const isSelectable = (job) => job.state !== 'done' && !isPrepared(job) && (job.may.queue || job.may.end);
 
 /** The buttons for the selected jobs, or else for all that match. Only the user switches between the two. */
 function drawActions() {
@@ -85,7 +95,7 @@ function buttonsForAll() {
   const describe = (number) => `${counted(number, kind)} of ${scope}`;
   const suffix = `all ${count(matches)}`;
   const target = matches === jobs.length
-    ? knownJobs(jobs.map(({ id, snoozed }) => ({ queue, id, snoozed })), suffix, describe(matches))
+    ? listedJobs(jobs.map((job) => ({ ...addressed(job, view.state), queue })), suffix, describe)
     : matchingJobs(queue, search.query(), suffix, describe);
   return orderButtons(view.state, target, lookAgain, may);
 }
@@ -93,6 +103,7 @@ function buttonsForAll() {
 const NO_JOBS = {
   done: 'No completed jobs are recorded. KEEP retains the outcome of a job.',
   doneInQueue: 'No completed job is recorded with this queue. Records that name no queue are listed under Done of all queues.',
+  doneMatching: 'A completed job is listed only for its KEEP time. The search finds its ID and result, but its body or arguments only if its queue has the policy keep-body.',
 };
 
 export function draw({ now, matches, jobs, after, refusal }, { queue = null, nodes, now: countedAt }, lines, overview) {
@@ -105,7 +116,8 @@ export function draw({ now, matches, jobs, after, refusal }, { queue = null, nod
     rows.push(fault(refusal));
   } else if (rows.length === 0) {
     const none = view.state === 'done' ? NO_JOBS[view.queue === null ? 'done' : 'doneInQueue'] : `No ${view.state} jobs.`;
-    rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.`));
+    const why = view.state === 'done' ? ` ${NO_JOBS.doneMatching}` : '';
+    rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.${why}`));
   }
   patch(el('jobs'), ...rows);
   listed = { matches, jobs, after, may: queue?.may ?? overview.may.on_all_queues };
@@ -146,7 +158,7 @@ function row(job, now) {
   // Traces are for machines; the job itself shows them.
   const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => name !== 'traceparent' && name !== 'tracestate');
   for (const [name, value] of attributes) about.push(make('span', { class: 'soft' }, `${shown(name)}=${shown(value)}`));
-  const [headline, ...more] = job.state === 'done' ? outcomeTexts(job) : [job.body === '' ? '(empty body)' : shown(job.body)];
+  const [headline, ...more] = job.state === 'done' ? outcomeTexts(job) : [bodyText(job) || '(empty body)'];
   about.push(...more.map((text) => make('span', { class: 'soft' }, text.slice(0, 200))));
   const link = make('a', { class: 'row', href: `#job=${job.id}` },
     make('span', { class: 'mono' }, headline.slice(0, 200)), make('span', { class: 'when' }, when(job, now)), make('span', { class: 'about' }, ...about));
@@ -156,7 +168,7 @@ function row(job, now) {
 /** What is known of a completed job, the most telling first. */
 function outcomeTexts(job) {
   const result = extra(job, 'result');
-  const texts = [job.retained_body && shown(job.retained_body), result && `result ${shown(result)}`].filter(Boolean);
+  const texts = [bodyText(job), result && `result ${resultText(result)}`].filter(Boolean);
   return [...(texts.length > 0 ? texts : ['(no body or result is kept)']), job.id];
 }
 
@@ -190,42 +202,61 @@ function drawQueue(queue, nodes, lines, now) {
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
 
-let opening = 0;
+/** The job whose details were opened last. */
+let opened = null;
 
 /** Opens the details of a job, or of the dead letter or redriven job that has replaced it. */
 export async function open(codedId) {
-  const mine = ++opening;
-  const id = search.jobIdIn(shown(decoded(codedId)));
-  let [title, parts] = ['Job', []];
-  try {
-    const answer = await ask(`api/job?id=${id === undefined ? codedId : encodeURIComponent(id)}`);
-    const { now, job, nodes } = answer.successor ?? answer;
-    const state = stateOf(job);
-    const again = () => { el('detail').close(); lookAgain(); };
-    const queue = job.queue ?? job.ended_in;
-    title = queue === null ? 'Completed job' : `Job in ${shown(queue)}`;
-    if (job.id !== id) parts.push(make('p', { class: 'notice warn', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
-    if (job.failure !== null) parts.push(make('p', { class: 'bad', id: 'exception' }, job.failure.line));
-    if (job.failure !== null && ['dead', 'retrying'].includes(state)) {
-      parts.push(later('alike', alikeSection({ queue: addressed(job, state).queue, state, error: job.failure.error }, again)));
-    }
-    parts.push(...orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may));
-    if (state !== 'dead' && waitsForBatch(job)) parts.push(later('batch', batchSection(job)));
-    parts.push(...drawOne(job, nodes, now));
-  } catch (error) {
-    parts = [fault(error)];
-  }
-  if (mine !== opening) return;
+  const mine = opened = { codedId, isShown: false };
+  const { title, parts } = await details(codedId).catch((error) => ({ title: 'Job', parts: [fault(error)] }));
+  if (mine !== opened) return;
+  mine.isShown = true;
   el('detail-title').textContent = title;
   el('detail-body').replaceChildren(...parts);
   if (!el('detail').open) el('detail').showModal();
 }
 
-/** A section that is filled when its request is answered. The rest of the details does not wait for it. */
-function later(id, content) {
-  const section = make('div', { id }, make('p', { class: 'soft' }, 'Loading…'));
-  content.then((parts) => section.replaceChildren(...parts), (error) => section.replaceChildren(make('p', { class: 'soft' }, error.message)));
-  return section;
+/** Updates the open details in place. If that fails, what is known stays, but without its actions. */
+export async function refreshOpen() {
+  const mine = opened;
+  if (!el('detail').open || !mine.isShown) return;
+  try {
+    const { title, parts, loading } = await details(mine.codedId);
+    await Promise.all(loading);
+    await pointerReleased();
+    if (mine !== opened) return;
+    setText('detail-title', title);
+    patch(el('detail-body'), ...parts);
+  } catch (error) {
+    if (mine !== opened || el('detail-body').querySelector('.facts') === null) return;
+    const why = error.cause === 404 ? 'This job has ended without a record, or its nodes do not answer' : `Update failed: ${error.message}`;
+    for (const outdated of el('detail-body').querySelectorAll('.actions, #outdated')) outdated.remove();
+    el('detail-body').prepend(make('p', { class: 'notice warn', id: 'outdated' }, `${why}. Showing its last known state.`));
+  }
+}
+
+/** Loads the details of a job. Sections that need another request are filled when the promises in `loading` resolve. */
+async function details(codedId) {
+  const id = search.jobIdIn(shown(decoded(codedId)));
+  const answer = await ask(`api/job?id=${id === undefined ? codedId : encodeURIComponent(id)}`);
+  const { now, job, nodes } = answer.successor ?? answer;
+  const [state, parts, loading] = [stateOf(job), [], []];
+  const later = (id, content) => {
+    const section = make('div', { id }, make('p', { class: 'soft' }, 'Loading…'));
+    loading.push(content.catch((error) => [make('p', { class: 'soft' }, error.message)]).then((children) => section.replaceChildren(...children)));
+    return section;
+  };
+  const again = () => { el('detail').close(); lookAgain(); };
+  if (job.id !== id) parts.push(make('p', { class: 'notice warn', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
+  if (job.failure !== null) parts.push(make('p', { class: 'bad', id: 'exception' }, job.failure.line));
+  if (job.failure !== null && ['dead', 'retrying'].includes(state)) {
+    parts.push(later('alike', alikeSection({ queue: addressed(job, state).queue, state, error: job.failure.error }, again)));
+  }
+  if (!isPrepared(job)) parts.push(...orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may));
+  if (job.has_members || (state !== 'dead' && extra(job, 'barrier') !== undefined)) parts.push(later('batch', batchSection(job)));
+  parts.push(...drawOne(job, nodes, now));
+  const queue = job.queue ?? job.ended_in;
+  return { title: queue === null ? 'Completed job' : `Job in ${shown(queue)}`, parts, loading };
 }
 
 /** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
@@ -243,22 +274,22 @@ function lease(job) {
 
 /** The body and the result come first, because they say which job this is. */
 function contents(job) {
-  const section = (heading, value) => [make('h3', {}, heading), make('pre', { tabindex: '0' }, shownBody(value))];
+  const section = (heading, text) => [make('h3', {}, heading), make('pre', { tabindex: '0' }, prettyPrint(text))];
   const parts = [];
   if (job.queue !== null) {
     const told = length(job.body);
     const note = told < job.size ? `, the first ${size(told)}` : typeof job.body === 'string' ? '' : ', binary';
-    parts.push(...section(`Body, ${size(job.size)}${note}`, job.body));
+    parts.push(...section(job.callback_data === null ? `Body, ${size(job.size)}${note}` : `Arguments${told < job.size ? `, up to their first ${size(told)}` : ''}`, bodyText(job)));
   }
-  if (job.retained_body) parts.push(...section('Body, up to its first 1 KiB', job.retained_body));
-  if (extra(job, 'result') !== undefined) parts.push(...section('Result', extra(job, 'result')));
+  if (job.retained_body) parts.push(...section('Body, up to its first 1 KiB', bodyText(job)));
+  if (extra(job, 'result') !== undefined) parts.push(...section('Result', resultText(extra(job, 'result'))));
   return parts;
 }
 
 function drawOne(job, nodes, now) {
   const pairs = [
-    ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'dead' : `${job.state}, ${when(job, now)}`],
-    ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${state}`).join(', ')],
+    ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'dead' : isPrepared(job) ? when(job, now) : `${job.state}, ${when(job, now)}`],
+    ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${isPrepared(job) ? 'prepared' : state}`).join(', ')],
   ];
   if (job.queue !== null) {
     pairs.push(
@@ -268,6 +299,7 @@ function drawOne(job, nodes, now) {
       ['Expires in', span(Math.max(0, job.expires - now))],
     );
   }
+  if (job.callback_data !== null && shown(job.body).endsWith(' only-if-succeeded')) pairs.push(['Runs', 'only if all members have succeeded']);
   if (job.delay > 0) pairs.push(['Delay', span(job.delay)]);
   for (const [name, value] of job.extras) {
     if (name === 'last-error' || name === 'result') continue;
@@ -283,10 +315,6 @@ function drawOne(job, nodes, now) {
     parts.push(make('h3', {}, snoozeReason(job) === undefined ? 'Last error' : 'Reason for the snooze'), make('pre', { tabindex: '0', class: text.trim().includes('\n') ? 'trace' : '' }, text));
   }
   return parts;
-}
-
-function shownBody(body) {
-  return typeof body === 'string' ? prettyPrint(body) : shown(body);
 }
 
 let lookAgain = async () => {};

@@ -74,16 +74,37 @@ export async function post(path, wish) {
 /** The target of an action on jobs that are on the page. Each of `jobs` is an ID with its queue. */
 export const knownJobs = (jobs, suffix, subject) => ({ suffix, list: async () => ({ jobs, suffix, subject }) });
 
+/** Returns what an action on all of `jobs` applies to. It leaves prepared jobs to their producers, and runs no job before
+ * those that it waits for. `more` counts the matches beyond `jobs`, and `describe` words a number of jobs. */
+function allOf(order, jobs, more, describe) {
+  const prepared = jobs.filter((job) => job.prepared).length;
+  const taken = jobs.filter((job) => !job.prepared && !(job.dependent && order === 'queue'));
+  const dependent = jobs.length - taken.length - prepared;
+  const left = [dependent > 0 && `${counted(dependent, 'job')} waiting for other jobs`, prepared > 0 && counted(prepared, 'prepared job')].filter(Boolean);
+  const note = left.length > 0 ? `Left alone: ${left.join(' and ')}.` : undefined;
+  if (taken.length === jobs.length + more) return { jobs, suffix: `all ${count(jobs.length)}`, subject: describe(jobs.length) };
+  return { jobs: taken, suffix: count(taken.length), subject: `${count(taken.length)} of the ${describe(jobs.length + more)}`, note };
+}
+
+/** The target of an action on all matches of a search, if they are all on the page. */
+export const listedJobs = (jobs, suffix, describe) => ({ suffix, list: async (order) => allOf(order, jobs, 0, describe) });
+
 /** The target of an action on all matches of a search, which has the parameters `query`. Their IDs are listed before the
- * question is asked, so that it describes exactly the jobs that are affected. `describe` words a number of them. */
+ * question is asked, so that it describes exactly the jobs that are affected. */
 export function matchingJobs(queue, query, suffix, describe) {
-  const list = async () => {
-    const { ids, snoozed, more } = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
-    const subject = more === 0 ? describe(ids.length) : `${count(ids.length)} of the ${describe(ids.length + more)}`;
-    const snoozedIds = new Set(snoozed);
-    return { jobs: ids.map((id) => ({ queue, id, snoozed: snoozedIds.has(id) })), suffix: `${more === 0 ? 'all ' : ''}${count(ids.length)}`, subject };
+  const list = async (order) => {
+    const answer = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
+    const [snoozed, dependent, prepared] = [answer.snoozed, answer.dependent, answer.prepared].map((ids) => new Set(ids));
+    const jobs = answer.ids.map((id) => ({ queue, id, snoozed: snoozed.has(id), dependent: dependent.has(id), prepared: prepared.has(id) }));
+    return allOf(order, jobs, answer.more, describe);
   };
   return { suffix, list };
+}
+
+/** Warns that running `jobs` skips dependencies, if it does. */
+function dependencyWarning(jobs) {
+  const dependent = jobs.filter((job) => job.dependent).length;
+  return dependent > 0 && `It also skips dependencies: ${counted(dependent, 'job')} will no longer wait for other jobs.`;
 }
 
 /** Splits jobs into the parts that one request can name. */
@@ -121,23 +142,24 @@ async function apply(order, verb, state, jobs, showProgress) {
 
 let isListing = false;
 
-/** Buttons that apply to the jobs of `target`, which is from `knownJobs` or `matchingJobs`.
+/** Buttons that apply to the jobs of `target`, which is from `knownJobs`, `listedJobs` or `matchingJobs`.
  * `may` has the operations that the user is allowed. */
 export function orderButtons(state, target, after, may) {
   const buttons = (DEEDS[state] ?? []).filter(([order]) => may[order]).map(([order, verb, consequence]) => {
     const destroys = order === 'end';
     const button = make('button', { type: 'button', 'data-order': order, class: destroys ? 'danger' : '' }, `${verb} ${target.suffix}`);
-    const confirm = ({ jobs, suffix, subject }) => {
-      if (jobs.length === 0) return tell('No such job is left.');
+    const confirm = ({ jobs, suffix, subject, note }) => {
+      if (jobs.length === 0) return tell(note ?? 'No such job is left.');
       const typed = destroys && jobs.length > MOST_DELETED_BY_CLICK ? jobs.length : null;
       const act = (showProgress) => apply(order, verb, state, jobs, showProgress).finally(after);
-      return question(`${verb} ${subject}? ${consequence}`, `${verb} ${suffix}`, act, { destroys, typed });
+      const sentences = [`${verb} ${subject}?`, consequence, !destroys && dependencyWarning(jobs), note];
+      return question(sentences.filter(Boolean).join(' '), `${verb} ${suffix}`, act, { destroys, typed });
     };
     button.onclick = async () => {
       if (isListing) return;
       isListing = true;
       document.body.classList.add('busy');
-      const listed = await target.list().catch((error) => tell(error.message));
+      const listed = await target.list(order).catch((error) => tell(error.message));
       isListing = false;
       document.body.classList.remove('busy');
       // A question that was opened meanwhile must not be replaced under the pointer.

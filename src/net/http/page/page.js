@@ -146,6 +146,13 @@ async function lookOn() {
   setTimeout(lookOn, PERIOD);
 }
 
+/** Refreshes the open job. Like a search, the members of a large batch may take long to look up. */
+async function watchJob() {
+  const began = Date.now();
+  if (!(document.hidden || isPaused)) await jobs.refreshOpen();
+  setTimeout(watchJob, Math.max(PERIOD, REST_AFTER_SEARCH * (Date.now() - began)));
+}
+
 function showAge() {
   el('state').textContent = isPaused && seen.overview ? `Showing data from ${timeOfDay(seen.overview.now)}` : '';
   el('state').className = '';
@@ -218,3 +225,4 @@ queues.begin(look);
 jobs.begin(look);
 follow();
 setTimeout(lookOn, PERIOD);
+setTimeout(watchJob, PERIOD);
