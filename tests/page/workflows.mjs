@@ -105,6 +105,17 @@ for (const jobs of [2, 60]) {
   });
 }
 
+test('Delete all starts no step of a chain, although it takes several requests', async ({ page }) => {
+  let ids = (await addMembers('chain', 200, 'DELAY', '1h')).map(([, id]) => id);
+  for (const step of [2, 3]) ids = await Promise.all(ids.map((id) => add('chain', step, 'AFTER', 1, id)));
+  await open(page, `${url}#queue=chain&state=delayed`);
+  await click(page, '#orders [data-order=end]');
+  await page.locator('#question input').fill('600');
+  await click(page, '#question .yes');
+  await shows(page, '#told', 'Delete: 600 jobs.');
+  expect(await run('QLEN chain GLOBAL')).toBe(0);
+});
+
 test('a prepared job is counted once, and left to its producer', async ({ page }) => {
   const id = await add('orders', 'x', 'PREPARED', '1h');
   await open(page, `${url}#queue=orders&state=delayed`);

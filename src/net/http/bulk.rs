@@ -28,7 +28,7 @@ const MAX_IDS: usize = 100_000;
 
 /// Lists the IDs of the jobs that match a request's search, up to [`MAX_IDS`], and counts the matches beyond those.
 /// `snoozed` repeats those of snoozed jobs, which are listed as delayed, but are retrying for commands.
-/// `dependent` repeats those that wait for other jobs, and `prepared` those that wait for their commit.
+/// `dependent` repeats those that wait for other jobs, the oldest first, and `prepared` the uncommitted ones.
 pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
     caller.check_queue(search.queue.as_deref())?;
@@ -44,7 +44,8 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
         for found in listed.filter(|found| seen.insert(found.job.id)).take(room) {
             ids.push(found.job.id);
             snoozed.extend(is_snoozed(found).then_some(found.job.id));
-            dependent.extend(after::has_members(&found.job.extras).then_some(found.job.id));
+            dependent
+                .extend(after::has_members(&found.job.extras).then_some((found.job.ctime, found.job.id)));
             prepared.extend(found.job.extras.get(PREPARED).map(|_| found.job.id));
         }
         // A full page may have omitted matches, so ask for the rest of it before the next page.
@@ -61,6 +62,8 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
     // The jobs of a node that does not answer are not listed, so no action applies to them.
     app.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
     let more = if ids.len() < MAX_IDS { 0 } else { matches.saturating_sub(MAX_IDS as u64) };
+    dependent.sort_unstable();
+    let dependent: Vec<JobId> = dependent.into_iter().map(|(_, id)| id).collect();
     let [ids, snoozed, dependent, prepared] =
         [ids, snoozed, dependent, prepared].map(|ids| ids.iter().map(JobId::to_string).collect::<Value>());
     Ok(json!({ "ids": ids, "snoozed": snoozed, "dependent": dependent, "prepared": prepared, "more": more }))

@@ -55,7 +55,7 @@ const stateOf = (job) => (letterOf(job) === undefined ? job.state : 'dead');
 /** Names a job for an action. The queue is included, because a tenant may not search all of them. */
 const addressed = (job, state) => ({
   queue: state === 'dead' ? letterOf(job).from : job.queue,
-  id: job.id, snoozed: job.snoozed, dependent: job.is_waiting_for_jobs, prepared: isPrepared(job),
+  id: job.id, snoozed: job.snoozed, dependent: job.is_waiting_for_jobs, created: job.created, prepared: isPrepared(job),
 });
 
 const isSelectable = (job) => job.state !== 'done' && !isPrepared(job) && (job.may.queue || job.may.end);

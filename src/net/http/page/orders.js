@@ -94,8 +94,10 @@ export const listedJobs = (jobs, suffix, describe) => ({ suffix, list: async (or
 export function matchingJobs(queue, query, suffix, describe) {
   const list = async (order) => {
     const answer = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
-    const [snoozed, dependent, prepared] = [answer.snoozed, answer.dependent, answer.prepared].map((ids) => new Set(ids));
-    const jobs = answer.ids.map((id) => ({ queue, id, snoozed: snoozed.has(id), dependent: dependent.has(id), prepared: prepared.has(id) }));
+    const [snoozed, prepared] = [new Set(answer.snoozed), new Set(answer.prepared)];
+    // Only the order of creation matters.
+    const created = new Map(answer.dependent.map((id, position) => [id, position]));
+    const jobs = answer.ids.map((id) => ({ queue, id, snoozed: snoozed.has(id), dependent: created.has(id), created: created.get(id), prepared: prepared.has(id) }));
     return allOf(order, jobs, answer.more, describe);
   };
   return { suffix, list };
@@ -107,19 +109,22 @@ function dependencyWarning(jobs) {
   return dependent > 0 && `It also skips dependencies: ${counted(dependent, 'job')} will no longer wait for other jobs.`;
 }
 
-/** Splits jobs into the parts that one request can name. */
+/** Splits jobs into the parts that one request can name. Jobs that wait for others come first, the newest first, because
+ * deleting their members in an earlier request would start them. */
 function requestsFor(jobs, shownState) {
-  const byQueue = new Map();
-  for (const { queue, id, snoozed } of jobs) {
-    // A snoozed job is shown as delayed, but commands know it as retrying.
-    const state = snoozed && shownState === 'delayed' ? 'retrying' : shownState;
-    const key = JSON.stringify([queue, state]);
-    if (!byQueue.has(key)) byQueue.set(key, []);
-    const requests = byQueue.get(key);
-    if (requests.length === 0 || requests.at(-1).ids.length === IDS_PER_REQUEST) requests.push({ queue, state, ids: [] });
-    requests.at(-1).ids.push(id);
+  // A snoozed job is shown as delayed, but commands know it as retrying.
+  const stateOf = (job) => (job.snoozed && shownState === 'delayed' ? 'retrying' : shownState);
+  const keyed = jobs.map((job) => ({ ...job, key: JSON.stringify([job.queue, stateOf(job)]) }));
+  const ordered = [
+    ...keyed.filter((job) => job.dependent).sort((a, b) => a.created - b.created).reverse(),
+    ...keyed.filter((job) => !job.dependent).sort((a, b) => a.key.localeCompare(b.key)),
+  ];
+  const requests = [];
+  for (const [at, job] of ordered.entries()) {
+    if (ordered[at - 1]?.key !== job.key || requests.at(-1).ids.length === IDS_PER_REQUEST) requests.push({ queue: job.queue, state: stateOf(job), ids: [] });
+    requests.at(-1).ids.push(job.id);
   }
-  return [...byQueue.values()].flat();
+  return requests;
 }
 
 /** Applies an operation to those of `jobs` that are still in `state`, until the question is closed. Returns what to tell. */
