@@ -99,6 +99,11 @@ impl NewSegment {
         self.size
     }
 
+    /// Returns the average space that a body takes in the file.
+    pub(crate) fn bytes_per_body(&self) -> u64 {
+        self.size / self.parts.len().max(1) as u64
+    }
+
     /// Returns whether the bodies come from other segments, so that writing this one frees more space than it
     /// uses.
     pub fn is_compaction(&self) -> bool {

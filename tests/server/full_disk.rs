@@ -346,6 +346,27 @@ fn workers_empty_a_disk_that_is_full_of_chained_jobs() {
     assert_eq!(info_number(&mut client, "registered_jobs"), 0);
 }
 
+#[test]
+fn every_spilled_job_of_a_full_disk_can_end_with_a_successor_of_its_size() {
+    let Some(disk) = SmallDisk::mount("24m") else { return };
+    let (_server, mut client) = start(&disk, "--appendfsync always --maxmemory 4mb");
+    let (body, mut added) = ("x".repeat(8192), 0);
+    wait_until("the disk is full", || {
+        loop {
+            match client.run(&format!("ADDJOBS first 0 BODIES{}", format!(" {body}").repeat(5))) {
+                Value::Array(ids) => added += ids.len() as i64,
+                refusal => break text(&refusal).starts_with("MISCONF") && added > 1500,
+            }
+        }
+    });
+    for _ in 0..added {
+        let id = ids_of(&client.run("GETJOB FROM first")).remove(0);
+        let then = format!("ACKJOB {id} THEN ADDJOB second {body} 0");
+        wait_until("the job ends", || !matches!(client.run(&then), Value::Error(_)));
+    }
+    assert_eq!(client.run("QLEN second"), Value::Int(added));
+}
+
 /// `docs/operations/sizing.md` gives the disk as four times the memory, 300 bytes for each job, and a margin.
 #[test]
 fn a_disk_holds_as_many_small_replicated_jobs_as_the_manual_says() {

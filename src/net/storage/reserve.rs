@@ -89,6 +89,11 @@ impl Usage {
         self.log_allowance().saturating_add(2 * self.jobs.base + self.compaction)
     }
 
+    /// Returns the part of the reserve that the ends of all jobs and one base need, with the least margin.
+    pub(super) fn essential(&self) -> u64 {
+        self.jobs.to_drain.saturating_add(self.jobs.base + FOR_WORKERS.of(self.margin()))
+    }
+
     /// Returns what workers may log apart from the ends of jobs. It leaves space for those ends, for a base, and for
     /// half of the margin.
     pub(super) fn budget(&self, level: Level) -> DiskBudget {

@@ -256,8 +256,7 @@ impl OpenFile {
         };
         let number = rewrites.next_number - u64::from(reuses_log);
         rewrites.asked = false;
-        // Called only to record the estimate of the base, which is compared with its real size afterwards.
-        self.space.corrected(engine.segments().footprint().base, false);
+        self.space.begin_rewrite(engine.segments().footprint().base, self.journal.seq());
         // Without segments and shared bodies the files return to the format that earlier releases read.
         let allows_references = engine.segments().exist() || shares_bodies;
         self.allows_references &= allows_references;
@@ -330,7 +329,7 @@ impl OpenFile {
         let Some(running) = self.rewrites.running.take() else { return };
         let took = now.since(running.began);
         self.earlier_bytes = size;
-        self.space.note_rewrite(size);
+        self.space.note_rewrite(size, self.journal.seq());
         (self.awaits_base, self.keeps_segments) = (false, false);
         let rewrites = &mut self.rewrites;
         rewrites.base_size = size + self.journal.log_size();

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::OpenFile;
 use super::gauge::{self, Ballast, BallastChange, Gauge, Reading};
 use crate::admin::internal::ReserveStats;
-use crate::aof::{Failure, Seq, SyncPolicy};
+use crate::aof::{Failure, NewSegment, Seq, SyncPolicy};
 use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
 use crate::disk::{Lock, Wake};
@@ -28,6 +28,9 @@ use crate::types::{Millis, UnixMillis, size_text};
 /// How often the disk is measured: while there is enough space and the loop is awake anyway, and while space is low.
 const PERIOD: Millis = Millis(1000);
 const PERIOD_WHEN_LOW: Millis = Millis(100);
+
+/// From this length on, a spilled body shrinks the reserve by clearly more than it takes with its reference.
+const LONG_BODY: u64 = 512;
 
 /// The state of the disk that holds an open AOF.
 #[derive(Debug)]
@@ -43,6 +46,8 @@ pub(super) struct Space {
     level: Level,
     /// How many bytes must stay free, as of the last measurement.
     reserve: u64,
+    /// The part of `reserve` that finishing all jobs and one rewrite need.
+    essential: u64,
     /// `None` before the first measurement, and if the file system does not report it.
     free: Option<u64>,
     /// The next measurement is due at this time, or at this position of the log.
@@ -56,6 +61,8 @@ pub(super) struct Space {
     asked_at: Option<Usage>,
     /// The highest estimate of the base since just before the running rewrite.
     highest_estimate: u64,
+    /// The position of the log when the running rewrite began.
+    rewrite_from: Seq,
     /// By how much the last base exceeded its estimate, and that estimate. Without this correction, rewrites that free
     /// nothing would follow one another.
     underestimate: (u64, u64),
@@ -80,6 +87,7 @@ impl Space {
             files,
             level: Level::Ample,
             reserve: 0,
+            essential: 0,
             free: None,
             measure_at: UnixMillis(0),
             measure_from: Seq(0),
@@ -87,6 +95,7 @@ impl Space {
             ballast_change: None,
             asked_at: None,
             highest_estimate: 0,
+            rewrite_from: Seq(0),
             underestimate: (0, 1),
         })
     }
@@ -100,8 +109,13 @@ impl Space {
         &self.files
     }
 
+    /// Records the estimate of the base and the position of the log at the start of a rewrite.
+    pub(super) fn begin_rewrite(&mut self, estimate: u64, position: Seq) {
+        (self.highest_estimate, self.rewrite_from) = (estimate, position);
+    }
+
     /// Records an estimate of the base, and returns it corrected by the error of the last rewrite.
-    pub(super) fn corrected(&mut self, estimate: u64, is_rewriting: bool) -> u64 {
+    fn corrected(&mut self, estimate: u64, is_rewriting: bool) -> u64 {
         self.highest_estimate = if is_rewriting { self.highest_estimate.max(estimate) } else { estimate };
         // Add the last excess, scaled down if the estimate has shrunk since then.
         let (excess, last_estimate) = self.underestimate;
@@ -110,8 +124,11 @@ impl Space {
     }
 
     /// Records the size of a finished base, and schedules a measurement.
-    pub(super) fn note_rewrite(&mut self, size: u64) {
-        self.underestimate = (size.saturating_sub(self.highest_estimate), self.highest_estimate.max(1));
+    pub(super) fn note_rewrite(&mut self, size: u64, position: Seq) {
+        // A base also has bodies that arrived during the rewrite, and have spilled or ended since. If they counted as
+        // an error, the next base could seem too large for the disk, and no rewrite would ever correct that.
+        let explained = self.highest_estimate + position.0.saturating_sub(self.rewrite_from.0);
+        self.underestimate = (size.saturating_sub(explained), self.highest_estimate.max(1));
         (self.measure_at, self.asked_at, self.rewrites) = (UnixMillis(0), None, self.rewrites + 1);
     }
 }
@@ -144,12 +161,13 @@ impl OpenFile {
         } else {
             self.journal.seq().0.saturating_sub(self.space.written.log.0)
         };
-        let unfinished = self.space.written.base;
         let disk = capacity.unwrap_or(Capacity { total: u64::MAX, free: u64::MAX });
-        let free = disk.free.saturating_add(unfinished).saturating_sub(unwritten);
         let segments = engine.segments();
         let mut jobs = segments.footprint();
         jobs.base = self.space.corrected(jobs.base, self.rewrites.running().is_some());
+        // The reserve covers an unfinished base only up to its estimated size.
+        let unfinished = self.space.written.base.min(jobs.base);
+        let free = disk.free.saturating_add(unfinished).saturating_sub(unwritten);
         Usage {
             disk: Capacity { free, ..disk },
             files: self.size(),
@@ -195,6 +213,7 @@ impl OpenFile {
             _ => {}
         }
         (self.space.level, self.space.reserve) = (level, usage.reserve());
+        self.space.essential = usage.essential();
         self.space.free = (usage.disk.total < u64::MAX).then_some(usage.disk.free);
         let urgency = if self.cannot_grow() { Level::Low } else { level };
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
@@ -292,8 +311,15 @@ impl Storage {
         Some(ReserveStats { free_bytes: space.free?, reserve_bytes: space.reserve, is_low })
     }
 
-    /// How much of the disk must stay free.
-    pub(in crate::net::storage) fn disk_reserve(&self) -> u64 {
-        self.aof.file.as_ref().map_or(0, |file| file.space.reserve)
+    /// Returns how much of the disk must stay free after `segment` is written.
+    pub(in crate::net::storage) fn reserve_beside(&self, segment: &NewSegment) -> u64 {
+        // A compaction is already part of the reserve.
+        let Some(file) = self.aof.file.as_ref().filter(|_| !segment.is_compaction()) else { return 0 };
+        // The reserve counts a body in memory twice, so spilling long bodies relieves a disk that is low. Otherwise
+        // the successors of spilled jobs would pile up in memory until no job could end.
+        let reserve =
+            if segment.bytes_per_body() >= LONG_BODY { file.space.essential } else { file.space.reserve };
+        // The bodies leave the base.
+        reserve.saturating_sub(segment.size())
     }
 }

@@ -67,10 +67,7 @@ impl Storage {
     pub(in crate::net) fn write_segments(&mut self, reactor: &Reactor) -> Vec<u32> {
         let mut failed = Vec::new();
         for segment in std::mem::take(&mut self.spill.writes.built) {
-            // Spilled bodies leave the base, which shrinks the reserve by the segment's size. A compaction is already
-            // part of the reserve.
-            let reserve =
-                if segment.is_compaction() { 0 } else { self.disk_reserve().saturating_sub(segment.size()) };
+            let reserve = self.reserve_beside(&segment);
             self.spill.writes.in_progress += 1;
             match self.spill.start_disk(reactor.waker()) {
                 Ok(disk) => disk.submit(SegmentTask::Write { segment, reserve }),
