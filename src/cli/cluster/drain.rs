@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use super::health::stranded_jobs_warning;
 use super::node::{self, Member, Node, short};
 use super::progress::{Progress, wait};
 use super::{Cluster, Exit, Fault};
@@ -77,12 +78,50 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
             writeln!(io::stdout(), "{} is forgotten by {others}. Stop it now.", gone.name())?;
         }
         None => {
+            let target = missing.iter().find(|(member, _)| member.id == id).expect("it was not reached");
+            make_sure_is_down(cluster, &mut nodes, target)?;
+            if let Some(warning) = stranded_jobs_warning(&nodes, &missing) {
+                writeln!(io::stderr(), "Warning: {warning}")?;
+            }
             forget(cluster, &mut nodes, &id)?;
             let others = counted(nodes.len(), "node", "nodes");
             writeln!(io::stdout(), "{} was down; {others} forgot it.", short(&id))?;
         }
     }
     Ok(Exit::Success)
+}
+
+/// Fails if a member that this program cannot use is running, since removing it would skip its drain. A member to which
+/// a link is still open is watched until it answers or is suspected.
+fn make_sure_is_down(
+    cluster: &Cluster,
+    nodes: &mut [Node],
+    (member, reason): &(Member, String),
+) -> Result<(), Fault> {
+    let name = format!("{} ({})", member.address, short(&member.id));
+    let running = || {
+        Fault::Refused(format!(
+            "{name} is running, but cannot be drained from here: {reason}\n\
+             Run --cluster drain with its own address and password, stop it, and then remove it"
+        ))
+    };
+    let reopened = member.dial().map(|address| cluster.open_from(&nodes[0], address));
+    if let Some(Err(Fault::Refused(_))) = reopened {
+        return Err(running());
+    }
+    let row_at = |node: &Node| node.others().find(|row| row.id == member.id).cloned();
+    let last_pong = |node: &Node| row_at(node).map(|row| row.pong_received);
+    let before = Vec::from_iter(nodes.iter().map(last_pong));
+    wait(cluster.wait_timeout, || {
+        nodes.iter_mut().try_for_each(Node::refresh)?;
+        if nodes.iter().zip(&before).any(|(node, before)| last_pong(node) > *before) {
+            return Err(running());
+        }
+        Ok(match nodes.iter().filter_map(row_at).find(|row| row.connected && !row.is_failing()) {
+            Some(_) => Progress::Waiting(format!("Making sure that {name} is down")),
+            None => Progress::Done,
+        })
+    })
 }
 
 /// Makes a node move its jobs to the others, and waits until it holds none. `again` is the shell command to suggest for

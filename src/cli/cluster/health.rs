@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::node::Node;
+use super::node::{Member, Node, short};
 use crate::types::counted;
 
 /// A health problem, as the node itself describes it.
@@ -33,7 +33,13 @@ impl Condition<'_> {
     pub(super) fn keeps_node_from_storing(&self) -> bool {
         matches!(
             self.code.as_str(),
-            "disk-failing" | "disk-stalled" | "disk-full" | "memory-full" | "peer-lagging" | "removed"
+            "disk-failing"
+                | "disk-stalled"
+                | "disk-full"
+                | "memory-full"
+                | "peer-lagging"
+                | "removed"
+                | "not-ready"
         )
     }
 
@@ -93,8 +99,33 @@ impl Node {
         })
     }
 
+    /// Whether the node has started without its jobs, and still waits for its replicas.
+    pub(super) fn is_bootstrapping(&self) -> bool {
+        self.number("bootstrapping") == 1
+    }
+
     /// Whether [`Node::under_replicated_jobs`] may be too low, since a node has just come or gone.
     pub(super) fn is_counting_replicas(&self) -> bool {
         self.number("counting_replicas") == 1
     }
+}
+
+/// Whether some member may hold the last replica of a job, as far as the running `nodes` know.
+pub(super) fn has_unverified_nodes(nodes: &[Node]) -> bool {
+    nodes.iter().any(|node| node.number("unverified_nodes") > 0)
+}
+
+/// Returns a warning if replicated jobs may exist only on the `missing` members, where no running node can count them.
+pub(super) fn stranded_jobs_warning(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
+    let lost =
+        Vec::from_iter(missing.iter().map(|(member, _)| member).filter(|member| !member.has("noaddr")));
+    // The nodes know nothing of a loss before they suspect the member, and those before 0.8 never do.
+    let is_unknown = lost.iter().any(|member| !member.is_failing())
+        || nodes.iter().all(|node| node.field("unverified_nodes").is_none());
+    (!lost.is_empty() && missing.len() > 1 && (is_unknown || has_unverified_nodes(nodes))).then(|| {
+        format!(
+            "jobs may exist only on the nodes that are down ({}). Start them if you can: removing them gives those jobs up",
+            Vec::from_iter(lost.iter().map(|member| short(&member.id))).join(", ")
+        )
+    })
 }

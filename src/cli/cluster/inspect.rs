@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::health::Condition;
+use super::health::{Condition, stranded_jobs_warning};
 use super::node::{self, Member, Node, short};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
@@ -34,7 +34,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes)).chain(noted);
     // A node that is alone has nowhere to drain to.
     let notes = notes.chain(nodes.iter().filter(|_| nodes.len() > 1).filter_map(Node::unreplicated_note));
-    let notes = notes.chain(super::zones::notes(&nodes));
+    let notes = notes.chain(super::zones::notes(&nodes)).chain(nodes.iter().flat_map(handshakes));
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
         let found = json!({
@@ -84,6 +84,7 @@ fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<S
     await_replica_counts(nodes)?;
     let mut faults =
         Vec::from_iter(missing.iter().map(|(member, reason)| unreachable(&nodes[0], member, reason)));
+    faults.extend(stranded_jobs_warning(nodes, missing));
     nodes.iter().for_each(|node| views(node, nodes, &mut faults));
     // Absent nodes are listed above, once each.
     let conditions = nodes
@@ -154,11 +155,14 @@ fn views(node: &Node, nodes: &[Node], faults: &mut Vec<String>) {
             ));
         }
     }
-    for row in node.members.iter().filter(|row| row.has("handshake")) {
-        let text = "has an unfinished handshake with";
-        let remedy = "If this lasts, nothing answers there on the port for nodes";
-        faults.push(format!("{} {text} {}. {remedy}", node.name(), row.address));
-    }
+}
+
+/// Returns a note for each handshake. It is no fault, since a node keeps trying a seed that has been retired.
+fn handshakes(node: &Node) -> impl Iterator<Item = String> {
+    node.members.iter().filter(|row| row.has("handshake")).map(|row| {
+        let remedy = "If this lasts, nothing answers there on the port for nodes. Take a retired node out of cluster-seeds";
+        format!("{} has an unfinished handshake with {}. {remedy}", node.name(), row.address)
+    })
 }
 
 /// Reports a node that the others do not accept as a member.

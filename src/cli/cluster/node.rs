@@ -64,6 +64,8 @@ pub(in crate::cli) struct Member {
     tls_port: Option<u16>,
     pub(in crate::cli) flags: Vec<String>,
     pub(in crate::cli) connected: bool,
+    /// When it last answered a ping, by the clock of the node that lists it.
+    pub(super) pong_received: u64,
 }
 
 impl Member {
@@ -367,13 +369,14 @@ pub(in crate::cli) fn short(id: &str) -> &str {
 /// Parses a line of CLUSTER NODES.
 fn member(line: &str) -> Option<Member> {
     let fields: Vec<_> = line.split(' ').collect();
-    let [id, address, flags, _, _, link] = *fields else { return None };
+    let [id, address, flags, _, pong_received, link] = *fields else { return None };
     Some(Member {
         id: id.to_string(),
         address: address.to_string(),
         hostname: None,
         tls_port: None,
         flags: flags.split(',').filter(|flag| *flag != "noflags").map(str::to_string).collect(),
+        pong_received: pong_received.parse().unwrap_or(0),
         connected: link == "connected",
     })
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use super::health::Condition;
+use super::health::{Condition, has_unverified_nodes, stranded_jobs_warning};
 use super::node::{self, Member, Node, short};
 use super::progress::{self, Progress};
 use super::{Cluster, Exit, Fault};
@@ -15,11 +15,10 @@ const STEADY_FOR: Duration = Duration::from_secs(1);
 
 /// Waits, without limit unless one is given, until all members are linked and can store jobs, and every job has its replicas.
 pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
-    let (mut safe_since, mut nodes) = (None, Vec::new());
+    let (mut safe_since, mut nodes, mut missing) = (None, Vec::new(), Vec::new());
     progress::wait(cluster.wait_timeout, || {
         let obstacle = match cluster.node(address) {
             Ok(first) => {
-                let missing;
                 (nodes, missing) = node::all(cluster, first);
                 obstacle(&nodes, &missing)
             }
@@ -40,7 +39,15 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
         })
     })?;
     let mut stdout = io::stdout();
-    let caveats = caveats(&nodes);
+    let mut caveats = caveats(&nodes);
+    caveats.extend(stranded_jobs_warning(&nodes, &missing));
+    if !missing.is_empty() {
+        let down = counted(missing.len(), "member is", "members are");
+        writeln!(
+            stdout,
+            "Note: {down} down. Jobs that were added there with a single replica are not counted"
+        )?;
+    }
     caveats.iter().try_for_each(|caveat| writeln!(stdout, "Note: {caveat}"))?;
     let conclusion = if caveats.is_empty() { " One node can be taken away." } else { "" };
     writeln!(
@@ -101,13 +108,24 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
             return Some(format!("no other node accepts {} as a member", node.name()));
         }
     }
-    match nodes.iter().map(Node::under_replicated_jobs).sum() {
-        0 => nodes
-            .iter()
-            .find(|node| node.is_counting_replicas())
-            .map(|node| format!("{} is counting its replicas", node.name())),
-        jobs => Some(format!("{} too few replicas", counted::<u64>(jobs, "job has", "jobs have"))),
+    replica_obstacle(nodes, missing)
+}
+
+/// Returns the reason why the jobs are not known to have their replicas, if there is one.
+fn replica_obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
+    let jobs: u64 = nodes.iter().map(Node::under_replicated_jobs).sum();
+    if jobs > 0 {
+        return Some(format!("{} too few replicas", counted(jobs, "job has", "jobs have")));
     }
+    if let Some(node) = nodes.iter().find(|node| node.is_counting_replicas()) {
+        return Some(format!("{} is counting its replicas", node.name()));
+    }
+    if has_unverified_nodes(nodes) {
+        let otherwise = || "not all members have reported on their jobs since a node was lost".to_owned();
+        return Some(stranded_jobs_warning(nodes, missing).unwrap_or_else(otherwise));
+    }
+    let node = nodes.iter().find(|node| node.is_bootstrapping())?;
+    Some(format!("{} waits for its replicas", node.name()))
 }
 
 /// Whether the cluster has stopped counting on a member that cannot be reached, and has enough nodes without it.
