@@ -25,10 +25,11 @@ pub(crate) enum ConditionCode {
     UnderReplicated,
     ClockSkew,
     CertificateExpired,
+    NotReady,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 15] = [
+    pub(crate) const ALL: [ConditionCode; 16] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -44,6 +45,7 @@ impl ConditionCode {
         ConditionCode::UnderReplicated,
         ConditionCode::ClockSkew,
         ConditionCode::CertificateExpired,
+        ConditionCode::NotReady,
     ];
 
     /// The name that operators and scripts see.
@@ -64,6 +66,7 @@ impl ConditionCode {
             ConditionCode::UnderReplicated => "under-replicated",
             ConditionCode::ClockSkew => "clock-skew",
             ConditionCode::CertificateExpired => "certificate-expired",
+            ConditionCode::NotReady => "not-ready",
         }
     }
 }
@@ -129,6 +132,10 @@ pub(crate) struct HealthFacts<'a> {
     pub(crate) is_counting_replicas: bool,
     /// The retryable jobs of this node that have a single replica.
     pub(crate) unreplicated_jobs: u64,
+    /// Whether this node has started without its jobs, and they are not known to be safe yet.
+    pub(crate) is_bootstrapping: bool,
+    /// The members that may hold the last replica of a job.
+    pub(crate) unverified_nodes: u32,
     /// The `cluster-zone` of this node.
     pub(crate) zone: &'a str,
 }

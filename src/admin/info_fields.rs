@@ -254,6 +254,8 @@ pub(super) const SECTIONS: [Section; 11] = [
             ),
             ("counting_replicas", "1 while that number may be too low, just after a node has come or gone"),
             ("unreplicated_jobs", "retryable jobs with a single replica, which would be lost with this node"),
+            ("bootstrapping", "1 while a node that started without its jobs waits for its replicas"),
+            ("unverified_nodes", "members that may hold the last replica of a job, since another was lost"),
             ("cluster_zone", "the node's `cluster-zone`, if it has one"),
         ],
     },

@@ -15,6 +15,7 @@
 //! | 9      | …    | a list of extras, which may be empty |
 
 use super::message::{Durability, Message, extensions, frames, long_entries, short_entries};
+use super::replica_status::ReplicaStatus;
 use crate::types::extras::{BATCH_PART, ENDED, ENDED_IN, PROGRESS, Tag};
 use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId, UnixMillis};
 
@@ -26,6 +27,9 @@ const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 const DIGEST: Tag = Tag(1000);
 /// The tag of the extra that holds one or more node IDs.
 const NODE: Tag = Tag(1100);
+const UNVERIFIED: Tag = Tag(1110);
+/// The tag of the extra that holds, for each ban, a node ID and 8 bytes of milliseconds.
+const BANS: Tag = Tag(1111);
 const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
 const ZONE: Tag = Tag(1103);
@@ -76,13 +80,19 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::LacksReplicas { job } => (job, plain(0)),
         Message::AskForgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::Forgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
-        Message::Silent { ref nodes } => {
-            (NO_JOB, with(0, NODE, &nodes.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
-        }
+        Message::Silent { ref nodes } => (NO_JOB, with(0, NODE, &node_bytes(nodes))),
         Message::DeletionsStored { until, digest } => (NO_JOB, with(until.0, DIGEST, &digest.to_le_bytes())),
         Message::PollMany { ref queue, jobs } => (NO_JOB, with(jobs.into(), ENDED_IN, queue)),
         Message::AskRepaired => (NO_JOB, plain(0)),
         Message::Repaired { reached } => (NO_JOB, plain(reached.into())),
+        Message::AskReplicas { round, has_lost_jobs } => {
+            (NO_JOB, plain(u64::from(has_lost_jobs) << 32 | u64::from(round)))
+        }
+        Message::Replicas { ref status } => {
+            let counted = Extras::NONE.with(NODE, &node_bytes(&status.counted));
+            (NO_JOB, row(status.number(), &counted.with(UNVERIFIED, &node_bytes(&status.unverified))))
+        }
+        Message::Bans { ref bans } => (NO_JOB, with(0, BANS, &ban_bytes(bans))),
         Message::AskPurged { ref digests } | Message::Purged { ref digests } => (
             NO_JOB,
             with(0, DIGEST, &digests.iter().flat_map(|digest| digest.to_le_bytes()).collect::<Vec<_>>()),
@@ -152,16 +162,16 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::LACKSREPLICAS => Message::LacksReplicas { job },
         extensions::ASKFORGOTTEN => Message::AskForgotten { node: node()? },
         extensions::FORGOTTEN => Message::Forgotten { node: node()? },
-        extensions::SILENT => {
-            let nodes = extras.get(NODE)?.as_chunks().0.iter().copied().map(NodeId::from_bytes);
-            Message::Silent { nodes: nodes.collect() }
-        }
+        extensions::SILENT => Message::Silent { nodes: node_ids(&extras, NODE)? },
         extensions::DELETIONSSTORED => {
             Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? }
         }
         extensions::POLLMANY => Message::PollMany { queue: queue()?, jobs: number.try_into().ok()? },
         extensions::ASKREPAIRED => Message::AskRepaired,
         extensions::REPAIRED => Message::Repaired { reached: number.try_into().ok()? },
+        extensions::ASKREPLICAS => ask_replicas(number),
+        extensions::REPLICAS => Message::Replicas { status: replica_status(number, &extras)? },
+        extensions::BANS => Message::Bans { bans: bans(&extras)? },
         extensions::ASKPURGED => Message::AskPurged { digests: digests(&extras)? },
         extensions::PURGED => Message::Purged { digests: digests(&extras)? },
         extensions::ABOUT => {
@@ -178,6 +188,33 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::JOBLEFT => Message::JobLeft { job },
         _ => return None,
     })
+}
+
+fn ask_replicas(number: u64) -> Message<'static> {
+    Message::AskReplicas { round: number as u32, has_lost_jobs: number >> 32 & 1 != 0 }
+}
+
+fn replica_status(number: u64, extras: &Extras<'_>) -> Option<Box<ReplicaStatus>> {
+    Some(Box::new(ReplicaStatus::from_wire(number, node_ids(extras, NODE)?, node_ids(extras, UNVERIFIED)?)))
+}
+
+fn node_bytes(nodes: &[NodeId]) -> Vec<u8> {
+    nodes.iter().flat_map(|id| *id.bytes()).collect()
+}
+
+fn node_ids(extras: &Extras<'_>, tag: Tag) -> Option<Vec<NodeId>> {
+    Some(extras.get(tag)?.as_chunks().0.iter().copied().map(NodeId::from_bytes).collect())
+}
+
+fn ban_bytes(bans: &[(NodeId, Millis)]) -> Vec<u8> {
+    bans.iter().flat_map(|(id, left)| id.bytes().iter().copied().chain(left.0.to_le_bytes())).collect()
+}
+
+fn bans(extras: &Extras<'_>) -> Option<Vec<(NodeId, Millis)>> {
+    let ban = |bytes: &[u8; 28]| {
+        Some((NodeId::from_bytes(*bytes.first_chunk()?), Millis(u64::from_le_bytes(*bytes.last_chunk()?))))
+    };
+    extras.get(BANS)?.as_chunks().0.iter().map(ban).collect()
 }
 
 fn digests(extras: &Extras<'_>) -> Option<Vec<u64>> {
@@ -216,6 +253,10 @@ mod tests {
             Message::AskPurged { digests: vec![1, u64::MAX] },
             Message::Purged { digests: Vec::new() },
             Message::Repaired { reached: 2 },
+            Message::AskReplicas { round: u32::MAX, has_lost_jobs: true },
+            Message::Replicas { status: Box::new(ReplicaStatus::from_wire(5 << 32 | 7, vec![node], vec![])) },
+            Message::Replicas { status: Box::new(ReplicaStatus::from_wire(10 << 32, vec![], vec![node])) },
+            Message::Bans { bans: vec![(node, Millis(1 << 29))] },
             Message::Shipped { queue: b"q".into(), is_partial: true },
             Message::OrderIncomplete { request: 7, cause: 2 },
             Message::Withdrawn { job, others: vec![other, JobId::from_bytes([3; 24])] },

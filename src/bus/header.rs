@@ -105,6 +105,8 @@ impl Features {
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// Answers SENTINEL and ROLE, so that libraries in Sentinel mode can be sent to it.
     pub(crate) const SENTINEL: Features = Features(1 << 14);
+    /// Answers ASKREPLICAS.
+    pub(crate) const REPLICA_STATUS: Features = Features(1 << 19);
     /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.
     pub(crate) const QUEUE_CONTROLS: Features = Features(1 << 20);
     /// Accepts no replicas for now, because it is short of memory or disk space.
@@ -131,6 +133,7 @@ impl Features {
         Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24)
             .and(Features::ID_LISTS)
             .and(Features::SENTINEL)
+            .and(Features::REPLICA_STATUS)
             .and(Features::CRITERIA)
             .and(Features::BATCH_POLLS)
             .and(Features::DEPENDENCIES);

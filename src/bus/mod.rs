@@ -38,6 +38,7 @@ mod ownership;
 mod pages;
 mod policy_changes;
 mod protection;
+mod replica_status;
 mod session;
 #[cfg(test)]
 mod session_tests;
@@ -71,6 +72,7 @@ pub(crate) mod internal {
     pub(crate) use super::message::{extensions, frames, long_entries, short_entries};
     pub use super::ownership::{Bid, End, EndRange, JobReport};
     pub use super::policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
+    pub use super::replica_status::ReplicaStatus;
     pub use super::transit::TransitClock;
     pub use crate::types::criteria::Criteria;
     pub use crate::types::ownership::{Ownership, Stage, Version};

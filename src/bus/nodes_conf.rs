@@ -7,6 +7,8 @@
 //! |-------------|------------------------|------------------------------------------------------------|
 //! | `bus-port`  | `<node ID>@<port>`     | the node's bus port, if not 10000 above its client port    |
 //! | `forgotten` | `<node ID>@<time>`     | the node was forgotten, and gossip does not bring it back before that time |
+//! | `bootstrapping` | `<node ID>`        | this node has not received its replicas yet                |
+//! | `unverified` | `<node ID>`           | the node may hold the last replica of a job                |
 //! | `policy`    | [`PolicyRow::word`]    | one field of a queue policy                                |
 //! | `pauses`    | `here`                 | queue pauses are stored here; version 0.1.0 kept them in the append-only file |
 //!
@@ -93,6 +95,15 @@ impl NodeFlags {
 
     /// The bits of all flags above.
     const NAMED: u16 = 0x9f;
+
+    /// This node has not received its replicas yet.
+    pub(crate) const BOOTSTRAPPING: NodeFlags = NodeFlags(256);
+    /// It may hold the last replica of a job.
+    pub(crate) const UNVERIFIED: NodeFlags = NodeFlags(512);
+
+    /// The flags that are never sent. They are stored in `vars` lines, since earlier releases refuse unknown flags.
+    const VARS: [(NodeFlags, &'static str); 2] =
+        [(NodeFlags::BOOTSTRAPPING, "bootstrapping"), (NodeFlags::UNVERIFIED, "unverified")];
 
     const WORDS: [(NodeFlags, &'static str); 6] = [
         (NodeFlags::MYSELF, "myself"),
@@ -236,7 +247,7 @@ impl NodesConf {
                             }
                             "policy" => conf.policies.extend(PolicyRow::parse(pair[1])),
                             "pauses" => conf.keeps_pauses |= pair[1] == "here",
-                            _ => {}
+                            name => conf.set_flag_of_var(name, pair[1]),
                         }
                     }
                 }
@@ -253,6 +264,16 @@ impl NodesConf {
         }
         let found = conf.nodes.iter().filter(|node| node.flags.has(NodeFlags::MYSELF)).count();
         if found == 1 { Ok(conf) } else { Err(NodesConfError::MyselfCount { found }) }
+    }
+
+    /// Sets the flag that a `vars` entry names, if it names one and follows its node's line.
+    fn set_flag_of_var(&mut self, name: &str, value: &str) {
+        if let Some((flag, _)) = NodeFlags::VARS.iter().find(|(_, known)| *known == name)
+            && let Some(id) = NodeId::parse(value.as_bytes())
+            && let Some(node) = self.nodes.iter_mut().find(|node| node.id == id)
+        {
+            node.flags.set(*flag, true);
+        }
     }
 
     /// Returns the line that describes this node.
@@ -307,12 +328,16 @@ impl fmt::Display for NodeLine {
 }
 
 impl NodesConf {
-    /// Formats the node lines, bus ports and forgotten nodes.
+    /// Formats the node lines, and the `vars` lines about nodes.
     pub(crate) fn node_lines(&self) -> String {
         let nodes = self.nodes.iter().map(|node| format!("{node}\n"));
         let bus_port = |node: &NodeLine| Some(format!("vars bus-port {}@{}\n", node.id, node.bus_port?));
         let forgotten = self.forgotten.iter().map(|(id, until)| format!("vars forgotten {id}@{}\n", until.0));
-        nodes.chain(self.nodes.iter().filter_map(bus_port)).chain(forgotten).collect()
+        let flags = NodeFlags::VARS.into_iter().flat_map(|(flag, name)| {
+            let flagged = self.nodes.iter().filter(move |node| node.flags.has(flag));
+            flagged.map(move |node| format!("vars {name} {}\n", node.id))
+        });
+        nodes.chain(self.nodes.iter().filter_map(bus_port)).chain(forgotten).chain(flags).collect()
     }
 
     /// Appends the line of a policy or user.

@@ -70,6 +70,8 @@ static HELLO_HANDSHAKE: CommandSpec = CommandSpec {
 pub(crate) enum ClusterInShell {
     /// HELP, which is answered with [`CLUSTER_HELP`].
     Help,
+    /// READY. The released `ClusterRequest` cannot gain a variant for it.
+    Ready,
     /// MEET with this host name. It runs again with the name's address as the argument [`MEET_HOST`].
     MeetByName(String),
 }
@@ -77,13 +79,14 @@ pub(crate) enum ClusterInShell {
 /// The position of the host among the words of CLUSTER MEET.
 pub(crate) const MEET_HOST: usize = 2;
 
-pub(crate) const CLUSTER_HELP: [&str; 9] = [
+pub(crate) const CLUSTER_HELP: [&str; 10] = [
     "MEET host port [bus-port]: joins this node's cluster with that node's",
     "NODES: lists the members",
     "MYID: returns this node's ID",
     "INFO: returns node and message counts",
     "FORGET id: removes a member; run it on every node",
     "LEAVING [yes|no]: starts, cancels or reports a drain",
+    "READY: ends this node's wait for its replicas, although jobs may be at risk",
     "RESET [SOFT|HARD]: forgets all nodes, jobs, queues and policies; HARD also changes the ID",
     "SAVECONFIG: writes nodes.conf",
     "HELP: lists these subcommands",
@@ -99,6 +102,7 @@ impl ClusterInShell {
         let is = |word: &str| args.at(1).eq_ignore_ascii_case(word.as_bytes());
         match args.len() {
             2 if is("help") => Some(ClusterInShell::Help),
+            2 if is("ready") => Some(ClusterInShell::Ready),
             4 | 5 if is("meet") && is_host_name(args.at(MEET_HOST)) && client_port(args.at(3)).is_some() => {
                 Some(ClusterInShell::MeetByName(String::from_utf8_lossy(args.at(MEET_HOST)).into_owned()))
             }

@@ -7,6 +7,7 @@ use super::admission::admit;
 use super::api::input::HandedJob;
 use super::local::Local;
 use super::replication::Replicator;
+use super::replication::bootstrap::Bootstrap;
 use super::replication::shortage_scan::ReplicaShortage;
 use crate::bus::Features;
 use crate::types::{JobDurations, MemoryParts, NodeId, UnixMillis};
@@ -106,7 +107,38 @@ impl Monitoring<'_> {
 
     /// Whether this node has started without jobs, and still waits for the replicas that the members' jobs lack.
     pub fn is_bootstrapping(self) -> bool {
-        self.1.bootstrap.is_waiting()
+        self.1.bootstrap.wait(self.0).is_some() || self.may_have_unmet_cluster()
+    }
+
+    /// Whether this node accepts jobs on its own, although one of its seeds may be running and waiting to repair.
+    fn may_have_unmet_cluster(self) -> bool {
+        let nodes = &self.0.nodes;
+        matches!(self.1.bootstrap, Bootstrap::Pending { .. })
+            && nodes.unmet_seeds() > 0
+            && !self.lacks_seeds()
+            && nodes.may_seed_be_running()
+    }
+
+    /// Says what this node waits for, if it is bootstrapping.
+    pub fn bootstrap_obstacle(self) -> Option<String> {
+        let of_seeds =
+            || self.may_have_unmet_cluster().then(|| "no node of cluster-seeds has answered".to_owned());
+        self.1.bootstrap.wait(self.0).map(|wait| wait.reason(self.0)).or_else(of_seeds)
+    }
+
+    /// Says what this node waits for, if its bootstrap takes longer than usual.
+    pub(crate) fn lasting_bootstrap_obstacle(self) -> Option<String> {
+        self.1.bootstrap.wait(self.0).filter(|wait| wait.is_overdue(self.0)).map(|wait| wait.reason(self.0))
+    }
+
+    /// How many members may hold the last replica of a job, because they have not reported since another was lost.
+    pub fn unverified_nodes(self) -> u32 {
+        self.0.nodes.unverified().len()
+    }
+
+    /// Whether jobs may exist only on members that are down.
+    pub(crate) fn may_miss_jobs(self) -> bool {
+        !self.0.nodes.heard().contains_all(self.0.nodes.unverified())
     }
 
     /// How many retryable jobs would be lost with this node, because they have a single replica.

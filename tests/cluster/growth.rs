@@ -1,10 +1,11 @@
 //! A cluster that grows gives its jobs more replicas, and an empty node is ready only when it has its share.
 
+use disque::bus::Features;
 use disque::engine::{EngineSettings, Persistence};
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, Place, id};
 
 /// Adds an empty node that meets the node `other`.
 fn grow(net: &mut Net, other: Place) -> Place {
@@ -123,22 +124,134 @@ fn a_further_node_is_ready_soon_if_no_job_lacks_a_replica() {
     }
 }
 
-#[test]
-fn an_empty_node_that_is_too_full_for_its_replicas_becomes_ready() {
-    let mut net = cluster_with_jobs(30);
+/// Lets two node timeouts pass, and returns what the node still waits for.
+fn lasting_obstacle(net: &mut Net, place: Place) -> String {
+    net.run(Millis(30_000));
+    net.nodes[place].engine.monitoring().bootstrap_obstacle().expect("the node is not ready")
+}
+
+/// Replaces the first node by one that has an AOF and one job, and no room for replicas.
+fn replace_by_full_node(net: &mut Net) -> Place {
     net.stop(0);
-    let new = grow(&mut net, 1);
+    let new = grow(net, 1);
+    net.control(new, Control::Persist(Persistence::On));
     net.set_short_of_memory(new, true);
-    await_readiness(&mut net, new);
-    assert_eq!(net.nodes[new].engine.job_count(), 0);
+    net.run(Millis(2000));
+    net.set_short_of_memory(new, false);
+    net.add_job(new, "ADDJOB own x 0 REPLICATE 1");
+    net.set_short_of_memory(new, true);
+    assert!(lasting_obstacle(net, new).starts_with("this node has no room"));
+    new
 }
 
 #[test]
-fn an_empty_node_among_older_nodes_is_ready_once_replicas_have_stopped_arriving() {
+fn a_replacement_is_not_ready_until_it_has_room_for_its_replicas_even_if_it_restarts() {
     let mut net = cluster_with_jobs(30);
-    net.lose = Some(Box::new(|_, _, message| message.name() == "ASKREPAIRED"));
+    let new = replace_by_full_node(&mut net);
+    net.kill(new);
+    let again = net.restart_from_file(new);
+    await_readiness(&mut net, again);
+    assert_eq!(net.nodes[again].engine.job_count(), 31);
+}
+
+#[test]
+fn an_operator_can_end_the_wait_for_good() {
+    let mut net = cluster_with_jobs(30);
+    let new = replace_by_full_node(&mut net);
+    net.control(new, Control::SkipBootstrap);
+    assert_eq!(await_readiness(&mut net, new), Millis(0));
+    net.kill(new);
+    let again = net.restart_from_file(new);
+    net.set_short_of_memory(again, true);
+    await_readiness(&mut net, again);
+}
+
+#[test]
+fn an_empty_node_among_older_nodes_is_ready_only_with_its_replicas() {
+    let of_0_7 = Features::from_bits(Features::OURS.bits() & !(1 << 19));
+    for is_before_0_7 in [false, true] {
+        let mut net = cluster_with_jobs(30);
+        (0..3).for_each(|place| net.nodes[place].announces = Some(of_0_7));
+        net.lose = Some(Box::new(move |_, _, message| is_before_0_7 && message.name() == "ASKREPAIRED"));
+        let new = replace_by_full_node(&mut net);
+        net.set_short_of_memory(new, false);
+        await_readiness(&mut net, new);
+        assert_eq!(net.nodes[new].engine.job_count(), 31);
+    }
+}
+
+#[test]
+fn a_replacement_waits_for_two_nodes_that_were_lost_together_until_both_are_removed() {
+    let mut net = Net::cluster(4);
+    net.turn_files_on(&[2, 3]);
+    (0..2).for_each(|place| net.kill(place));
+    net.run(Millis(20_000));
+    let others = [2, 3].map(|place| net.reboot(place));
+    let new = grow(&mut net, others[0]);
+    for lost in [id(1), id(2)] {
+        assert!(lasting_obstacle(&mut net, new).contains("may hold the last replica"));
+        others.iter().for_each(|place| net.forget(*place, lost));
+    }
+    await_readiness(&mut net, new);
+}
+
+#[test]
+fn new_nodes_wait_for_the_only_node_that_has_jobs() {
+    let mut net = Net::of(1);
+    net.add_job(0, "ADDJOB q x 0");
+    let new = [grow(&mut net, 0), grow(&mut net, 0)];
+    net.run(Millis(50));
+    net.stall(0);
+    assert!(lasting_obstacle(&mut net, new[0]).contains("may hold the last replica"));
+    net.thaw(0);
+    await_readiness(&mut net, new[0]);
+    assert_eq!(net.nodes[new[0]].engine.job_count(), 1);
+}
+
+#[test]
+fn nodes_that_restart_with_their_aof_are_ready_although_they_are_full_and_one_stays_down() {
+    for jobs in [0, 10] {
+        let mut net = Net::cluster(4);
+        net.turn_files_on(&[0, 1, 2, 3]);
+        (0..jobs).for_each(|_| _ = net.add_job(0, "ADDJOB q x 1000"));
+        (0..4).for_each(|place| net.stop(place));
+        for place in 0..3 {
+            let again = net.restart_from_file(place);
+            net.set_short_of_memory(again, true);
+            assert!(await_readiness(&mut net, again) < Millis(2000));
+        }
+    }
+}
+
+#[test]
+fn a_cluster_without_an_aof_is_ready_after_a_restart_although_a_member_failed_long_ago() {
+    let mut net = Net::cluster(4);
+    net.kill(3);
+    net.run(Millis(30_000));
+    (0..3).for_each(|place| net.stop(place));
+    for place in [0, 1, 2].map(|place| net.restart(place)) {
+        assert!(await_readiness(&mut net, place) < Millis(2000));
+    }
+}
+
+#[test]
+fn a_node_that_joins_full_nodes_is_ready_although_jobs_still_lack_replicas() {
+    let mut net = Net::cluster(3);
+    (1..3).for_each(|place| net.set_short_of_memory(place, true));
+    net.add_job(0, "ADDJOB q x 0 REPLICATE 3 ASYNC");
+    let new = grow(&mut net, 0);
+    await_readiness(&mut net, new);
+    assert_eq!(net.nodes[new].engine.job_count(), 1);
+}
+
+#[test]
+fn a_replacement_is_ready_although_a_job_wants_more_replicas_than_there_are_nodes() {
+    let mut net = Net::cluster(5);
+    net.add_job(0, "ADDJOB q x 1000 REPLICATE 5");
+    (3..5).for_each(|place| net.remove(place));
+    net.run(Millis(2000));
     net.stop(0);
     let new = grow(&mut net, 1);
     await_readiness(&mut net, new);
-    assert_eq!(net.nodes[new].engine.job_count(), 30);
+    assert_eq!(net.nodes[new].engine.job_count(), 1);
 }

@@ -57,6 +57,8 @@ pub struct Node {
     pub rc1: bool,
     /// It is of an older version, which announces these features and no others.
     old: Option<Features>,
+    /// It announces these features, but unlike an `old` node knows the ownership protocol.
+    pub announces: Option<Features>,
     /// Whether each step is audited, which takes time in proportion to the jobs and queues.
     pub is_audited: bool,
     steps: u64,
@@ -185,6 +187,7 @@ impl Net {
             features: Vec::new(),
             rc1: false,
             old: None,
+            announces: None,
             is_audited: true,
             steps: 0,
             peers: BTreeMap::new(),
@@ -538,7 +541,7 @@ impl Net {
         if self.nodes[sender].rc1 {
             header = Header { features: None, ip: None, bus_port: None, ..header };
         }
-        if let Some(features) = self.nodes[sender].old {
+        if let Some(features) = self.nodes[sender].old.or(self.nodes[sender].announces) {
             header.features = Some(features);
         }
         let now = self.now + self.nodes[sender].skew;

@@ -66,3 +66,28 @@ fn a_new_node_holds_a_rollout_back_only_while_one_of_its_seeds_may_be_running() 
     assert_eq!(alone.get("/health/ready").code, 503);
     assert_eq!(waiting.map(|node| node.get("/health/ready?exclude=memory").code), [503; 2]);
 }
+
+#[test]
+fn a_node_without_room_for_its_replicas_says_so_until_an_operator_declares_it_ready() {
+    let first = Http::start(&[]);
+    first.server.connect().run(&format!("ADDJOBS q 0 BODIES{}", format!(" {:04000}", 0).repeat(10)));
+    let seed = format!("127.0.0.1:{}", first.server.port);
+    let small = Http::start(&["--maxmemory", "1", "--cluster-seeds", &seed]);
+    let probe = || small.get("/health/ready?exclude=memory");
+    wait_until("it says why it is not ready", || probe().body.contains("this node has no room"));
+    assert_eq!(info_number(&mut small.server.connect(), "bootstrapping"), 1);
+    assert_eq!(small.server.connect().run("CLUSTER READY"), Value::ok());
+    assert_eq!(probe().code, 200);
+}
+
+#[test]
+fn a_new_node_that_may_work_alone_is_ready_only_if_no_seed_may_be_running() {
+    let (down, silent) = (free_port(), free_port());
+    let _bus =
+        TcpListener::bind(("127.0.0.1", silent + 10_000)).expect("the bus port of a free port is free");
+    let [waiting, alone] = [silent, down].map(|port| {
+        Http::start(&["--default-replicate-min", "1", "--cluster-seeds", &format!("127.0.0.1:{port}")])
+    });
+    wait_until("the first node of a cluster is ready", || alone.get("/health/ready").code == 200);
+    assert!(waiting.get("/health/ready").body.contains("no node of cluster-seeds has answered"));
+}

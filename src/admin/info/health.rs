@@ -10,6 +10,8 @@ pub(super) fn write(source: &InfoSource<'_>, page: &mut Page) {
     page.field("under_replicated_jobs", health.under_replicated_jobs);
     page.flag("counting_replicas", health.is_counting_replicas);
     page.field("unreplicated_jobs", health.unreplicated_jobs);
+    page.flag("bootstrapping", health.is_bootstrapping);
+    page.field("unverified_nodes", health.unverified_nodes);
     if !health.zone.is_empty() {
         page.field("cluster_zone", health.zone);
     }

@@ -16,6 +16,7 @@ use super::to_static::ToStatic;
 use super::{Gossip, Notice, Totals};
 use crate::bus::header::Features;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
+use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
@@ -520,13 +521,30 @@ messages! {
         /// How many jobs the client takes at most.
         jobs: u32,
     } = POLLMANY(50), BATCH_POLLS, Immediate;
-    /// A node that has started without jobs asks for REPAIRED.
+    /// Takes the place of ASKREPLICAS if the sender or the receiver runs 0.7.
     AskRepaired = ASKREPAIRED(51), EXTENSIONS, Immediate;
     /// Answers ASKREPAIRED, once none of the sender's jobs lacks a replica that some node could take.
     Repaired {
         /// How many other nodes answer the sender.
         reached: u32,
     } = REPAIRED(52), EXTENSIONS, Immediate;
+    /// Asks for REPLICAS.
+    AskReplicas {
+        /// The request ID if the sender is bootstrapping, or else 0.
+        round: u32,
+        /// Whether the sender has restarted without its jobs.
+        has_lost_jobs: bool,
+    } = ASKREPLICAS(70), EXTENSIONS, Immediate;
+    /// Answers ASKREPLICAS.
+    Replicas {
+        /// Whether the sender's jobs have their replicas.
+        status: Box<ReplicaStatus>,
+    } = REPLICAS(71), EXTENSIONS, Immediate;
+    /// Lists the nodes that were removed from the cluster.
+    Bans {
+        /// Each node, with the time that is left of its ban.
+        bans: Vec<(NodeId, Millis)>,
+    } = BANS(72), EXTENSIONS, Immediate;
     /// Asks for PURGED.
     AskPurged {
         /// The digests of purges that the sender has applied.

@@ -141,6 +141,8 @@ pub enum Control {
     TakeoverTimeout(Millis),
     /// The previous process crashed soon after its start, so this one coordinates no queues at first.
     CrashLoop,
+    /// CLUSTER READY: the node stops waiting for its replicas.
+    SkipBootstrap,
     /// The AOF that was loaded lacks records, so the engine asks other nodes which jobs it should hold.
     RecordsLost,
     /// Whether writes to the AOF are failing. While they are, the node accepts no replicas.

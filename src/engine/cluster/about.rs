@@ -41,7 +41,7 @@ impl Cluster {
         self.ping_soon(self.members());
     }
 
-    /// Sends ABOUT to a member that has just answered, if that is due.
+    /// Sends ABOUT and BANS to a member that has just answered, if that is due.
     pub(super) fn announce(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         if self.table[node].about.next_at > step.now {
             return;
@@ -53,6 +53,7 @@ impl Cluster {
         let wall_time = UnixMillis(step.now.0.saturating_add_signed(self.wall_ahead));
         let message = Message::About { zone: self.zones.own.to_vec(), wall_time };
         self.send_if_supported(NodeSet::only(node), &message, step.out);
+        self.send_bans(NodeSet::only(node), step);
     }
 
     /// Handles ABOUT.

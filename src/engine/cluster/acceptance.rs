@@ -3,11 +3,12 @@
 //! While a node is away, other holders take over its jobs and finish them. A member learns which jobs ended when it
 //! reconnects. Two kinds of node have not learned this, and must not deliver the jobs that they share with others:
 //!
-//! * A **removed** node. Members that ran CLUSTER FORGET for it say so in each PONG.
+//! * A **removed** node. Nodes that have banned it say so in each PONG.
 //! * A **restarted** node that no member has connected back to yet. It holds its jobs back for as long as any
 //!   member answers its pings, and otherwise for `cluster-restart-hold`, since the others may be gone for good.
 
 use super::gossip::without_address;
+use super::node_table::Node;
 use super::{Cluster, Event, StepContext};
 use crate::bus::{Gossip, NodeFlags};
 use crate::types::limits::DEFAULT_RESTART_HOLD;
@@ -15,6 +16,9 @@ use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
 /// How long the restart hold lasts before it is logged. Members that are up connect back much sooner.
 const LOG_HOLD_AFTER: Millis = Millis(1000);
+
+/// A node that this one has just met ends the hold only after this time. It may be new, and not know of a removal yet.
+const TIME_TO_LEARN_BANS: Millis = Millis(3000);
 
 /// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten. Earlier releases ignore gossip about
 /// themselves.
@@ -26,6 +30,8 @@ const FORGOTTEN: NodeFlags =
 pub(super) struct Acceptance {
     /// Whether the members that have forgotten this node outnumber those that answer and accept it.
     is_removed: bool,
+    /// Whether a non-member has reported a ban of this node, and no member has accepted it since.
+    is_banned_by_non_member: bool,
     hold: Option<Hold>,
     /// The value of `cluster-restart-hold`.
     max_hold: Millis,
@@ -40,8 +46,18 @@ struct Hold {
 
 impl Default for Acceptance {
     fn default() -> Acceptance {
-        Acceptance { is_removed: false, hold: None, max_hold: DEFAULT_RESTART_HOLD }
+        Acceptance {
+            is_removed: false,
+            is_banned_by_non_member: false,
+            hold: None,
+            max_hold: DEFAULT_RESTART_HOLD,
+        }
     }
+}
+
+/// Whether the gossip of a PONG says that `node` was removed.
+pub(super) fn reports_removal(gossip: &[Gossip], node: NodeId) -> bool {
+    gossip.iter().any(|about| about.node == node && about.flags == FORGOTTEN)
 }
 
 impl Cluster {
@@ -64,14 +80,31 @@ impl Cluster {
         self.acceptance.max_hold = longest;
     }
 
-    /// Returns the gossip entry that tells `node` that it was forgotten here, or `None` if it was not.
-    pub(super) fn removal_notice(&self, node: NodeId, now: UnixMillis) -> Option<Gossip> {
-        self.forgotten.contains(&node, now).then(|| without_address(node, FORGOTTEN))
+    /// Returns the gossip entries for a PONG to `node`: one if it was forgotten here, and one if this node was removed.
+    /// The second keeps a new node, which has no bans yet, from admitting this one.
+    pub(super) fn removal_notices(&self, node: NodeId, now: UnixMillis) -> impl Iterator<Item = Gossip> {
+        let removed =
+            [self.forgotten.contains(&node, now).then_some(node), self.is_removed().then(|| self.me())];
+        removed.into_iter().flatten().map(|id| without_address(id, FORGOTTEN))
+    }
+
+    /// Notes and returns whether the PONG of a node that need not be a member reports a ban of this node. All members
+    /// that this node knows may have been replaced since its removal.
+    pub(super) fn read_non_member_notice(
+        &mut self,
+        sender: NodeId,
+        gossip: &[Gossip],
+        now: UnixMillis,
+    ) -> bool {
+        let has_notice = reports_removal(gossip, self.me());
+        // After a split, both sides have banned each other.
+        self.acceptance.is_banned_by_non_member |= has_notice && !self.forgotten.contains(&sender, now);
+        has_notice
     }
 
     /// Notes whether the gossip in a member's PONG says that the member has forgotten this node.
     pub(super) fn read_removal_notice(&mut self, sender: NodeIndex, gossip: &[Gossip]) {
-        let has_notice = gossip.iter().any(|about| about.node == self.me() && about.flags == FORGOTTEN);
+        let has_notice = reports_removal(gossip, self.me());
         self.table.update(sender, |row| row.has_forgotten_me = has_notice);
     }
 
@@ -87,9 +120,12 @@ impl Cluster {
         for row in self.table.members().iter().map(|node| &self.table[node]) {
             // A member that has forgotten this node counts even while it is down.
             rejecting += u32::from(row.has_forgotten_me);
-            accepting += u32::from(!row.has_forgotten_me && row.answers());
+            // Non-members get PONGs too, so only a ping can end a removal.
+            let is_mutual = row.ping_received.is_some() || !self.acceptance.is_removed;
+            accepting += u32::from(!row.has_forgotten_me && row.answers() && is_mutual);
         }
-        let is_removed = rejecting > accepting;
+        self.acceptance.is_banned_by_non_member &= accepting == 0 && !self.is_alone();
+        let is_removed = rejecting > accepting || self.acceptance.is_banned_by_non_member;
         let was_removed = std::mem::replace(&mut self.acceptance.is_removed, is_removed);
         if is_removed && !was_removed {
             self.events.push(Event::Removed);
@@ -100,8 +136,10 @@ impl Cluster {
     fn review_hold(&mut self, step: &StepContext<'_>) {
         let Some(hold) = &mut self.acceptance.hold else { return };
         let rows = || self.table.members().iter().map(|node| &self.table[node]);
-        let is_accepted =
-            rows().any(|row| row.ping_received.is_some() && row.answers() && !row.has_forgotten_me);
+        let has_bans = |row: &Node| row.admitted_at.is_none_or(|at| step.now.since(at) >= TIME_TO_LEARN_BANS);
+        let is_accepted = rows().any(|row| {
+            row.ping_received.is_some() && row.answers() && !row.has_forgotten_me && has_bans(row)
+        });
         let waited = step.now.since(hold.since);
         let has_timed_out =
             waited >= self.acceptance.max_hold && !rows().any(|row| row.answers() && !row.pfail);

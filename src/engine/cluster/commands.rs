@@ -53,19 +53,28 @@ impl Cluster {
         }
         let row = self.table.find(&id);
         let Some(node) = row.filter(|node| self.table[*node].standing != Standing::Forgotten) else {
-            return Err(Refusal::UnknownNode(id));
+            // An operator who runs the command on every node must not get an error because a member was faster.
+            return if self.forgotten.take_adopted(&id) { Ok(()) } else { Err(Refusal::UnknownNode(id)) };
         };
+        self.forgotten.remember(id, step.now);
+        self.remove_node(node, step);
+        self.send_bans(self.members(), step);
+        Ok(())
+    }
+
+    /// Removes a member or a non-member holder that has been banned.
+    pub(super) fn remove_node(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        let id = self.id(node);
+        self.note_removal(node);
         tracing::info!("node {} is forgotten", self.table[node].name());
         self.close_link(node, step);
         self.drop_reports_of(node);
         self.table.update(node, |row| *row = Node::new(id, Standing::Forgotten, None, UnixMillis::NEVER));
-        self.forgotten.remember(id, step.now);
         self.seeds.stop_counting();
         self.unsaved = true;
         self.events.push(Event::Forgotten(node));
         self.review_lag(step);
         self.review_acceptance(step);
-        Ok(())
     }
 
     /// Forgets a non-member that jobs name as a holder, after a member has reported it as forgotten.
@@ -96,6 +105,7 @@ impl Cluster {
             self.table.remove(node);
         }
         self.forgotten.clear();
+        self.is_bootstrapping = false;
         (self.seeds, self.invitations) = (Seeds::none(), Invitations::default());
         self.review_lag(step);
         self.review_acceptance(step);

@@ -40,10 +40,12 @@ impl Cluster {
         let mut myself = self.own_line(settings);
         // Until a peer connects, this node does not know its own IP address. Keep the one from the previous run.
         myself.ip = myself.ip.or(self.seeds.former().map(|address| address.ip));
+        myself.flags.set(NodeFlags::BOOTSTRAPPING, self.is_bootstrapping);
         let mut nodes = vec![myself];
         for node in self.table.members().iter() {
             let mut line = self.table[node].stored_line();
             line.flags.set(NodeFlags::PFAIL, false);
+            line.flags.set(NodeFlags::UNVERIFIED, !self.table[node].losses.is_empty());
             nodes.push(line);
         }
         NodesConf { nodes, forgotten: self.forgotten.list(now), ..NodesConf::default() }

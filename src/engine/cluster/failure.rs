@@ -11,6 +11,7 @@
 use rand::Rng as _;
 
 use super::{Cluster, Event, StepContext};
+use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
@@ -95,6 +96,7 @@ impl Cluster {
 
     /// Marks a member as suspected, and lets the others know.
     pub(super) fn suspect(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        self.note_loss(node);
         self.table.update(node, |row| row.pfail = true);
         self.mark_away(node, step.now);
         let row = &self.table[node];
@@ -133,7 +135,16 @@ impl Cluster {
                 Millis(timeout.0 * 2).max(Millis(CONNECT_BACK_TIMEOUT.0 * 2))
             };
             let since = row.ping_received.unwrap_or_default().max(link.opened);
-            accepting += u64::from(step.now.since(since) <= limit);
+            if step.now.since(since) <= limit {
+                accepting += 1;
+            } else if self.is_bootstrapping
+                && row.admitted_at.is_some()
+                && !row.has_forgotten_me
+                && self.members_with(Features::REPLICA_STATUS).contains(node)
+            {
+                // The member would report a ban, so its handshake must have timed out while this node was stalled.
+                self.table.update(node, |row| row.needs_meet = true);
+            }
         }
         let refused = answering > 0 && accepting == 0;
         if refused == std::mem::replace(&mut self.refused, refused) {
@@ -241,6 +252,9 @@ impl Cluster {
                 seconds(now.since(since))
             );
         }
+        if was_suspected || had_failed {
+            self.note_return(node);
+        }
         if is_first_on_link || was_suspected || had_failed {
             self.events.push(Event::Back(node));
         }
@@ -307,6 +321,7 @@ impl Cluster {
 
     /// Turns a member's state to FAIL, and reports the event.
     fn set_fail(&mut self, node: NodeIndex) {
+        self.note_loss(node);
         self.table.update(node, |row| {
             row.pfail = false;
             row.fail = true;

@@ -6,7 +6,7 @@ use crate::types::{Millis, NodeId, UnixMillis};
 ///
 /// Disque 1.0-rc1 bans a node for one minute, so a member that was away for longer gossips the forgotten node back
 /// into the cluster. The ban must outlast the longest absence from which a member may return.
-const BAN_DURATION: Millis = Millis(7 * 86_400_000);
+pub(super) const BAN_DURATION: Millis = Millis(7 * 86_400_000);
 
 /// The maximum length of the list. When it is full, the ban that expires first is dropped.
 const MAX_FORGOTTEN: usize = 256;
@@ -15,6 +15,8 @@ const MAX_FORGOTTEN: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Forgotten {
     nodes: Vec<(NodeId, UnixMillis)>,
+    /// Those of them whose bans came from other members in this run.
+    adopted: Vec<NodeId>,
 }
 
 impl Forgotten {
@@ -33,6 +35,24 @@ impl Forgotten {
         self.add(id, now + BAN_DURATION, now);
     }
 
+    /// Adds another member's ban. Returns false if the node is banned already, or the list is full of later bans.
+    pub(super) fn adopt(&mut self, id: NodeId, until: UnixMillis, now: UnixMillis) -> bool {
+        let has_capacity =
+            self.nodes.len() < MAX_FORGOTTEN || self.nodes.iter().any(|(_, other)| *other < until);
+        if until <= now || !has_capacity || self.contains(&id, now) {
+            return false;
+        }
+        self.adopted.retain(|adopted| self.nodes.iter().any(|(other, _)| other == adopted));
+        self.add(id, until, now);
+        self.adopted.push(id);
+        true
+    }
+
+    /// Returns whether a node's ban came from another member, and from now on treats it as this node's own.
+    pub(super) fn take_adopted(&mut self, id: &NodeId) -> bool {
+        self.adopted.extract_if(.., |other| other == id).count() > 0
+    }
+
     /// Bans a node until `until`, replacing its earlier ban. Also drops the bans that have expired.
     fn add(&mut self, id: NodeId, until: UnixMillis, now: UnixMillis) {
         self.nodes.retain(|(other, until)| *other != id && *until > now);
@@ -48,13 +68,14 @@ impl Forgotten {
 
     /// Lifts a node's ban. Returns true if the node was on the list.
     pub(super) fn unban(&mut self, id: &NodeId) -> bool {
+        self.take_adopted(id);
         let before = self.nodes.len();
         self.nodes.retain(|(other, _)| other != id);
         self.nodes.len() < before
     }
 
     pub(super) fn clear(&mut self) {
-        self.nodes.clear();
+        *self = Forgotten::default();
     }
 
     /// Whether the node is banned, so that gossip about it must be ignored.

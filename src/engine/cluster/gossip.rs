@@ -68,8 +68,9 @@ impl Cluster {
         }
         match owner {
             // If the handshake makes the sender a member, the heartbeat is handled below like any member's.
-            Some(Owner::Handshake(at)) if !self.complete_handshake(at, header, step) => return,
+            Some(Owner::Handshake(at)) if !self.complete_handshake(at, header, gossip, step) => return,
             Some(Owner::Node(node)) if self.table.id(node) != header.sender => {
+                self.read_non_member_notice(header.sender, gossip, step.now);
                 return self.on_answer_from_other_node(node, header, step);
             }
             _ => {}
@@ -105,8 +106,8 @@ impl Cluster {
         }
         self.review_acceptance(step);
         // Ignore the gossip of a member that has forgotten this node: it describes a cluster that this node has
-        // left.
-        if !self.table[sender].has_forgotten_me {
+        // left. A removed node must not meet anybody, since its MEET would lift its ban.
+        if !self.table[sender].has_forgotten_me && !self.is_removed() {
             self.apply_gossip(sender, gossip, step);
         }
     }
@@ -194,8 +195,10 @@ impl Cluster {
             }
         };
         let mut gossip = self.gossip(step);
-        // Tell the sender if it was forgotten here. A sender without features runs RC1, and gets no such notice.
-        gossip.extend(header.features.and_then(|_| self.removal_notice(header.sender, step.now)));
+        // A sender without features runs RC1, and gets no such notice.
+        if header.features.is_some() {
+            gossip.extend(self.removal_notices(header.sender, step.now));
+        }
         self.send_heartbeat(to, Heartbeat::Pong, gossip, header.features, step);
     }
 

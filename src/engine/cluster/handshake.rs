@@ -7,10 +7,11 @@
 
 use rand::Rng as _;
 
+use super::acceptance::reports_removal;
 use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link, Node, Standing};
 use super::{Cluster, StepContext};
-use crate::bus::Header;
+use crate::bus::{Gossip, Header};
 use crate::engine::api::{Effect, Refusal};
 use crate::types::{Millis, NodeId, NodeSet, UnixMillis};
 
@@ -25,6 +26,9 @@ const MIN_HANDSHAKE_TIMEOUT: Millis = Millis(1000);
 pub(super) enum Origin {
     /// A missing member may be at the address. Such a handshake never adds a new member.
     Search,
+    /// Like `Seed`, at a node that has had members. It may have been removed, so it sends MEET, which lifts a ban,
+    /// only after a PONG has reported none.
+    Rejoin,
     /// A non-member sent a MEET. The name of this variant appears in the log.
     Stranger,
     /// A member's gossip mentioned the node.
@@ -53,10 +57,10 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    /// Returns the heartbeat to send: PING if the peer already knows this node, otherwise MEET.
+    /// Returns the heartbeat to send: MEET if the peer is to add this node at once, otherwise PING.
     pub(super) fn greeting(&self) -> Heartbeat {
         match self.origin {
-            Origin::Search | Origin::Stranger => Heartbeat::Ping,
+            Origin::Search | Origin::Rejoin | Origin::Stranger => Heartbeat::Ping,
             Origin::Gossip | Origin::Seed | Origin::Operator => Heartbeat::Meet,
         }
     }
@@ -152,7 +156,7 @@ impl Cluster {
                     "CLUSTER MEET led to nothing: no node answers at {address}, the address for nodes"
                 );
             }
-            Origin::Seed if self.warnings.seeds.is_due(now) => {
+            Origin::Seed | Origin::Rejoin if self.warnings.seeds.is_due(now) => {
                 tracing::warn!(
                     "no node answers at {address}, which cluster-seeds names; it will be tried again"
                 );
@@ -167,6 +171,7 @@ impl Cluster {
         &mut self,
         at: usize,
         header: &Header,
+        gossip: &[Gossip],
         step: &mut StepContext<'_>,
     ) -> bool {
         let Handshake { address, origin, .. } = self.handshakes[at];
@@ -179,12 +184,13 @@ impl Cluster {
             }
             return false;
         }
-        if origin == Origin::Search {
+        let is_banned_there = self.read_non_member_notice(id, gossip, step.now);
+        if origin == Origin::Search || (origin == Origin::Rejoin && is_banned_there) {
             self.drop_handshake(at, step);
             return false;
         }
         let is_wanted = matches!(origin, Origin::Operator | Origin::Stranger);
-        if self.forgotten.contains(&id, step.now) && !is_wanted {
+        if (self.forgotten.contains(&id, step.now) || reports_removal(gossip, id)) && !is_wanted {
             tracing::debug!(node = %id, "a forgotten node stays forgotten");
             self.drop_handshake(at, step);
             return false;
@@ -210,13 +216,18 @@ impl Cluster {
         // A former non-member or forgotten node keeps its row number, since jobs refer to it. The contents are
         // reset.
         let mut member = Node::new(id, Standing::Member, Some(handshake.address), now);
-        member.needs_meet = handshake.greeting() == Heartbeat::Meet && !handshake.is_mutual;
+        member.needs_meet = handshake.origin != Origin::Stranger && !handshake.is_mutual;
+        member.admitted_at = Some(now);
+        member.is_discovered = !matches!(handshake.origin, Origin::Operator | Origin::Stranger);
         member.link = handshake.link;
         self.table.update(index, |node| *node = member);
         self.forgotten.unban(&id);
         self.unmet.remove(id);
         self.unsaved = true;
         tracing::info!("node {} is a member now", self.table[index].name());
+        if handshake.origin == Origin::Rejoin {
+            self.ping_soon(NodeSet::only(index));
+        }
         true
     }
 }

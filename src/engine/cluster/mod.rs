@@ -14,6 +14,7 @@
 
 mod about;
 mod acceptance;
+mod bans;
 pub(super) mod capabilities;
 mod commands;
 mod description;
@@ -33,6 +34,7 @@ mod seeds;
 #[cfg(test)]
 mod tests;
 mod unmet;
+mod unverified;
 mod witnesses;
 mod zones;
 
@@ -106,6 +108,9 @@ pub(in crate::engine) struct Cluster {
     /// When a peer last connected to `ip` with a PING or MEET.
     ip_used: UnixMillis,
     leaving: bool,
+    /// Whether this node has yet to receive its replicas (`replication/bootstrap.rs`).
+    is_bootstrapping: bool,
+    started_at: UnixMillis,
     messages_sent: u64,
     messages_received: u64,
     /// How often a non-member holder could not be given a row.
@@ -182,6 +187,8 @@ impl Cluster {
             ip: None,
             ip_used: now,
             leaving: myself.flags.has(NodeFlags::LEAVING),
+            is_bootstrapping: myself.flags.has(NodeFlags::BOOTSTRAPPING),
+            started_at: now,
             messages_sent: 0,
             messages_received: 0,
             non_members_refused: 0,
@@ -202,6 +209,19 @@ impl Cluster {
 
     pub(in crate::engine) fn is_leaving(&self) -> bool {
         self.leaving
+    }
+
+    pub(in crate::engine) fn is_bootstrapping(&self) -> bool {
+        self.is_bootstrapping
+    }
+
+    pub(in crate::engine) fn set_bootstrapping(&mut self, is_bootstrapping: bool) {
+        self.unsaved |= std::mem::replace(&mut self.is_bootstrapping, is_bootstrapping) != is_bootstrapping;
+    }
+
+    /// Returns the members that this node knows from its previous run.
+    pub(in crate::engine) fn former_members(&self) -> NodeSet {
+        self.members().filter(|node| self.table[node].admitted_at.is_none())
     }
 
     /// Returns the ID of the node in a row.
@@ -407,6 +427,7 @@ fn node_from_line(line: &NodeLine, now: UnixMillis) -> Node {
     node.leaving = line.flags.has(NodeFlags::LEAVING);
     node.fail = line.flags.has(NodeFlags::FAIL);
     node.pfail = line.flags.has(NodeFlags::PFAIL) && !node.fail;
+    node.losses.has_permanent = line.flags.has(NodeFlags::UNVERIFIED);
     // Timestamps of the previous run are not comparable with this run's clock, so they restart from now.
     node.ping_sent = (line.ping_sent.0 != 0 || address.is_none()).then_some(now);
     node.pong_received = (line.pong_received.0 != 0).then_some(now);

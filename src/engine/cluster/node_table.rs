@@ -146,6 +146,11 @@ pub(super) struct Node {
     pub(super) needs_meet: bool,
     /// Whether the node's last PONG said that it has forgotten this node.
     pub(super) has_forgotten_me: bool,
+    /// When the node became a member. `None` if that was in an earlier run.
+    pub(super) admitted_at: Option<UnixMillis>,
+    /// Whether this node found it through a seed or through gossip, in this run.
+    pub(super) is_discovered: bool,
+    pub(super) losses: super::unverified::Losses,
 }
 
 impl Node {
@@ -177,6 +182,9 @@ impl Node {
             about: Default::default(),
             needs_meet: false,
             has_forgotten_me: false,
+            admitted_at: None,
+            is_discovered: false,
+            losses: Default::default(),
         }
     }
 

@@ -140,6 +140,16 @@ impl Cluster {
         self.table.get(node).is_some_and(|row| row.answers() && !row.pfail && !row.fail)
     }
 
+    /// Returns the members that are answering, and not silent.
+    pub(in crate::engine) fn heard(&self) -> NodeSet {
+        self.members().filter(|node| self.is_answering(node)).without(self.silent())
+    }
+
+    /// Returns this node and the members that are neither suspected nor failed, and have not exited.
+    pub(in crate::engine) fn live(&self, now: UnixMillis) -> NodeSet {
+        self.trusted().without(self.exited(now))
+    }
+
     /// Finds out which members are left now that `newcomer` has arrived, since it may have replaced one. Suspects
     /// those that are gone or silent, without waiting for the node timeout, and pings those that have not answered since.
     ///

@@ -47,8 +47,6 @@ pub(super) struct Seeds {
     is_new: bool,
     /// How many seeds a new node has yet to meet.
     unmet: u16,
-    /// When this node started.
-    started: UnixMillis,
 }
 
 impl Seeds {
@@ -61,7 +59,6 @@ impl Seeds {
             unresolved: UnresolvedSeeds::default(),
             is_new: false,
             unmet: 0,
-            started: UnixMillis(0),
         }
     }
 
@@ -71,7 +68,7 @@ impl Seeds {
         let former = address.map(|address| Seed { address, met: None, refuses: false });
         // Delay the first attempt: usually no address has changed, and all members are found before then.
         let next_try = if former.is_some() { now + RETRY.delay(0_u8) } else { UnixMillis::NEVER };
-        Seeds { former, next_try, is_new, started: now, ..Seeds::none() }
+        Seeds { former, next_try, is_new, ..Seeds::none() }
     }
 
     /// Stops counting unmet seeds as members. Call this when a member is removed, since the seeds then no longer
@@ -159,6 +156,10 @@ impl Cluster {
         self.seeds.count_unmet();
     }
 
+    pub(in crate::engine) fn has_seeds(&self) -> bool {
+        !self.seeds.list.is_empty() || self.seeds.unresolved.count > 0
+    }
+
     /// How many seeds this node has yet to meet, if it is new.
     #[inline]
     pub(in crate::engine) fn unmet_seeds(&self) -> u16 {
@@ -168,11 +169,13 @@ impl Cluster {
     /// Whether no other seed is running, after they have had `timeout` to start: each address is this node's own, or refuses
     /// connections. A seed that is silent or rejects this node may be running, and so may all seeds if no name resolves.
     pub(in crate::engine) fn are_seeds_down(&self, timeout: Millis, now: UnixMillis) -> bool {
-        let seeds = &self.seeds;
-        now.since(seeds.started) >= timeout
-            && !seeds.unresolved.is_pending
-            && !seeds.list.is_empty()
-            && seeds.list.iter().all(|seed| seed.refuses || seed.met == Some(self.table.me()))
+        now.since(self.started_at) >= timeout && !self.seeds.list.is_empty() && !self.may_seed_be_running()
+    }
+
+    /// Whether a name is still being resolved, or the address of another seed does not refuse connections.
+    pub(in crate::engine) fn may_seed_be_running(&self) -> bool {
+        self.seeds.unresolved.is_pending
+            || self.seeds.list.iter().any(|seed| !seed.refuses && seed.met != Some(self.table.me()))
     }
 
     /// Whether this node is new and has seeds that it has not tried yet, or is still resolving.
@@ -206,8 +209,13 @@ impl Cluster {
         // A handshake that is refused now is retried in the next attempt. Two cases only search for existing
         // members: a full table cannot take a new node, and a node with possibly outdated jobs must not send MEET
         // to a new node, which would accept it as a member.
-        let origin =
-            if self.table.is_full() || self.holds_back_shared_jobs() { Origin::Search } else { Origin::Seed };
+        let origin = if self.table.is_full() || self.holds_back_shared_jobs() {
+            Origin::Search
+        } else if self.seeds.is_new {
+            Origin::Seed
+        } else {
+            Origin::Rejoin
+        };
         for address in unsettled {
             let _ = self.begin_handshake(address, origin, step);
         }

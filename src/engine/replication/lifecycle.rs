@@ -3,6 +3,7 @@
 //! The router calls this file. `mod.rs` defines the terms, and lists the files that implement each part.
 
 use super::batch_parts::BatchParts;
+use super::bootstrap::Bootstrap;
 use super::outcome_transfer::OutcomeTransfer;
 use super::repair::Repairs;
 use super::resync::Resync;
@@ -25,7 +26,7 @@ impl Replicator {
                 self.body_requests.send_postponed(local, node, out);
                 self.repeat_bids(local, node, out);
                 self.on_link_answered(local, node, out);
-                self.bootstrap.member_answers(local);
+                self.bootstrap.begin(local);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(&mut local.store, node),
             Lifecycle::NodeSuspected(node) => self.peer_has_failed(&mut local.store, node),
@@ -54,7 +55,6 @@ impl Replicator {
                     local.nodes.begin_restart_hold(local.store.now);
                 }
                 self.takeovers.restored(&mut local.store);
-                self.bootstrap.restored(local);
                 if local.nodes.is_leaving() {
                     self.begin_drain(&mut local.store);
                 }
@@ -93,6 +93,7 @@ impl Replicator {
     /// Discards the references to other nodes, after CLUSTER RESET has freed their rows in the node table.
     pub(crate) fn reset_repair(&mut self, local: &mut Local) {
         self.resync = Resync::default();
+        self.bootstrap = Bootstrap::default();
         local.nodes.references = NodeReferences::default();
     }
 
@@ -128,6 +129,7 @@ impl Replicator {
         self.shortage_scan.advance(local, was_resyncing);
         self.continue_repairs(local, out);
         self.bootstrap.advance(local, out);
+        self.continue_verification(local, out);
         self.continue_drain(local, out);
         self.ask_for_clocks(local, out);
         self.batch_parts.expire(&mut local.store);

@@ -37,7 +37,7 @@
 //! 3. Changing its owner: `ownership/`.
 //! 4. Replacing it by a successor: `handoff.rs`.
 //! 5. Restoring lost replicas: `repair.rs`, `resync.rs`, `recovery.rs`, `unreadable.rs`, `corrupt.rs`,
-//!    `shortage_scan.rs` and `bootstrap.rs`.
+//!    `shortage_scan.rs`, `verification.rs` and `bootstrap.rs`.
 //! 6. Leaving the cluster: `drain.rs` and `outcome_transfer.rs`.
 //! 7. Variants of adding: `batch.rs` and `batch_parts.rs` for ADDJOBS, `sequence.rs` and `quorum.rs` for ordered
 //!    groups, and the optimizations in `offers.rs` and `body_reference.rs`.
@@ -49,7 +49,7 @@
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod body_reference;
-mod bootstrap;
+pub(crate) mod bootstrap;
 pub(crate) mod cancel;
 pub(crate) mod corrupt;
 pub(crate) mod create;
@@ -81,6 +81,7 @@ pub(crate) mod send;
 pub(crate) mod sequence;
 pub(crate) mod shortage_scan;
 pub(crate) mod unreadable;
+mod verification;
 
 use batch::Batches;
 use batch_parts::BatchParts;
@@ -114,6 +115,8 @@ pub(crate) struct Replicator {
     repairs: Repairs,
     pub(super) shortage_scan: ShortageScan,
     pub(super) bootstrap: Bootstrap,
+    /// When the unverified members are next asked.
+    verify_at: crate::types::UnixMillis,
     resync: Resync,
     recovery: Recovery,
     body_requests: BodyRequests,

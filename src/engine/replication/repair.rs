@@ -145,6 +145,7 @@ impl Replicator {
         else {
             return;
         };
+        self.shortage_scan.request_if_short(local, index);
         let mut job = local.store.jobs.marks(index);
         // `set_todo` returns whether the job was scheduled before.
         if !job.set_todo(Todo::Repair, true) || job.repair_attempts() > 0 {

@@ -1,11 +1,10 @@
-//! Counts the jobs that have fewer replicas than requested, for monitoring and for `bootstrap.rs`.
+//! Counts the jobs that have fewer replicas than requested, for monitoring and for `verification.rs`.
 //!
 //! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a
 //! node has come or gone, when repair finds such a job, and again for as long as there are any. A healthy cluster runs
 //! none.
 
 use super::responsibility::is_first_of;
-use crate::bus::Features;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase};
@@ -53,29 +52,74 @@ impl CountedNodes {
         let cluster = &local.nodes;
         let staying = cluster.without_leaving(cluster.members()).without(cluster.replaced());
         CountedNodes {
-            live: cluster.trusted().without(cluster.exited(local.store.now)),
+            live: cluster.live(local.store.now),
             max_replicas: staying.len() + u32::from(!cluster.is_leaving()),
             staying,
             zones: cluster.zones_version(),
         }
     }
 
-    /// Returns the nodes with a replica of a job, if they are too few and this node is the one that counts the job.
-    fn too_few_replicas(self, local: &Local, job: &Job) -> Option<NodeSet> {
-        if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
-            return None;
-        }
+    /// Whether a job has too few replicas, and this node is the one that counts it.
+    fn is_short(self, local: &Local, job: &Job) -> bool {
         let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
         let replicas =
             if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
-        let wanted = self.max_replicas.min(local.replicas_wanted(job).into());
-        let is_counted = local.nodes.missing_replicas(wanted, replicas, self.staying) > 0
+        local.nodes.missing_replicas(self.wanted(local, job), replicas, self.staying) > 0
             // The owner counts the job. If it is not live, the holder of the highest rank does.
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
                 Some(owner) => owner == NodeIndex::MYSELF,
                 None => is_first_of(local, replicas, job.id),
-            };
-        is_counted.then_some(replicas)
+            }
+    }
+
+    /// Returns how many replicas a job is expected to have.
+    fn wanted(self, local: &Local, job: &Job) -> u32 {
+        if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
+            return 0;
+        }
+        self.max_replicas.min(local.replicas_wanted(job).into())
+    }
+}
+
+/// The missing replicas that keep a rollout from going on. Only confirmed replicas count.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Gaps {
+    /// The live nodes that should take a missing replica, whether or not they have room for it.
+    pub(super) needed_nodes: NodeSet,
+    /// Whether a job that should have several replicas has only one.
+    pub(super) has_last_replicas: bool,
+}
+
+impl Gaps {
+    fn is_empty(self) -> bool {
+        self.needed_nodes.is_empty() && !self.has_last_replicas
+    }
+
+    /// Adds what a job lacks. `changed_at` is when a node last came or went.
+    fn add(&mut self, local: &Local, job: &Job, nodes: CountedNodes, changed_at: UnixMillis) {
+        // Later jobs have lost nothing. A busy node always has some whose confirmations are outstanding.
+        if job.ctime.millis() > changed_at && nodes.live.contains_all(job.holders()) {
+            return;
+        }
+        let (wanted, confirmed) =
+            (nodes.wanted(local, job), job.replicas().confirmed().intersection(nodes.live));
+        let replicas = match job.owner() {
+            _ if job.is_owned() => confirmed,
+            // Legacy nodes leave repair to the holder of the highest rank.
+            _ if !job.has_announcing_owner() && is_first_of(local, confirmed, job.id) => confirmed,
+            _ if !job.has_announcing_owner() => return,
+            Some(owner) if owner != NodeIndex::MYSELF && nodes.live.contains(owner) => return,
+            // Only an owner knows which holders have refused their replicas, and this job has yet to get a new one.
+            _ => NodeSet::only(NodeIndex::MYSELF),
+        };
+        if local.nodes.missing_replicas(wanted, replicas, nodes.staying) == 0 {
+            return;
+        }
+        let others = nodes.staying.intersection(nodes.live).without(replicas);
+        let needed =
+            if replicas.len() < wanted { others } else { local.nodes.outside_only_zone(replicas, others) };
+        self.needed_nodes = self.needed_nodes.union(needed);
+        self.has_last_replicas |= wanted > 1 && replicas.len() < 2;
     }
 }
 
@@ -87,9 +131,11 @@ pub(crate) struct ShortageScan {
     scan: JobScan,
     /// The count of the running scan so far.
     found: u64,
-    /// Whether the running scan, and the last one, have found a job whose missing replica some node could take.
-    found_repairable: bool,
-    has_repairable: bool,
+    /// What the running scan has found so far, and what the last one found.
+    found_gaps: Gaps,
+    gaps: Gaps,
+    /// When a node last came or went.
+    changed_at: UnixMillis,
     /// Whether another scan must follow the running one.
     is_requested: bool,
     next_at: Option<UnixMillis>,
@@ -111,10 +157,9 @@ impl ShortageScan {
         }
     }
 
-    /// Whether the last scan is up to date, and has found no job whose missing replica some node could take.
-    pub(super) fn finds_nothing_to_repair(&self, local: &Local) -> bool {
-        let shortage = self.shortage(local);
-        !shortage.is_outdated && (shortage.jobs == 0 || !self.has_repairable)
+    /// Returns the gaps that the last scan found, unless it is outdated.
+    pub(super) fn gaps(&self, local: &Local) -> Option<Gaps> {
+        (!self.shortage(local).is_outdated).then_some(self.gaps)
     }
 
     /// Scans the next batch if it is due. While `is_resyncing`, holders may still turn out to lack their replicas
@@ -127,43 +172,38 @@ impl ShortageScan {
         }
         if nodes != self.nodes || is_resyncing {
             (self.nodes, self.last.is_outdated, self.scan) = (nodes, true, JobScan::default());
-            self.next_at = Some(now + SCAN_DELAY);
+            (self.changed_at, self.next_at) = (now, Some(now + SCAN_DELAY));
         }
         if self.next_at.is_none_or(|at| at > now) {
             return;
         }
         if !self.scan.is_running() {
             (self.scan, self.found, self.is_requested) = (JobScan::START, 0, false);
-            self.found_repairable = false;
+            self.found_gaps = Gaps::default();
         }
         let slots = local.store.agenda.scan_slots.take();
-        let takers = local
-            .nodes
-            .reachable()
-            .intersection(nodes.live)
-            .without(local.nodes.members_with(Features::FULL));
         self.scan.visit(&local.store.jobs, slots, |_, job| {
-            if let Some(replicas) = nodes.too_few_replicas(local, job) {
-                self.found += 1;
-                self.found_repairable |= !replicas.contains_all(takers)
-                    && local.nodes.missing_replicas(local.replicas_wanted(job).into(), replicas, takers) > 0;
-            }
+            self.found += u64::from(nodes.is_short(local, job));
+            self.found_gaps.add(local, job, nodes, self.changed_at);
             true
         });
         self.next_at = if self.scan.is_running() {
             Some(now + BATCH_INTERVAL)
         } else {
             self.last = ReplicaShortage { jobs: self.found, is_outdated: false };
-            self.has_repairable = self.found_repairable;
-            (self.found > 0 || self.is_requested).then_some(now + SCAN_DELAY)
+            self.gaps = self.found_gaps;
+            (self.found > 0 || !self.gaps.is_empty() || self.is_requested).then_some(now + SCAN_DELAY)
         };
     }
 
     /// Requests a scan if this job has too few replicas and none is requested yet.
     pub(super) fn request_if_short(&mut self, local: &mut Local, index: JobIndex) {
-        if !self.is_requested
-            && CountedNodes::of(local).too_few_replicas(local, &local.store.jobs[index]).is_some()
-        {
+        let job = &local.store.jobs[index];
+        // The scan may have passed this job before it lost a replica, or before this node became its owner.
+        for gaps in [&mut self.gaps, &mut self.found_gaps] {
+            gaps.add(local, job, self.nodes, self.changed_at);
+        }
+        if !self.is_requested && (!self.gaps.is_empty() || CountedNodes::of(local).is_short(local, job)) {
             self.is_requested = true;
             local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_DELAY));
         }

@@ -23,7 +23,7 @@ use crate::engine::replication::replica_receiver::Confirm;
 use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
 use crate::types::pages::PageRequest;
 use crate::types::search::Search;
-use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
+use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex, NodeSet};
 
 impl Engine {
     /// Handles one message. Messages from non-members are ignored, except for those by which they become
@@ -229,6 +229,7 @@ impl Engine {
             | Message::About { .. }
             | Message::AskHeard { .. }
             | Message::Heard { .. }
+            | Message::Bans { .. }
             | Message::Forgotten { .. } => self.membership_message(sender, message, out),
             Message::Outcome { job, left, extras } => {
                 outcome_transfer::outcome_offered(local, sender, job, left, &extras, out)
@@ -268,6 +269,9 @@ impl Engine {
                 limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
             }
             Message::AskRepaired => self.ask_repaired_message(sender, out),
+            Message::AskReplicas { round, has_lost_jobs } => {
+                self.ask_replicas(sender, round, has_lost_jobs, out)
+            }
             Message::PollMany { .. } => self.delivery_message(sender, message, out),
             Message::Failures { .. }
             | Message::Lease { .. }
@@ -277,6 +281,7 @@ impl Engine {
             | Message::Released { .. }
             | Message::Progress { .. }
             | Message::LacksReplicas { .. }
+            | Message::Replicas { .. }
             | Message::Repaired { .. } => replicator.message(local, sender, message, out),
             frames::any!() | short_entries::any!() | long_entries::any!() => {
                 unreachable!("it is of another section")
@@ -291,9 +296,23 @@ impl Engine {
             Message::About { zone, wall_time } => nodes.about_message(sender, (zone, wall_time), step.now),
             Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
             Message::Heard { node } => nodes.heard_message(sender, node),
+            Message::Bans { bans } => nodes.bans_message(sender, &bans, step),
             Message::Forgotten { node } => nodes.forget_non_member(node, step),
             _ => unreachable!("the caller has handled the others"),
         })
+    }
+
+    /// Handles ASKREPLICAS.
+    fn ask_replicas(&mut self, sender: NodeIndex, round: u32, has_lost_jobs: bool, out: &mut Effects) {
+        if has_lost_jobs {
+            self.local.nodes.note_empty_restart(sender);
+        }
+        // A bootstrapping node may have replaced a member, whose replicas count until it is suspected.
+        let knows_members =
+            round == 0 || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step));
+        let mut status = Box::new(self.replicator.replica_status(&self.local, sender, round));
+        status.is_counting |= !knows_members;
+        self.local.nodes.send_if_supported(NodeSet::only(sender), &Message::Replicas { status }, out);
     }
 
     fn ask_repaired_message(&mut self, sender: NodeIndex, out: &mut Effects) {

@@ -202,11 +202,17 @@ impl Engine {
     /// Returns how many jobs were queued.
     pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         let queued = self.local.finish_restore(now, requeueing);
+        self.replicator.bootstrap.set_has_aof(&self.local, true);
         // Restart the joining phase, because loading has taken time.
         self.features.joining.node_started(&mut self.local);
         // Nobody is connected yet, so there are no effects.
         self.deliver_events(&mut Effects::new());
         queued
+    }
+
+    /// Records that the restore which has just finished found no files, so that this node may have lost its jobs.
+    pub(crate) fn note_missing_aof(&mut self) {
+        self.replicator.bootstrap.set_has_aof(&self.local, false);
     }
 
     /// Handles the inputs for which `step` has no fast path.
@@ -244,6 +250,7 @@ impl Engine {
             Input::Control(Control::TakeoverTimeout(timeout)) => {
                 self.local.nodes.set_takeover_timeout(timeout)
             }
+            Input::Control(Control::SkipBootstrap) => self.replicator.bootstrap.skip(&mut self.local),
             Input::Control(Control::CrashLoop) => self.in_cluster(out, |nodes, _| nodes.begin_probation()),
             Input::Control(Control::RestartHold(longest)) => self.local.nodes.set_restart_hold(longest),
             Input::Control(Control::Settings(settings)) => {

@@ -20,8 +20,8 @@ pub(in crate::net) struct Readiness {
     refused: bool,
     /// The node has not yet caught up with the other nodes after starting.
     starting: bool,
-    /// The node has started without jobs, and has not received all its replicas yet.
-    bootstrapping: bool,
+    /// What the node waits for, if it has started without its jobs and they are not known to be safe yet.
+    bootstrap_obstacle: Option<String>,
     /// The node is new, and has not reached any of its seeds.
     lacks_seeds: bool,
     /// No other seed is running.
@@ -80,7 +80,7 @@ impl Readiness {
             leaving: engine.is_leaving(),
             refused: engine.cluster_info().refused,
             starting: is_starting,
-            bootstrapping: engine.monitoring().is_bootstrapping(),
+            bootstrap_obstacle: engine.monitoring().bootstrap_obstacle(),
             lacks_seeds: engine.monitoring().lacks_seeds(),
             are_seeds_down: engine.monitoring().are_seeds_down(connections.now()),
             lacks_nodes: engine.monitoring().lacks_nodes(),
@@ -113,8 +113,8 @@ fn why_not_ready(readiness: &Readiness) -> String {
     if readiness.starting {
         why.push_str("catching up with the other nodes\n");
     }
-    if readiness.bootstrapping {
-        why.push_str("waiting for the replicas that the other nodes' jobs lack\n");
+    if let Some(obstacle) = &readiness.bootstrap_obstacle {
+        why.push_str(&format!("waiting for the replicas that the other nodes' jobs lack: {obstacle}\n"));
     }
     if readiness.lacks_seeds {
         why.push_str("no other node of cluster-seeds has answered yet\n");
@@ -152,7 +152,7 @@ mod tests {
             leaving: true,
             refused: true,
             starting: true,
-            bootstrapping: true,
+            bootstrap_obstacle: Some("no room".to_owned()),
             lacks_seeds: true,
             are_seeds_down: true,
             lacks_nodes: true,
@@ -165,7 +165,7 @@ mod tests {
             why_not_ready(&all),
             "loading the append-only file: 4 of 10 bytes\nleaving the cluster\n\
              no other node accepts this one as a member of the cluster; the log says why\n\
-             catching up with the other nodes\nwaiting for the replicas that the other nodes' jobs lack\n\
+             catching up with the other nodes\nwaiting for the replicas that the other nodes' jobs lack: no room\n\
              no other node of cluster-seeds has answered yet\n\
              clients are paused for 2 more seconds; CLIENT UNPAUSE ends it\n\
              the append-only file cannot be written: disk full\n\

@@ -1,16 +1,17 @@
-//! The forms of CLUSTER that the engine cannot run by itself: HELP, and MEET with a host name.
+//! The forms of CLUSTER that the engine cannot run by itself: HELP, READY, and MEET with a host name.
 
 use std::io;
 
 use super::Server;
 use crate::command::internal::CommandSpec;
 use crate::command::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
+use crate::engine::internal::{Control, Input};
 use crate::net::peers::WaitingMeet;
 use crate::resp::Value;
 use crate::types::{Args, Span};
 
 impl Server {
-    /// Answers HELP, or blocks the client of MEET while the name is resolved.
+    /// Answers HELP or READY, or blocks the client of MEET while the name is resolved.
     #[cold]
     pub(super) fn run_cluster_in_shell(
         &mut self,
@@ -22,6 +23,10 @@ impl Server {
         match form {
             ClusterInShell::Help => {
                 self.connections.reply(slot, CLUSTER_HELP.into_iter().map(Value::status).collect())
+            }
+            ClusterInShell::Ready => {
+                self.step(Input::Control(Control::SkipBootstrap));
+                self.connections.reply_ok(slot);
             }
             ClusterInShell::MeetByName(name) => {
                 let client = self.connections.client_mut(slot).block();

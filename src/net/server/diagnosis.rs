@@ -221,10 +221,15 @@ impl Node<'_> {
             );
         }
         if let Some(first) = with(PeerTrouble::Failed).next() {
+            let risk =
+                if monitoring.may_miss_jobs() { "Jobs may exist only on nodes that are down. " } else { "" };
             findings.add(
                 ConditionCode::PeerFailed,
                 format!("cannot reach node {}", names(with(PeerTrouble::Failed))),
-                format!("Start that node, or if it is gone for good: disque --cluster remove {}", first.id),
+                format!(
+                    "{risk}Start that node, or if it is gone for good: disque --cluster remove {}",
+                    first.id
+                ),
             );
         }
         if let Some(first) = with(PeerTrouble::Replaced).next() {
@@ -233,6 +238,18 @@ impl Node<'_> {
                 ConditionCode::PeerReplaced,
                 format!("still counts the replaced node {} as a member", ids.join(" and ")),
                 format!("If that node is gone for good: disque --cluster remove {}", first.id),
+            );
+        }
+        self.diagnose_replicas(findings);
+    }
+
+    fn diagnose_replicas(&self, findings: &mut Findings) {
+        let monitoring = self.engine.monitoring();
+        if let Some(obstacle) = monitoring.lasting_bootstrap_obstacle() {
+            findings.add(
+                ConditionCode::NotReady,
+                format!("still waits for its replicas: {obstacle}"),
+                "Take no node away. To go on at the risk of losing jobs, send this node CLUSTER READY",
             );
         }
         let jobs = monitoring.replica_shortage().jobs;

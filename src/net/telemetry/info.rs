@@ -125,6 +125,8 @@ impl Telemetry {
                 under_replicated_jobs: shortage.jobs,
                 is_counting_replicas: shortage.is_outdated,
                 unreplicated_jobs: engine.monitoring().unreplicated_jobs(),
+                is_bootstrapping: engine.monitoring().is_bootstrapping(),
+                unverified_nodes: engine.monitoring().unverified_nodes(),
                 zone: config.cluster_zone.as_str(),
             }),
         }

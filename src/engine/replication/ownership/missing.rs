@@ -50,6 +50,7 @@ impl Replicator {
             && local.nodes.current().contains(sender)
         {
             local.store.jobs.forget_owner(index);
+            self.shortage_scan.request_if_short(local, index);
             self.watch(local, index);
         }
         repair::check_replicas(local, index);

@@ -197,6 +197,9 @@ impl Storage {
         let requeueing = if config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
         reactor.tick();
         let queued = engine.finish_restore(reactor.now(), requeueing);
+        if load.loader.files().is_empty() {
+            engine.note_missing_aof();
+        }
         tracing::info!(
             "append-only file loaded: {} with {}, {queued} of them queued, in {:.1} s",
             size_text(load.loader.summary().bytes_read),
