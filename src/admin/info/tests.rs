@@ -150,6 +150,7 @@ fn the_default_text_has_every_field_in_its_place() {
         "cluster_links_cut_stalled:0", "cluster_links_cut_overflow:0", "cluster_links_cut_too_many:1",
         "cluster_links_cut_distrusted:0", "cluster_unmet_seeds:0", "",
         "# Health", "health_conditions:0", "under_replicated_jobs:0", "counting_replicas:0", "unreplicated_jobs:0",
+        "bootstrapping:0", "unverified_nodes:0",
     ]);
     assert_eq!(info(|_| {}, None), expected);
     assert_eq!(info(|_| {}, Some("Default")), expected);

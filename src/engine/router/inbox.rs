@@ -222,10 +222,8 @@ impl Engine {
             Message::NeedBody { job, lacking: Some(other) } => {
                 body_reference::send_again(local, sender, job, other, out)
             }
-            Message::AskForgotten { node } => {
-                local.nodes.ask_forgotten_message(sender, node, local.store.now, out)
-            }
-            Message::Silent { .. }
+            Message::AskForgotten { .. }
+            | Message::Silent { .. }
             | Message::About { .. }
             | Message::AskHeard { .. }
             | Message::Heard { .. }
@@ -268,10 +266,7 @@ impl Engine {
             Message::PermitUnused { queue } => {
                 limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
             }
-            Message::AskRepaired => self.ask_repaired_message(sender, out),
-            Message::AskReplicas { round, has_lost_jobs } => {
-                self.ask_replicas(sender, round, has_lost_jobs, out)
-            }
+            Message::AskRepaired | Message::AskReplicas { .. } => self.replica_request(sender, &message, out),
             Message::PollMany { .. } => self.delivery_message(sender, message, out),
             Message::Failures { .. }
             | Message::Lease { .. }
@@ -296,14 +291,18 @@ impl Engine {
             Message::About { zone, wall_time } => nodes.about_message(sender, (zone, wall_time), step.now),
             Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
             Message::Heard { node } => nodes.heard_message(sender, node),
+            Message::AskForgotten { node } => nodes.ask_forgotten_message(sender, node, step.now, step.out),
             Message::Bans { bans } => nodes.bans_message(sender, &bans, step),
             Message::Forgotten { node } => nodes.forget_non_member(node, step),
             _ => unreachable!("the caller has handled the others"),
         })
     }
 
-    /// Handles ASKREPLICAS.
-    fn ask_replicas(&mut self, sender: NodeIndex, round: u32, has_lost_jobs: bool, out: &mut Effects) {
+    /// Handles ASKREPLICAS, and its predecessor ASKREPAIRED.
+    fn replica_request(&mut self, sender: NodeIndex, message: &Message<'_>, out: &mut Effects) {
+        let Message::AskReplicas { round, has_lost_jobs } = *message else {
+            return self.ask_repaired_message(sender, out);
+        };
         if has_lost_jobs {
             self.local.nodes.note_empty_restart(sender);
         }
