@@ -202,6 +202,7 @@ pub(in crate::engine::replication) fn confirm(
         Confirmation::AndCollect => {
             send::send_notice(local, sender, id, got_ack, out);
             // A former holder must confirm too. Its END has not waited for its AOF, which may still have the job.
+            local.store.jobs.confirm_end(index, NodeSet::only(sender).without(holders));
             collect::collect(local, index, out);
         }
         Confirmation::Withheld => {}
