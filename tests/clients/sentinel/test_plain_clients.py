@@ -39,4 +39,6 @@ def test_the_first_example_of_the_guide_survives_a_kill(cluster):
     exec(re.search(r"```py\n(.*?)```", guide, re.S)[1], names)
     assert cluster.creator_of(add(names["disque"]).decode()) is master
     cluster.hit(master, "kill")
-    assert cluster.creator_of(names["disque"].execute_command("ADDJOB", "emails", "x", 5000).decode()) is not master
+    # A command fails if it comes before the other nodes have seen the connection close.
+    job = wait_until(lambda: add(names["disque"]), "the library finds another node")
+    assert cluster.creator_of(job.decode()) is not master
