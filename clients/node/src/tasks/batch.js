@@ -100,8 +100,7 @@ function requireSuccess({ members, onlyIfSucceeded }, reasons) {
   if (!onlyIfSucceeded) return;
   for (const [queue, id] of members) {
     const reason = reasons.get(id);
-    if (reason && !isSuccess(reason))
-      throw new GiveUp(`the member ${id} of ${queue} has not succeeded: ${reason}`);
+    if (reason && !isSuccess(reason)) throw new GiveUp(`the member ${id} of ${queue} has not succeeded: ${reason}`);
   }
   for (const [queue, id] of members) {
     if (!reasons.get(id))

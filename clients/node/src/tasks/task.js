@@ -174,7 +174,11 @@ class Task {
   async #addOptions(queue, stated, deadline, batch) {
     const policy = await this.#disque[POLICIES].of(queue, deadline);
     const memberIds = batch?.members.map(([, id]) => id);
-    return withCall(withDefaults(stated, policy, memberIds), { deadline, window: resendWindow(stated, policy), memberIds });
+    return withCall(withDefaults(stated, policy, memberIds), {
+      deadline,
+      window: resendWindow(stated, policy),
+      memberIds,
+    });
   }
 
   /**
