@@ -113,7 +113,7 @@ test('Delete all starts no step of a chain, although it takes several requests',
   await page.locator('#question input').fill('600');
   await click(page, '#question .yes');
   await shows(page, '#told', 'Delete: 600 jobs.');
-  expect(await run('QLEN chain GLOBAL')).toBe(0);
+  expect(await run('QLEN chain')).toBe(0);
 });
 
 test('a prepared job is counted once, and left to its producer', async ({ page }) => {
