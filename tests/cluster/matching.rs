@@ -48,7 +48,9 @@ fn no_job_goes_to_a_node_that_does_not_know_the_sender_yet() {
     let met = net.run_until(Millis(1000), |net| net.members(back).contains(&ids[1]));
     assert!(met.is_some() && !net.members(new).contains(&ids[0]), "one knows the other");
     for n in 0..20 {
-        net.add_job(back, &format!("ADDJOB q{n} hello 0 REPLICATE 1 RETRY 0"));
+        // The start barrier holds the first one for a second after the other peers have answered.
+        let producer = net.tell(back, &format!("ADDJOB q{n} hello 0 REPLICATE 1 RETRY 0"));
+        assert!(net.await_answer(back, producer, Millis(1100)).is_some_and(|id| id.starts_with("+D-")));
         net.run(Millis(2));
     }
     for (n, worker) in workers.into_iter().enumerate() {
