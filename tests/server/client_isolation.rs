@@ -180,7 +180,7 @@ fn an_acknowledgement_that_came_in_time_counts_after_a_stop() {
 
 /// 300,000 jobs of 1 KB that came and went once left 346 MB in the process.
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn the_memory_of_a_drained_backlog_goes_back_to_the_system() {
     const JOBS: usize = 60_000;
     let server = Server::start(&[]);
