@@ -229,7 +229,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
         "DELAY",
         "duration",
         ArgType::Duration,
-        "time before the job is first queued; less than TTL",
+        "time before the job is first queued; less than TTL, if that is given",
         |options, value| {
             options.delay = Span32::new(arguments::duration(value, CommandError::DelayNotADuration)?);
             Ok(())

@@ -191,7 +191,7 @@ fields! {
     /// A [tenant's](../operations/security.md#tenants) limit on unfinished jobs per node; 0 is unlimited.
     TenantMaxJobs = "tenant-max-jobs", tenant_max_jobs: u32 = 0;
 
-    /// A tenant's limit on job data and results per node, which [also bounds](limits.md#memory) its other memory; 0 is unlimited.
+    /// A tenant's limit on job data per node, which also sizes its [separate budgets](limits.md#limits-of-a-tenant) for results and other memory; 0 is unlimited.
     TenantMaxBytes = "tenant-max-bytes", tenant_max_bytes: ByteSize = ByteSize(0);
 
     /// A tenant's limit on added jobs per node, such as `100/s`; 0 is unlimited.
