@@ -19,7 +19,7 @@
 //! * [`check`]: the program `disque-check-aof`, which verifies, repairs and converts append-only files.
 //! * [`benchmark`]: the program `disque-benchmark`, a load generator for this server and for Redis.
 //!
-//! The glossary in `docs/concepts.md` defines the terms that the modules share, such as holder, owner and RC1.
+//! The glossary in `docs/concepts.md` defines the terms that the modules share, such as holder, outcome and RC1.
 //!
 //! `types`, `resp` and `client` are always built. The feature `tools` adds `cli` and `benchmark`, and the
 //! feature `server` adds all others. Both are default features, which a program that only uses the client can

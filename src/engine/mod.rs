@@ -4,8 +4,8 @@
 //! output is one ordered list of effects. It performs no I/O and reads no clock, so the event loop, the
 //! scripted tests and the simulator run the same code. Whichever of them calls the engine is its *driver*.
 //!
-//! The glossary in `docs/concepts.md` defines the terms that these modules share, such as holder and outcome. Its
-//! section "Terms in the source code" adds owner, term, bid, END, source and successor, line, extras, the start
+//! The glossary in `docs/concepts.md` defines the terms that these modules share, such as holder and outcome.
+//! `docs/internals/engine.md` adds owner, term, bid, END, source and successor, line, extras, the start
 //! barrier, and the node states such as reachable and linked.
 //!
 //! The contract between the engine and its driver:
