@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the Debian maintainer scripts, the unit's command line and the image's entry point, with a real server.
+"""Tests the Debian maintainer scripts, the unit's command and the containers' start scripts, with a real server.
 
 Usage: tests/deployment/scripts.py DIRECTORY-WITH-THE-PROGRAMS [TEST...]
 
@@ -277,6 +277,38 @@ class EntryPoint(Installed):
         with container(CONFIG) as log:
             self.assertEqual(jobs(), 1)
             self.assertIn("holds a node, so the server stays there", log)
+
+
+class ChartPod(Installed):
+    def pod(self, name, config, seeds=""):
+        CONFIG.write_text(config)
+        (ETC / "seeds").write_text(seeds)
+        (ETC / "last-pod").write_text("disque-2")
+        command = ["env", f"POD_NAME={name}", "sh", "/run/packaging/helm/files/start.sh", CONFIG, "--appendonly", "yes"]
+        return server(command, DATA)
+
+    def test_a_pod_uses_its_last_valid_configuration(self):
+        for config, expected in [("maxclients 77", 77), ("maxclinets 5", 77), ("maxclients 88", 88), ("port x", 88)]:
+            with self.subTest(config), self.pod("disque-0", config) as log:
+                self.assertEqual((setting("maxclients"), setting("appendonly")), (str(expected), "yes"))
+                self.assertEqual("last valid configuration" in log, config != f"maxclients {expected}")
+
+    def test_an_invalid_line_stops_a_new_pod_and_the_last_pod(self):
+        for name in ("disque-0", "disque-2"):
+            with self.assertRaisesRegex(AssertionError, "maxclinets"), self.pod(name, "maxclinets 5"):
+                pass
+            with self.pod(name, "maxclients 77"):
+                self.assertEqual(setting("maxclients"), "77")
+
+    def test_a_pod_starts_although_it_cannot_write_the_copy(self):
+        (DATA / "last-valid.conf.new").symlink_to("/dev/full")
+        with self.pod("disque-0", "maxclients 77"):
+            self.assertFalse((DATA / "last-valid.conf").exists())
+
+    def test_a_pod_gets_the_seeds(self):
+        for seeds in ("", "127.0.0.1:7711 127.0.0.1:7712"):
+            with self.pod("disque-0", "", seeds):
+                self.assertEqual(setting("cluster-seeds"), seeds)
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ storage:
   className: ""
 
 # Further lines of disque.conf, which override the chart's. A change restarts the pods, one at a time.
-# The lines are visible in an annotation of each pod, so keep secrets out of them.
+# The lines are stored in a ConfigMap, and on each pod's volume.
 config: ""
 
 # The Secret with the clients' password and the cluster secret, which authenticates and encrypts the bus. You create it.

@@ -130,11 +130,3 @@ tls-auth-clients {{ ternary "yes" "no" .Values.tls.clientCertificates }}
 {{- end }}
 {{- end }}
 {{- end }}
-
-{{/* This comes first on the pods' PATH, so that the postStart hook and commands in kubectl exec need no TLS options. */}}
-{{- define "disque.tlsCommand" -}}
-#!/bin/sh
-case " $* " in *" -h "*) ;; *) set -- -h localhost "$@" ;; esac
-exec /usr/local/bin/disque --tls --cacert /etc/disque-tls/ca.crt
-{{- if .Values.tls.clientCertificates }} --cert /etc/disque-tls/tls.crt --key /etc/disque-tls/tls.key{{ end }} "$@"
-{{- end }}

@@ -1,24 +1,21 @@
-{{- $name := include "disque.name" . -}}
-{{- /* Only the pods of the plain manifest and of chart 0.7.0 read disque.conf and the TLS command from here. */ -}}
-{{- $files := dict "disque.conf" (printf "%s\n" (include "disque.conf" .)) -}}
-{{- if .Values.tls.existingSecret -}}
-{{- $_ := set $files "disque" (printf "%s\n" (include "disque.tlsCommand" .)) -}}
-{{- end -}}
-{{- if not .Values.plainManifest -}}
-{{- /* While such pods may exist, their files stay unchanged. */ -}}
-{{- $live := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
-{{- $isRollingOut := ne (dig "status" "currentRevision" "" $live) (dig "status" "updateRevision" "" $live) -}}
-{{- if or $isRollingOut (dig "spec" "template" "metadata" "annotations" "checksum/config" "" $live) -}}
-{{- $files = (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default $files -}}
-{{- end -}}
-{{- /* The seeds are not in the pod template, so that scaling restarts no pod. */ -}}
-{{- $seeds := include "disque.seeds" . | fromYamlArray | join " " -}}
-{{- $_ := set $files "seeds.conf" (ternary "# A single node has no seeds.\n" (printf "cluster-seeds %s\n" $seeds) (empty $seeds)) -}}
-{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ $name }}
+  name: {{ include "disque.name" . }}
   {{- include "disque.metadata" . | nindent 2 }}
 data:
-  {{- toYaml $files | nindent 2 }}
+  disque.conf: |
+    {{- include "disque.conf" . | nindent 4 }}
+  {{- if .Values.tls.existingSecret }}
+  # This comes first on the pods' PATH, so that the postStart hook and commands in kubectl exec need no TLS options.
+  disque: |
+    #!/bin/sh
+    case " $* " in *" -h "*) ;; *) set -- -h localhost "$@" ;; esac
+    exec /usr/local/bin/disque --tls --cacert /etc/disque-tls/ca.crt
+    {{- if .Values.tls.clientCertificates }} --cert /etc/disque-tls/tls.crt --key /etc/disque-tls/tls.key{{ end }} "$@"
+  {{- end }}
+  {{- if not .Values.plainManifest }}
+  # These are not in the pod template, so that scaling restarts no pod.
+  seeds: {{ include "disque.seeds" . | fromYamlArray | join " " | quote }}
+  last-pod: {{ include "disque.name" . }}-{{ sub .Values.replicas 1 | max 0 }}
+  {{- end }}

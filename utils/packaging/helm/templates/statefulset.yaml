@@ -18,19 +18,8 @@ spec:
       labels:
         {{- merge (include "disque.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
-        {{- if .Values.plainManifest }}
         # Restarts the pods when the chart changes their configuration.
         checksum/config: {{ include "disque.conf" . | sha256sum | quote }}
-        {{- else }}
-        # Each pod carries its configuration, so that a faulty one reaches only the pods that are created after the upgrade.
-        disque/config: |
-          {{- include "disque.conf" . | nindent 10 }}
-          include /etc/disque/seeds.conf
-        {{- end }}
-        {{- if .Values.tls.existingSecret }}
-        disque/tls-command: |
-          {{- include "disque.tlsCommand" . | nindent 10 }}
-        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -73,7 +62,17 @@ spec:
         - name: disque
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if .Values.plainManifest }}
           command: [disque-server]
+          {{- else }}
+          command:
+            - sh
+            - -c
+            - |
+              {{- .Files.Get "files/start.sh" | trim | nindent 14 }}
+            - start.sh
+          workingDir: /var/lib/disque
+          {{- end }}
           args:
             - /etc/disque/disque.conf
             - --dir
@@ -114,6 +113,11 @@ spec:
             - name: DISQUE_PASSWORD
               valueFrom:
                 secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.passwordKey }} }
+            {{- if not .Values.plainManifest }}
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            {{- end }}
           ports:
             - { name: clients, containerPort: 7711 }
             - { name: nodes, containerPort: 17711 }
@@ -150,21 +154,12 @@ spec:
             {{- end }}
       volumes:
         - name: configuration
-          {{- if .Values.plainManifest }}
           configMap: { name: {{ $name }} }
-          {{- else }}
-          projected:
-            sources:
-              - downwardAPI:
-                  items: [{ path: disque.conf, fieldRef: { fieldPath: "metadata.annotations['disque/config']" } }]
-              - configMap: { name: {{ $name }}, items: [{ key: seeds.conf, path: seeds.conf }] }
-          {{- end }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         - name: tls-command
-          downwardAPI:
-            items: [{ path: disque, mode: 0555, fieldRef: { fieldPath: "metadata.annotations['disque/tls-command']" } }]
+          configMap: { name: {{ $name }}, items: [{ key: disque, path: disque, mode: 0555 }] }
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
