@@ -1,27 +1,24 @@
 {{/*
-Refuses to lower `replicas` while a pod that would be deleted is ready, which a drained pod never is. Zero replicas only stop
-the cluster. Without access to Kubernetes, as in `helm template`, the lookups find nothing.
+Refuses to delete several ready pods if that leaves a single node, which refuses new jobs, or takes all three replicas of some
+jobs. Smaller steps only get a note: a pod stays ready for 15 seconds after its drain began, and scripts scale down sooner.
 */}}
 {{- define "disque.checkScaleDown" -}}
-{{- $pods := include "disque.readySurplusPods" . -}}
-{{- /* Kubernetes notices a drain after three failed probes, so poll for that long. Templates cannot sleep: bcrypt is the pause. */ -}}
-{{- $deadline := now | dateModify "25s" -}}
-{{- range until 1000 -}}
-  {{- if and $pods (now.Before $deadline) -}}
-    {{- range until 10 }}{{ $_ := bcrypt "pause" }}{{ end -}}
-    {{- $pods = include "disque.readySurplusPods" $ -}}
+{{- $pods := include "disque.readySurplusPods" . | fromJsonArray -}}
+{{- if gt (len $pods) (min .Values.replicas 2) -}}
+  {{- $kubectl := printf "  kubectl --namespace %s" .Release.Namespace -}}
+  {{- $lines := list (printf "replicas=%v would delete pods that are still ready. Drain them, and wait until Kubernetes has noticed:" .Values.replicas) -}}
+  {{- range $pods -}}
+    {{- $lines = append $lines (printf "%s exec %s -- sh -c 'disque --cluster remove $(disque CLUSTER MYID)'" $kubectl .) -}}
   {{- end -}}
-{{- end -}}
-{{- if $pods -}}
-  {{- $lines := list (printf "replicas=%v would delete pods that are not drained. Run this first:" .Values.replicas) -}}
-  {{- range splitList " " $pods -}}
-    {{- $lines = append $lines (printf "  kubectl --namespace %s exec %s -- sh -c 'disque --cluster remove $(disque CLUSTER MYID)'" $.Release.Namespace .) -}}
-  {{- end -}}
+  {{- $lines = append $lines (printf "%s wait --for=condition=Ready=false pod %s" $kubectl (join " " $pods)) -}}
   {{- fail (join "\n" $lines) -}}
 {{- end -}}
 {{- end }}
 
-{{/* Prints the ready pods that this upgrade would delete, the last one first. */}}
+{{/*
+Prints the ready pods that this upgrade deletes as a JSON list, the last one first. Zero replicas only stop the cluster. Without
+access to Kubernetes, as in `helm template`, the lookups find nothing.
+*/}}
 {{- define "disque.readySurplusPods" -}}
 {{- $name := include "disque.name" . -}}
 {{- $pods := list -}}
@@ -34,5 +31,5 @@ the cluster. Without access to Kubernetes, as in `helm template`, the lookups fi
     {{- end -}}
   {{- end -}}
 {{- end -}}
-{{- join " " $pods -}}
+{{- toJson $pods -}}
 {{- end }}
