@@ -53,13 +53,14 @@ networkPolicy:
   clientsFrom: []
 
 # These two need the Prometheus Operator, which often selects them by a label.
-# With both, the alerts cover only this release. Without the ServiceMonitor, they cover every cluster that Prometheus scrapes.
 serviceMonitor:
   enabled: false
   labels: {}
   interval: 30s
 prometheusRule:
   enabled: false
+  # The alerts cover every cluster that Prometheus scrapes. Set this if several releases have their own; it needs the ServiceMonitor.
+  releaseOnly: false
   labels: {}
 
 # The service NAME-clients, which has the client port and the HTTP port.

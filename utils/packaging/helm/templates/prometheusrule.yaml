@@ -10,8 +10,9 @@ metadata:
 spec:
   {{- /* The file is a symbolic link to utils/monitoring/alerts.yml, whose contents `helm package` includes. */}}
   {{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups | required "files/alerts.yml has no groups" }}
-  {{- /* Limits each metric to this release. Only the chart's own ServiceMonitor is known to set these labels. */}}
-  {{- if .Values.serviceMonitor.enabled }}
+  {{- if .Values.prometheusRule.releaseOnly }}
+    {{- /* Only the chart's own ServiceMonitor is known to set these labels. */}}
+    {{- if not .Values.serviceMonitor.enabled }}{{ fail "prometheusRule.releaseOnly needs serviceMonitor.enabled" }}{{ end }}
     {{- $limited := printf "${1}{namespace=%q,service=%q}" .Release.Namespace (include "disque.name" .) }}
     {{- range $groups }}
       {{- range .rules }}
