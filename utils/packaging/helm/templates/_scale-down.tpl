@@ -1,16 +1,23 @@
 {{/*
-Refuses to delete several ready pods if that leaves a single node, which refuses new jobs, or takes all three replicas of some
-jobs. Smaller steps only get a note: a pod stays ready for 15 seconds after its drain began, and scripts scale down sooner.
+Refuses to delete ready pods if that leaves a single node, which then refuses new jobs, or takes all three replicas of some
+jobs. Other reductions only get a note.
 */}}
 {{- define "disque.checkScaleDown" -}}
 {{- $pods := include "disque.readySurplusPods" . | fromJsonArray -}}
-{{- if gt (len $pods) (min .Values.replicas 2) -}}
+{{- $allowed := ternary 0 2 (eq (int .Values.replicas) 1) -}}
+{{- /* A pod stays ready for three probes after its drain began, so ask again for that long before refusing. */ -}}
+{{- $deadline := now | dateModify "20s" -}}
+{{- range until 20000 -}}
+  {{- if and (gt (len $pods) $allowed) (now.Before $deadline) -}}
+    {{- $pods = include "disque.readySurplusPods" $ | fromJsonArray -}}
+  {{- end -}}
+{{- end -}}
+{{- if gt (len $pods) $allowed -}}
   {{- $kubectl := printf "  kubectl --namespace %s" .Release.Namespace -}}
-  {{- $lines := list (printf "replicas=%v would delete pods that are still ready. Drain them, and wait until Kubernetes has noticed:" .Values.replicas) -}}
+  {{- $lines := list (printf "replicas=%v would delete pods that are not drained. Run this first:" .Values.replicas) -}}
   {{- range $pods -}}
     {{- $lines = append $lines (printf "%s exec %s -- sh -c 'disque --cluster remove $(disque CLUSTER MYID)'" $kubectl .) -}}
   {{- end -}}
-  {{- $lines = append $lines (printf "%s wait --for=condition=Ready=false pod %s" $kubectl (join " " $pods)) -}}
   {{- fail (join "\n" $lines) -}}
 {{- end -}}
 {{- end }}
