@@ -205,7 +205,7 @@ class Delivery {
       // Only the end of its process stops a handler that ignores the signal, and that needs a supervisor.
       onOverdue: () => (supervisor ? this.abort('time-limit') : this.abandon('time-limit')),
       onHung: () => this.#onHung(),
-      subprocesses: () => keeper.subprocessesOf(this),
+      hasSubprocess: (since) => keeper.hasSubprocess(this, since),
     });
     this.#limit = limit;
     /** @type {Guard} */

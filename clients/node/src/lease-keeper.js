@@ -57,9 +57,8 @@ class LeaseKeeper {
    * the callback of a timer or an event stays unknown. These hooks cost a quarter of what AsyncLocalStorage does in Node.js 20.
    */
   trackJobs() {
-    const { running, serials } = this.#table;
-    if (this.#supervision)
-      this.#subprocesses ??= new Subprocesses(() => (running[0] ? [running[0]] : [...serials].filter(Boolean)));
+    const { running } = this.#table;
+    if (this.#supervision) this.#subprocesses ??= new Subprocesses(() => running[0]);
     const mark = Symbol('job');
     this.#stopTracking ??= promiseHooks.createHook({
       init: (/** @type {any} */ promise) => running[0] !== 0 && (promise[mark] = running[0]),
@@ -117,10 +116,15 @@ class LeaseKeeper {
     if (row !== undefined) this.#table.pastHooks[row] = 1;
   }
 
-  /** Returns the IDs of the processes that a job has started, under a supervisor. @param {object} job */
-  subprocessesOf(job) {
+  /**
+   * Whether a subprocess that a job may have started is running, under a supervisor.
+   *
+   * @param {object} job
+   * @param {number} since When the job began, on the clock of `performance.now()`.
+   */
+  hasSubprocess(job, since) {
     const row = this.#rows.get(job);
-    return row === undefined ? [] : (this.#subprocesses?.of(this.#table.serials[row]) ?? []);
+    return this.#subprocesses?.mayBelongTo(row === undefined ? 0 : this.#table.serials[row], since) ?? false;
   }
 
   /** Returns the milliseconds that a job has beyond its time limit, because other jobs have blocked the event loop. @param {object} job */

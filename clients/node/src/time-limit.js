@@ -3,7 +3,6 @@
 'use strict';
 
 const { JobAborted } = require('./errors.js');
-const { isInOwnGroup } = require('./processes/descendants.js');
 const { sleep, startTimer } = require('./timing.js');
 
 /** How long a handler has to react to its signal. */
@@ -12,8 +11,7 @@ const CLEANUP = 1000;
 const SUBPROCESS_PAUSE = 50;
 
 class TimeLimit {
-  /** @type {number[]} The subprocesses at the limit. The handler may then kill a shell, whose children lose their parent. */
-  #subprocesses = [];
+  #startedAt = performance.now();
   #timer;
   #isOverdue = false;
   #isHung = false;
@@ -25,7 +23,7 @@ class TimeLimit {
    * @param {() => number} listener.extraTime How much longer the job may run when the time is up.
    * @param {() => void} listener.onOverdue
    * @param {() => void} listener.onHung
-   * @param {() => number[]} listener.subprocesses The IDs of the processes that the job has started.
+   * @param {(since: number) => boolean} listener.hasSubprocess Whether one that the job may have started is running.
    */
   constructor(ms, listener) {
     this.#listener = listener;
@@ -36,7 +34,6 @@ class TimeLimit {
     const extra = this.#listener.extraTime();
     if (extra > 0) return void (this.#timer = startTimer(() => this.#expire(), extra));
     this.#isOverdue = true;
-    this.#subprocesses = this.#listener.subprocesses();
     const onHung = () => {
       this.#isHung = true;
       this.#listener.onHung();
@@ -66,9 +63,8 @@ class TimeLimit {
   }
 
   async #failOverdue() {
-    const pids = [...this.#subprocesses, ...this.#listener.subprocesses()];
-    for (let pause = SUBPROCESS_PAUSE; pids.some(isInOwnGroup); pause = Math.min(2 * pause, CLEANUP))
-      await sleep(pause);
+    const isRunning = () => this.#listener.hasSubprocess(this.#startedAt);
+    for (let pause = SUBPROCESS_PAUSE; isRunning(); pause = Math.min(2 * pause, CLEANUP)) await sleep(pause);
     if (!this.#isHung) throw new JobAborted('time-limit');
   }
 }

@@ -6,9 +6,11 @@
 
 const { spawn } = require('node:child_process');
 const { subscribe } = require('node:diagnostics_channel');
-const { existsSync, readFileSync, readdirSync } = require('node:fs');
+const { readFileSync, readdirSync } = require('node:fs');
 
 const HAS_GROUPS = process.platform !== 'win32';
+/** The unit of the times in /proc, which Linux fixes for programs. */
+const MS_PER_TICK = 10;
 
 /** @param {number} pid A negative number names a group. */
 function kill(pid, signal = 'SIGKILL') {
@@ -47,49 +49,58 @@ function suspendWithGroups(leaders) {
   watchdog.stdin?.destroy();
 }
 
-/** Remembers which job has started each running subprocess. */
+/** Remembers which job has started each running subprocess, where that is known. */
 class Subprocesses {
-  /** @type {Map<import('node:child_process').ChildProcess, number[]>} */
+  /** @type {Map<number, number>} The job's serial number, by process ID. */
   #owners = new Map();
 
-  /** @param {() => number[]} currentJobs The serial numbers of the jobs to which the running code may belong. */
-  constructor(currentJobs) {
+  /** @param {() => number} currentJob The serial number of the job whose code is running, or 0. */
+  constructor(currentJob) {
     subscribe('child_process', (/** @type {any} */ { process: child }) => {
-      const owners = currentJobs();
-      child.once('spawn', () => this.#owners.set(child, owners)).once('exit', () => this.#owners.delete(child));
+      const owner = currentJob();
+      if (owner === 0) return;
+      child.once('spawn', () => this.#owners.set(child.pid, owner)).once('exit', () => this.#owners.delete(child.pid));
     });
   }
 
-  /** Returns the process IDs of a job's subprocesses and of their descendants. @param {number} serial */
-  of(serial) {
-    const pids = [...this.#owners].filter(([, owners]) => owners.includes(serial)).map(([{ pid }]) => Number(pid));
-    if (pids.length === 0 || !existsSync('/proc/self')) return [];
-    const parents = readdirSync('/proc')
-      .map(Number)
-      .filter(Boolean)
-      .map((pid) => [pid, status(pid).parent]);
-    for (const known of pids) for (const [pid, parent] of parents) if (parent === known) pids.push(pid);
-    return pids;
+  /**
+   * Whether a subprocess is running that is newer than a job, and that no other job is known to have started.
+   *
+   * @param {number} serial
+   * @param {number} since When the job began, on the clock of `performance.now()`.
+   */
+  mayBelongTo(serial, since) {
+    const members = groupMembers();
+    /** @type {(pid?: number) => number} */
+    const ownerOf = (pid) => (pid ? (this.#owners.get(pid) ?? ownerOf(members.get(pid)?.parent)) : serial);
+    return [...members].some(([pid, { startedAt }]) => startedAt >= since - 2 * MS_PER_TICK && ownerOf(pid) === serial);
   }
 }
 
-/** @param {number} pid */
-function status(pid) {
-  let stat = '';
+/** Returns the other running processes of the group that this one leads, by their IDs. */
+function groupMembers() {
+  /** @type {Map<number, { parent: number, startedAt: number }>} */
+  const members = new Map();
+  const uptime = 1000 * Number.parseFloat(readText('/proc/uptime'));
+  // This clock is read second, so that a delay in between cannot make a subprocess seem older than its job.
+  const bootedAt = performance.now() - uptime;
+  for (const pid of uptime > 0 ? readdirSync('/proc').map(Number).filter(Boolean) : []) {
+    const stat = readText(`/proc/${pid}/stat`);
+    // The fields follow the program's name, which may contain anything.
+    const [state, parent, group, ...rest] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+    if (Number(group) === process.pid && pid !== process.pid && state !== 'Z')
+      members.set(pid, { parent: Number(parent), startedAt: bootedAt + MS_PER_TICK * Number(rest[16]) });
+  }
+  return members;
+}
+
+/** @param {string} path */
+function readText(path) {
   try {
-    stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
+    return readFileSync(path, 'latin1');
   } catch {
-    // It has ended.
+    return '';
   }
-  // The fields follow the program's name, which may contain anything.
-  const [state, parent, group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  return { state, parent: Number(parent), group: Number(group) };
 }
 
-/** Whether a process is running in the group that this one leads. @param {number} pid */
-function isInOwnGroup(pid) {
-  const { state, group } = status(pid);
-  return group === process.pid && state !== 'Z';
-}
-
-module.exports = { HAS_GROUPS, Subprocesses, killGroup, killOwnGroup, isInOwnGroup, suspendWithGroups };
+module.exports = { HAS_GROUPS, Subprocesses, killGroup, killOwnGroup, suspendWithGroups };

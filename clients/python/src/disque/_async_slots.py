@@ -227,7 +227,6 @@ class AsyncSlots:
         if delivery.deadline > deadline:
             self._set_timer(delivery)
         else:
-            delivery.background.add_descendants()
             delivery.abort("time-limit")
 
     async def _watch(self, delivery: TaskDelivery) -> None:

@@ -2,46 +2,56 @@
 
 from __future__ import annotations
 
+import asyncio.subprocess
 import functools
 import multiprocessing.process
+import os
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from . import _procfs
+from ._work import _current_job
+
+#: The ID of the job that has started each subprocess, where that is known. It has no lock, because tasks may fork.
+_owners: dict[int, str] = {}
 
 
-class Background:
-    """The work of one job."""
-
-    def __init__(self) -> None:
-        self.pids: set[int] = set()
-        self.calls: set[Future[Any]] = set()
-
-    def add_descendants(self) -> None:
-        """Call this before the job is told to stop. It may then kill a shell, whose children lose their parent."""
-        parents = _procfs.own_group() if self.pids else {}
-        while found := {pid for pid, parent in parents.items() if parent in self.pids} - self.pids:
-            self.pids |= found
-
-    def is_running(self) -> bool:
-        return bool(self.calls) or any(map(_procfs.is_in_own_group, self.pids.copy()))
+def may_belong_to(job_id: str, pid: int) -> bool:
+    """Whether a subprocess is running, and no other job is known to have started it or its ancestors."""
+    ancestry = list(_procfs.ancestry(pid))
+    return bool(ancestry) and next(filter(None, map(_owners.get, ancestry)), job_id) == job_id
 
 
-def on_subprocess(listener: Callable[[int], None]) -> None:
-    """Call `listener` with the PID of each new subprocess, in the context that starts it. Audit events lack the PID."""
+def record_subprocesses() -> None:
+    """Wrap the standard library's ways to start a subprocess. Audit events would lack the PID."""
 
-    def reporting(start: Callable[..., None]) -> Callable[..., None]:
+    def recording(start: Callable[..., None]) -> Callable[..., None]:
         @functools.wraps(start)
-        def start_and_report(process: Any, /, *args: Any, **kwargs: Any) -> None:
+        def start_and_record(process: Any, /, *args: Any, **kwargs: Any) -> None:
             start(process, *args, **kwargs)
-            listener(process.pid)
+            if (job := _current_job.get(None)) and isinstance(pid := getattr(process, "pid", None), int):
+                _forget_ended()
+                _owners[pid] = job.id
 
-        return start_and_report
+        return start_and_record
 
-    for owner, name in ((subprocess.Popen, "__init__"), (multiprocessing.process.BaseProcess, "start")):
-        setattr(owner, name, reporting(getattr(owner, name)))
+    for kind, name in (
+        (subprocess.Popen, "__init__"),
+        (asyncio.subprocess.Process, "__init__"),  # uvloop does not use `Popen`.
+        (multiprocessing.process.BaseProcess, "start"),
+    ):
+        if isinstance(kind, type):  # The application may have replaced it with a mock.
+            setattr(kind, name, recording(getattr(kind, name)))
+
+
+def _forget_ended() -> None:
+    for pid in _owners.copy():
+        try:
+            os.getpgid(pid)
+        except OSError:
+            _owners.pop(pid, None)
 
 
 class ReportingExecutor(ThreadPoolExecutor):

@@ -10,13 +10,13 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
 from . import _batches, _procfs, _results, _rules
-from ._background import Background
 from ._core import Core, ack_words
 from ._job_table import Key
 from ._lease import Lease
@@ -107,7 +107,8 @@ class Delivery:
         #: When its code has started, and when the time limit passes, on the monotonic clock.
         self.started_at = self.deadline = math.inf
         self.is_running = False
-        self.background = Background()
+        #: Its unfinished calls in asyncio's default executor.
+        self.executor_calls: set[Future[Any]] = set()
         #: The system's ID of the thread that runs its code, and the CPU time that the thread had used before.
         self.thread_id = 0
         self._earlier_cpu_time = 0.0

@@ -77,7 +77,7 @@ class WorkerProcess:
         self._reconciler = Reconciler(functions._schedules)
         self._reconciler.is_start = not self.is_supervised
         if self.is_supervised:
-            _background.on_subprocess(self._record_subprocess)
+            _background.record_subprocesses()
 
     def set_capacity(self, slots: int, threads: int | None = None) -> None:
         """How many jobs may run at once, and how many of them may be plain functions in an asyncio worker."""
@@ -133,13 +133,17 @@ class WorkerProcess:
         return None
 
     def record_executor_call(self, call: Future[Any]) -> None:
-        for delivery in self._running_with_limit(job) if (job := _current_job.get(None)) else ():
-            delivery.background.calls.add(call)
-            call.add_done_callback(delivery.background.calls.discard)
+        job = _current_job.get(None)
+        for delivery in self._running.copy():
+            if delivery.job is job:
+                delivery.executor_calls.add(call)
+                call.add_done_callback(delivery.executor_calls.discard)
 
     def await_background(self, delivery: Delivery) -> Call[None]:
-        """After a time limit, the job runs on as long as the work that it has started. So it may hang."""
-        while delivery.background.is_running():
+        """After a time limit, the job runs on as long as the work that it may have started. So it may hang."""
+        is_own = partial(_background.may_belong_to, delivery.job.id)
+        pids = _procfs.group_members_since(delivery.started_at) if self.is_supervised else []
+        while (pids := list(filter(is_own, pids))) or delivery.executor_calls:
             yield "sleep", IDLE_POLL
 
     def release(self, delivery: Delivery) -> None:
@@ -201,15 +205,6 @@ class WorkerProcess:
         if self.is_supervised and self.has_aborted:
             _child.end_group_if_orphaned(self._requests)
             _child.exit_now(0)
-
-    def _record_subprocess(self, pid: int) -> None:
-        """One that starts outside the context of a job, as in a thread pool, may belong to any running job."""
-        for delivery in self._running_with_limit(_current_job.get(None)):
-            delivery.background.pids.add(pid)
-
-    def _running_with_limit(self, job: Job | None) -> list[Delivery]:
-        """The delivery of this job, or else of all. It takes no lock, because a task's forked process may call it."""
-        return [each for each in self._running.copy() if (job is None or each.job is job) and each.deadline < math.inf]
 
     def _plan_fetch(self) -> Fetch | None:
         if self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
+import time
+from collections.abc import Iterator
 from contextlib import suppress
 
 #: Indexes into the fields of a `stat` file that follow the program's name.
-_STATE, _PARENT, _GROUP, _USER_TIME, _SYSTEM_TIME = 0, 1, 2, 11, 12
+_STATE, _PARENT, _GROUP, _USER_TIME, _SYSTEM_TIME, _START_TIME = 0, 1, 2, 11, 12, 19
 
 
 def cpu_time(pid: int, thread: int) -> float:
@@ -26,17 +28,20 @@ def waits_for_lock(pid: int, thread: int) -> bool:
     return b"futex" in _read(f"{pid}/task/{thread}/wchan")
 
 
-def own_group() -> dict[int, int]:
-    """The parent of each running process in the group that this one leads."""
-    with suppress(OSError):
-        pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
-        return {pid: int(fields[_PARENT]) for pid in pids if (fields := _live_member(pid))}
-    return {}
+def group_members_since(started_at: float) -> list[int]:
+    """The other processes of the group that this one leads, if they started after this time on the monotonic clock."""
+    if sys.platform != "linux" or not os.path.isdir("/proc/self"):
+        return []
+    since_boot = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.monotonic() - started_at) - _seconds(b"1")
+    others = (int(name) for name in os.listdir("/proc") if name.isdigit() and int(name) != os.getpid())
+    return [pid for pid in others if (fields := _live_member(pid)) and _seconds(fields[_START_TIME]) >= since_boot]
 
 
-def is_in_own_group(pid: int) -> bool:
-    """False also for a process that has ended."""
-    return bool(_live_member(pid))
+def ancestry(pid: int) -> Iterator[int]:
+    """A process and its ancestors, as far as they are running in the group that this one leads."""
+    while fields := _live_member(pid):
+        yield pid
+        pid = int(fields[_PARENT])
 
 
 def resident_memory() -> int:

@@ -158,7 +158,6 @@ class Slots:
         delivery.is_overdue = True
         delivery.hung_at = stack_of(delivery.thread)
         if self._process.is_supervised:
-            delivery.background.add_descendants()
             delivery.job.cancellation.set("time-limit")
         else:
             self._abandon(delivery, "time-limit")

@@ -9,25 +9,41 @@ from supervision import FOREVER, subprocesses, wait_for_another_process
 
 @scenario("supervisor")
 def subprocess_of_another_job(stage):
-    """A task stops at its limit while a later job runs a subprocess. It is retried at once, in the same process."""
+    """A task stops at its limit while a later job runs subprocesses. It is retried at once, in the same process."""
     stage.start({"webhook": {"time_limit": 3, "max_attempts": 2, "backoff": 0.1}, "video": {}})
     stage.worker()
-    video = stage.begin("video", "hold", f"spawn:{FOREVER}")
+    video = stage.begin("video", "hold", f"shell:{FOREVER}")
     webhook = stage.begin("webhook", f"release:{video.name}", "obey")
     stage.check_end(webhook, "failed", starts=2)
     assert stage.probe() == stage.wait("spawned", video).pid, "the process was replaced"
     assert subprocesses(stage, video)
 
 
-@scenario("supervisor")
-def shell_at_time_limit(stage):
-    """A task kills its shell at the limit, but not the shell's child. That ends before the job fails."""
+def check_subprocess_ends_at_limit(stage, step):
     stage.start({"video": {"time_limit": 2, "max_attempts": 1}})
     stage.worker()
-    video = stage.enqueue("video", "sleep:0.01", f"shell:{FOREVER}")
+    video = stage.enqueue("video", "sleep:0.01", f"{step}:{FOREVER}", "obey")
     stage.wait("spawned", video)
     stage.check_end(video, "failed", starts=1)
     wait_until(lambda: not subprocesses(stage, video), "no subprocess is left")
+
+
+@scenario("supervisor")
+def shell_at_time_limit(stage):
+    """A task kills its shell at the limit, but not the shell's child. That ends with the job."""
+    check_subprocess_ends_at_limit(stage, "shell")
+
+
+@scenario("supervisor")
+def orphan_at_time_limit(stage):
+    """A subprocess that has lost its parent before the limit ends with the job."""
+    check_subprocess_ends_at_limit(stage, "background")
+
+
+@scenario("python")
+def fork_at_time_limit(stage):
+    """A subprocess that a task has started with `os.fork` ends with the job."""
+    check_subprocess_ends_at_limit(stage, "fork")
 
 
 @scenario("python", "event-loop")

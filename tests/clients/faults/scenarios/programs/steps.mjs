@@ -1,7 +1,7 @@
 // The steps of README.md for Node.js.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { spawn, spawnSync } from 'node:child_process';
+import { execSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, existsSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -31,6 +31,7 @@ const STEPS = {
     shell.stdout.once('data', (pid) => report('spawned', name, Number(pid)));
     await once(shell, 'exit');
   },
+  background: (seconds, name) => report('spawned', name, Number(execSync(`sleep ${seconds} >/dev/null 2>&1 & echo $!`))),
   'log-in'(_, name) {
     report('user', name, user.getStore() ?? 'nobody');
     user.enterWith(name);

@@ -112,6 +112,12 @@ def waits(name, steps, block):
                     yield from waits(name, "obey", block)
                 finally:
                     shell.kill()
+            case "background":
+                report("spawned", name, int(subprocess.check_output(f"sleep {value} >/dev/null & echo $!", shell=True)))
+            case "fork":
+                if not (pid := os.fork()):
+                    os.execvp("sleep", ["sleep", value])
+                report("spawned", name, pid)
             case "log-in":
                 report("user", name, user.get())
                 user.set(name)
