@@ -12,7 +12,7 @@ from ._core import Core, plain
 from ._nodes import Address
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._protocol import Call, Word, to_fields, to_text
-from .errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
+from .errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 
 log = logging.getLogger("disque")
@@ -55,21 +55,18 @@ def prepare(
 def commit(core: Core, id: str) -> Call[None]:
     try:
         if not (yield from core.on_jobs("ENQUEUE", [id])):
-            yield from _check_not_expired(core, id)
+            yield from _warn_if_ended(core, id)
     except DisqueError as error:
         raise CommitUnconfirmed(id) from error
 
 
-def _check_not_expired(core: Core, id: str) -> Call[None]:
+def _warn_if_ended(core: Core, id: str) -> Call[None]:
     """ENQUEUE also returns 0 if it was forwarded or repeated. Only a job with `keep` shows how it has ended."""
     try:
         fields, _ = yield from _status.find(core, id, any_replica=True)
     except DisqueError:  # The user may not run SHOW.
         return
-    if fields.get("ended") in (b"expired", b"unanswered"):
-        raise JobFailed(id, to_text(fields["ended"]))
-    # The application may have cancelled it on purpose.
-    if not fields or fields.get("ended") == b"cancelled":
+    if not fields or fields.get("ended") in (b"expired", b"unanswered", b"cancelled"):
         log.warning("prepared job %s had already ended at its commit, and may not have run", id)
 
 
