@@ -123,6 +123,16 @@ class Backend(WorkerTest):
             finished(result)
         self.assertIn(len(backends), (1, 2, 3))
 
+    def test_a_plain_worker_reuses_the_cache_backend_too(self):
+        from django.core.cache import caches
+
+        self.worker.threads, backends = 1, set()
+        remember = self.worker.task(queue="q")(lambda: backends.add(caches["default"]))
+        super().start()
+        for _ in range(3):
+            remember.enqueue().result(PATIENCE)
+        self.assertEqual(len(backends), 1)
+
     def test_results_are_no_unfinished_jobs(self):
         self.configure(queue_prefix="shop.")
         self.disque.set_policy("shop.*", tenant_max_jobs=5)

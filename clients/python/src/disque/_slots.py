@@ -17,7 +17,7 @@ from ._process import WorkerProcess
 from ._protocol import Call, Request
 from ._registry import Functions
 from ._threads import stack_of
-from ._work import IDLE_POLL, WAIT, is_at_most_once, new_job_context
+from ._work import IDLE_POLL, WAIT, is_at_most_once, run_in_job_context
 from .cancellation import JobAborted, Reason
 from .client import Disque
 from .errors import AccessDenied
@@ -191,7 +191,7 @@ class Slots:
                 self._free.notify_all()
 
     def _serve(self) -> None:
-        while (delivery := self._next_job()) and new_job_context().run(self._handle, delivery):
+        while (delivery := self._next_job()) and run_in_job_context(self._handle, delivery):
             pass
 
     def _next_job(self) -> LockedDelivery | None:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import logging
 import sys
+from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
+from typing import TypeVar
 
 from . import _ids
 from ._options import Duration
 from .jobs import Job
+
+T = TypeVar("T")
 
 log = logging.getLogger("disque.worker")
 
@@ -41,6 +45,18 @@ def new_job_context() -> Context:
         with isolation_scope():
             return copy_context()
     return copy_context()
+
+
+def run_in_job_context(function: Callable[[T], bool], argument: T) -> bool:
+    """Run one of a thread's jobs in a new context."""
+    context = new_job_context()
+    result = context.run(function, argument)
+    # Django keeps its cache backends in a context variable, so each job would otherwise connect to them anew.
+    if caches := getattr(sys.modules.get("django.core.cache"), "caches", None):
+        for alias in vars(caches).get("settings", ()):  # This is set at the first use.
+            if (backend := context.run(getattr, caches._connections, alias, None)) is not None:
+                caches[alias] = backend
+    return result
 
 
 class TryAgain(Exception):

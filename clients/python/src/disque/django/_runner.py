@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import threading
 import time
 import traceback
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from django.core.cache import caches
 from django.db import close_old_connections, reset_queries
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
@@ -60,8 +58,6 @@ class Attempt:
 
 #: A job is not hashable, so its cancellation signal stands for it.
 _attempts: WeakKeyDictionary[Cancellation, Attempt] = WeakKeyDictionary()
-#: The cache backends of each thread, as attributes with the names of their aliases.
-_thread_caches = threading.local()
 
 
 class Runner(TaskRules):
@@ -87,8 +83,7 @@ class Runner(TaskRules):
         reset_queries()
         close_old_connections()
         try:
-            with _reusing_caches():
-                return self.run(job)
+            return self.run(job)
         finally:
             close_old_connections()
 
@@ -288,19 +283,6 @@ def backend_of(job: Job) -> str:
 def task_error(error: BaseException) -> TaskError:
     path = f"{type(error).__module__}.{type(error).__qualname__}"
     return TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error)))
-
-
-@contextmanager
-def _reusing_caches() -> Iterator[None]:
-    """Django keeps its cache backends in a context variable, so each job would otherwise connect to them anew."""
-    for alias, backend in vars(_thread_caches).items():
-        caches[alias] = backend
-    try:
-        yield
-    finally:
-        for alias in caches:
-            if hasattr(caches._connections, alias):
-                setattr(_thread_caches, alias, caches[alias])
 
 
 def _call(result: TaskResult, args: list[Any], kwargs: dict[str, Any]) -> object:
