@@ -1,6 +1,7 @@
-"""What a plain function leaves behind in either worker: its local variables, and its changes to Sentry's scope."""
+"""What a task leaves behind in either worker: its local variables, and its changes to Sentry's scope."""
 
 import gc
+import traceback
 import weakref
 
 import disque.asyncio
@@ -46,19 +47,34 @@ class Threads(WorkerTest):
             references.append(weakref.ref(rows := set()))
             rows.pop()
 
-        @self.worker.task(max_attempts=1)
         def load():
             try:
                 parse()
             except KeyError as error:
-                last_error = error
-            raise ValueError from last_error
+                raise ValueError from error
 
+        async def load_async():
+            load()
+
+        tasks = [self.worker.task(max_attempts=1)(function) for function in (load, load_async)]
         gc.disable()
         self.addCleanup(gc.enable)
         self.start()
-        self.assertRaisesRegex(disque.JobFailed, "ValueError", load.enqueue().result, PATIENCE)
-        eventually(lambda: references[0]() is None, "they are freed")
+        for task in tasks:
+            self.assertRaisesRegex(disque.JobFailed, "ValueError", task.enqueue().result, PATIENCE)
+            eventually(lambda: references[-1]() is None, f"those of {task.queue} are freed")
+
+    def test_a_log_record_keeps_the_local_variables(self):
+        @self.worker.task(max_attempts=1)
+        def charge(order):
+            raise KeyError
+
+        with self.assertLogs("disque.worker") as logs:
+            stop = self.start()
+            self.assertRaises(disque.JobFailed, charge.enqueue(17).result, PATIENCE)
+            stop()
+        [frames] = [list(traceback.walk_tb(record.exc_info[2])) for record in logs.records if record.exc_info]
+        self.assertEqual(dict(frames[-1][0].f_locals), {"order": 17})
 
 
 class Asyncio(Threads):

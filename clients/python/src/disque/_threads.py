@@ -15,7 +15,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 from . import _fork
@@ -49,7 +49,7 @@ class DaemonThreads:
         loop, context = asyncio.get_running_loop(), contextvars.copy_context()
         ended: asyncio.Future[tuple[Any, BaseException | None]] = loop.create_future()
 
-        def call() -> None:
+        def call(deliver: Callable[[Any], None]) -> None:
             try:
                 if on_thread in context:
                     context[on_thread]()
@@ -58,19 +58,23 @@ class DaemonThreads:
                 outcome = None, error
             self._idle.release()
             with suppress(RuntimeError):  # The loop is closed.
-                loop.call_soon_threadsafe(ended.set_result, outcome)
+                loop.call_soon_threadsafe(deliver, outcome)
+            del deliver, outcome  # The traceback of an error refers to this frame.
 
         calls = self._calls
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=_work, args=[calls], name="disque-task", daemon=True).start()
-        calls.put(call)
+        calls.put(partial(call, ended.set_result))
         try:
             result, error = await asyncio.shield(ended)
         except asyncio.CancelledError:
             await asyncio.shield(ended)
             raise
         if error:
-            raise error
+            try:
+                raise error
+            finally:
+                del error, ended  # The traceback refers to this frame, so they would form a cycle.
         returned: T = result
         return returned
 
