@@ -51,7 +51,8 @@ class Threads(WorkerTest):
             try:
                 parse()
             except KeyError as error:
-                raise ValueError from error
+                last_error = error
+            raise ValueError from last_error
 
         async def load_async():
             load()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import itertools
 import math
 import os
@@ -16,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
-from . import _batches, _procfs, _results, _rules
+from . import _batches, _procfs, _results, _rules, _tracebacks
 from ._core import Core, ack_words
 from ._job_table import Key
 from ._lease import Lease
@@ -51,9 +50,6 @@ SHORTAGES = ("OOM", "MISCONF", "FULL", "NOREPL")
 SHORTAGE_PATIENCE = 60.0
 SHORTAGE_PAUSE = 5.0
 
-_SUSPENDABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
-#: The packages whose functions pass the exception of a handler on to the worker.
-_CALLERS = ("disque.", "asyncio.", "asgiref.")
 _discarded_types: set[type] = set()
 
 
@@ -67,21 +63,9 @@ class Outcome:
     is_elsewhere: bool = False
 
     def discard_error(self) -> None:
-        """Free the local variables of a failed handler.
-
-        The exception and the frames that have passed it on refer to each other, so all would stay until a full garbage
-        collection. The application's frames are not cleared, because an error tracker may read them later.
-        """
-        error, self.error, seen = self.error, None, set()
-        while error is not None and id(error) not in seen:
-            seen.add(id(error))
-            for frame, _ in traceback.walk_tb(error.__traceback__):
-                is_caller = str(frame.f_globals.get("__name__")).startswith(_CALLERS)
-                # Clearing would close a suspended coroutine that has passed the exception on.
-                if is_caller and not frame.f_code.co_flags & _SUSPENDABLE:
-                    with suppress(RuntimeError):  # The frame is still running.
-                        frame.clear()
-            error = error.__cause__ or error.__context__
+        """Free the local variables of a failed handler, unless the application still has its exception."""
+        error, self.error = self.error, None
+        _tracebacks.break_cycles(error)
 
 
 class Nack(NamedTuple):
