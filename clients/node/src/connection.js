@@ -87,7 +87,8 @@ class Connection {
       ...encryption,
       host,
       port,
-      connectTimeout,
+      // `tick` enforces it. The timer of the library would also count the time for which the event loop is blocked.
+      connectTimeout: 0,
       reconnectStrategy: false,
       signal: this.#connecting.signal,
     };

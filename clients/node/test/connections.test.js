@@ -12,6 +12,14 @@ import { client, infoNumber, single, work } from './setup.js';
 const QUICK = { connectTimeout: 1000, replyTimeout: 1000 };
 const times = (count, make) => Promise.all(Array.from({ length: count }, (_, n) => make(n)));
 
+test('an event loop that blocks beyond connectTimeout fails no connection', async (t) => {
+  const { address } = await single(t);
+  await new Promise(setImmediate); // Timers then run before the next I/O.
+  const adding = client(t, address, { connectTimeout: 3000, rounds: 1 }).add('q', 'x');
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3100);
+  assert.match(await adding, /^D-/);
+});
+
 describe('connections', { concurrency: true, timeout: 60_000 }, () => {
   test('the handshake with a frozen node has a deadline', async (t) => {
     const { server, address } = await single(t);
