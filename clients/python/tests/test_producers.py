@@ -209,7 +209,9 @@ class CutOffNode(ServerTest):
 
     def test_a_client_stays_if_no_node_reaches_more(self):
         self.nodes[2].kill()
-        eventually(lambda: [row[3] for row in self.majority.command("HELLO")[2:]].count(b"1") == 1, "it is alone too")
+        # Until a peer is suspected, it counts as healthy for a moment whenever the node reconnects to it.
+        self.majority.command("CONFIG", "SET", "cluster-node-timeout", 1000)
+        eventually(lambda: sum(int(row[3]) >= 10 for row in self.majority.command("HELLO")[2:]) == 2, "it is alone too")
         client = self.client(self.nodes[0])
         self.assertRaises(disque.NotEnoughCopies, client.add, "q", "x", timeout=0.1)
         client.add("q", "x", replicate=1)
