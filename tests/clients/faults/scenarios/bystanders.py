@@ -6,7 +6,7 @@ from processes import wait_until
 from stage import Stage, fields, scenario
 
 
-@scenario("rust")
+@scenario()
 def idle_limited_task(stage: Stage) -> str:
     """A task with a concurrency of 1 and no jobs does not make the worker fetch the others one by one."""
     stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=100)
@@ -17,20 +17,6 @@ def idle_limited_task(stage: Stage) -> str:
     assert fetches < len(mails) / 2, f"{fetches} fetches"
     stage.finish_once(*mails, stage.enqueue("video"))
     return f"{fetches} fetches"
-
-
-@scenario("rust")
-def single_connection(stage: Stage) -> None:
-    """A worker whose tenant may have one connection renews, acknowledges and fails its jobs on it."""
-    stage.start({"report": {"lease": 4, "max_attempts": 1}, "mail": {"max_attempts": 2}}, queue_prefix="shop.")
-    node = stage.nodes[0]
-    node.ask("QCONF", "SET", "shop.*", "tenant-max-connections", 1)
-    node.ask("ACL", "SETUSER", "shop", "on", ">secret", "~shop.*", "+@all")
-    worker = stage.worker(url=node.url.replace("//", "//shop:secret@"))
-    report = stage.begin("report", "sleep:6")
-    stage.check_end(stage.enqueue("mail", "fail"), "failed", starts=2)
-    stage.finish_once(report, *(stage.enqueue("mail") for _ in range(20)))
-    stage.stop(worker)
 
 
 @scenario()

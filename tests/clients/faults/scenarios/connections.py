@@ -43,7 +43,8 @@ def blocked_loop_while_connecting(stage):
 
 def start_tenant(stage, connections):
     """Return the address for a user who may have so many connections."""
-    stage.start({"mail": {"max_attempts": 1}}, queue_prefix="shop.", slots=10)
+    tasks = {"mail": {"max_attempts": 1}, "report": {"lease": 4, "max_attempts": 1}, "webhook": {"max_attempts": 2}}
+    stage.start(tasks, queue_prefix="shop.", slots=10)
     [node] = stage.nodes
     node.ask("ACL", "SETUSER", "shop", "on", ">secret", "~shop.*", "+@all")
     node.ask("QCONF", "SET", "shop.*", "tenant-max-connections", connections)
@@ -58,7 +59,7 @@ def taking_connection(stage):
         yield
 
 
-@scenario("interpreted")
+@scenario()
 def producer_with_one_connection(stage):
     """Without a connection, a call names the tenant's limit. With one, concurrent calls share it."""
     stage.new_producer(url=start_tenant(stage, 1))
@@ -71,28 +72,38 @@ def producer_with_one_connection(stage):
     assert stage.nodes[0].ask("QLEN", "shop.mail") == 300
 
 
-@scenario("interpreted")
+@scenario()
 def worker_with_one_connection(stage):
-    """A worker waits until its tenant has room for a connection. With only that one, it runs each job once."""
+    """A worker waits until its tenant has room for a connection. It renews and acknowledges its jobs on that one."""
     url = start_tenant(stage, 1)
     mails = [stage.enqueue("mail", "sleep:0.5") for _ in range(12)]
     with taking_connection(stage):
         worker = stage.worker(url=url)
         wait_until(lambda: "tenant-max-connections" in worker.log.read_text(), "the log names the limit")
-    stage.finish_once(*mails)
+    report = stage.begin("report", "sleep:6")
+    stage.finish_once(report, *mails)
     stage.stop(worker)
 
 
-@scenario("standalone")
+@scenario("one-client")
+def retry_with_one_connection(stage):
+    """A worker with only one connection retries and dead-letters a job, beside a healthy one."""
+    stage.worker(url=start_tenant(stage, 1))
+    mail = stage.begin("mail", "hold")
+    stage.check_end(stage.enqueue("webhook", "fail"), "failed", starts=2)
+    stage.finish_once(mail)
+
+
+@scenario("results")
 def result_across_restart(stage):
     """A wait for a result outlasts a restart of the only node. One that ends during the outage fails."""
-    stage.start({"mail": {}}, server={"options": ["--appendfsync", "always"]})
-    mail = stage.enqueue("mail")
+    stage.start({"mail": {}}, server={"options": ["--appendfsync", "always"]}, enqueue_timeout=1)
+    mail = enqueue_eventually(stage, "mail")
     stage.nodes[0].kill()
     seconds_to_fail(lambda: stage.call("await_result", "mail", mail.id, "1"))
     with futures.ThreadPoolExecutor() as threads:
         waiting = threads.submit(stage.call, "await_result", "mail", mail.id, str(PATIENCE))
-        assert not futures.wait([waiting], 3).done, f"the wait has ended with {waiting.exception()}"
+        assert not futures.wait([waiting], 4).done, f"the wait has ended with {waiting.exception()}"
         stage.nodes[0].start()
         wait_until(lambda: stage.nodes[0].sees(0), "the node is back")
         stage.nodes[0].ask("ACKJOB", mail.id, "RESULT", "7")

@@ -32,7 +32,7 @@ def python(worker_class, *features):
     return Kind(
         [PYTHON, "python_app.py"],
         worker,
-        {*SUPERVISED, "python", "standalone", *features},
+        {*SUPERVISED, "python", "standalone", "results", "one-client", *features},
         {"SCENARIO_WORKER": worker_class},
     )
 
@@ -46,17 +46,18 @@ KINDS = {
         [DJANGO, "django_worker.py"],
         {*SUPERVISED, "python"},
         {"DJANGO_SETTINGS_MODULE": "django_app.settings"},
+        {"one-client": "the backend records failures on a connection of its own, so a retry waits for room"},
     ),
     "node": Kind(
         ["node", "node_app.mjs", "produce"],
         ["node", NODE_PACKAGE / "src/processes/cli.js", "node_app.mjs"],
-        {*SUPERVISED, "prepared", "standalone", "event-loop", "inspector"},
+        {*SUPERVISED, "prepared", "standalone", "results", "one-client", "event-loop", "inspector"},
         {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)},
     ),
     "rust": Kind(
         [RUST_PROGRAMS / "scenarios", "produce"],
         [RUST_PROGRAMS / "scenarios"],
-        {"schedules", "prepared", "rust"},
+        {"schedules", "prepared", "results", "one-client", "rust"},
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",

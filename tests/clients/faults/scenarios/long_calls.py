@@ -1,4 +1,4 @@
-"""Scenarios for a producer's calls that span a fault: a burst, a wait for a result, and a transaction."""
+"""Scenarios for a producer's calls that span a fault: a burst and a transaction."""
 
 import contextlib
 import select
@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from lossy_proxy import LossyProxy
-from processes import PATIENCE, wait_until
+from processes import wait_until
 from producers import enqueue_eventually
 from stage import CallFailed, Stage, scenario
 
@@ -61,21 +61,6 @@ def frozen_node_in_burst(stage: Stage) -> str:
     wait_until(lambda: all(each.sees(2) for each in stage.nodes), "the node is back")
     wait_until(lambda: len({id for each in stage.nodes for id in each.unfinished("mail")}) == BURST, "each has one job")
     return f"the first half took {half:.1f} s"
-
-
-@scenario("rust")
-def result_through_restart(stage: Stage) -> None:
-    """A wait for a result outlasts a restart of the only node that takes longer than the deadline of a call."""
-    stage.start({"mail": {}}, enqueue_timeout=1)
-    job, node = enqueue_eventually(stage, "mail"), stage.nodes[0]
-    with ThreadPoolExecutor(1) as thread:
-        result = thread.submit(stage.call, "await_result", job.task, job.id, str(PATIENCE))
-        node.process.terminate()
-        node.process.wait()
-        stage.observe(4, lambda: result.done() and result.result())
-        node.start()
-        stage.worker()
-        result.result()
 
 
 @scenario("rust")

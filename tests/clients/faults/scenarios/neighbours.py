@@ -1,7 +1,5 @@
 """Scenarios in which one job must not affect the jobs that run beside it or after it in the same process."""
 
-import re
-
 from processes import wait_until
 from stage import scenario
 from supervision import FOREVER, subprocesses, wait_for_another_process
@@ -78,16 +76,3 @@ def memory_of_failed_tasks(stage):
     stage.worker()
     for video in [stage.enqueue("video", "allocate", step) for step in ("fail", "obey")]:
         stage.wait("freed", video, 2)
-
-
-@scenario("interpreted")
-def backlog_beside_limited_task(stage):
-    """An idle task with a concurrency of 1 does not make the worker fetch the jobs of another task one by one."""
-    stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=50)
-    stage.call("enqueue_at_once", "1000", "mail", "mail", "ok")
-    stage.worker()
-    stage.wait("done", "mail", 1000)
-    fetches = int(re.search(rb"cmdstat_getjob:calls=(\d+)", stage.nodes[0].ask("INFO", "commandstats"))[1])
-    assert fetches < 900, f"1,000 jobs took {fetches} fetches"
-    stage.finish_once(stage.enqueue("video"))
-    return f"{fetches} fetches"
