@@ -27,6 +27,14 @@ class Pipelining(ServerTest):
         self.assertEqual({job.id: job.text for job in jobs}, {id: str(number) for number, id in enumerate(ids)})
         self.assertLessEqual(self.connections() - self.before, 8)
 
+    def test_a_call_with_no_connection_to_share_tries_twice_at_a_limit(self):
+        self.observer.command("ACL", "SETUSER", "shop", "on", ">secret", "~shop.*", "+@all")
+        self.observer.command("QCONF", "SET", "shop.*", "tenant-max-connections", 1)
+        first, second = (self.enter(disque.Disque(f"disque://shop:secret@{self.node.address}")) for _ in range(2))
+        first.length("shop.q")
+        self.assertRaisesRegex(disque.Unreachable, "tenant-max-connections", second.length, "shop.q")
+        self.assertEqual(self.connections() - self.before, 1 + 2)
+
     def test_concurrent_tasks_share_a_few_connections(self):
         async def main():
             async with aio.Disque(self.node.address) as client:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
+from weakref import WeakSet
 
 import redis
 
@@ -34,6 +35,8 @@ FAILED_PROBES = 3
 CONNECTION_LIMIT = "max number of clients reached"
 #: After that refusal, calls take turns on the open connections for so many seconds. It exceeds a worker's GETJOB.
 SHARE_FOR = 1.5
+#: Without a connection to wait for, a call skips so many rounds. It then fails about as soon as in an outage.
+SKIPPED_ROUNDS = 4
 #: Seconds that a call keeps for its last try, so that it can report the refusal, which a node delays.
 REFUSAL_TIME = 0.5
 #: Seconds between two checks of a call that waits for its turn.
@@ -55,7 +58,7 @@ class Wire(Protocol):
     def drop(self, connection: Any) -> None: ...
 
 
-@dataclass
+@dataclass(eq=False)
 class Link:
     """A connection, and what its node said in HELLO."""
 
@@ -99,6 +102,8 @@ class Pool:
         self.name: str | None = None
         #: Direct links by their node, and all others under `None`. The most recently used is last.
         self._idle: dict[Address | None, deque[Link]] = {None: deque()}
+        #: The open links that calls can share, idle or not.
+        self._shared: WeakSet[Link] = WeakSet()
         self._connector = Connector(wire.start_opening, wire.drop)
         #: Until when no connection is opened, and the calls that wait for an idle one meanwhile.
         self._shares_until = 0.0
@@ -159,7 +164,8 @@ class Pool:
                 if node or CONNECTION_LIMIT not in str(error):
                     raise
                 self._shares_until, searches = time.monotonic() + SHARE_FOR, searches + 1
-                if searches >= self.rounds or time.monotonic() + REFUSAL_TIME >= until:
+                rounds = self.rounds if self._shared else self.rounds - SKIPPED_ROUNDS
+                if searches >= rounds or time.monotonic() + REFUSAL_TIME >= until:
                     raise
 
     def _await_turn(self, until: float) -> Call[None]:
@@ -209,6 +215,7 @@ class Pool:
             self._close_surplus(idle)
 
     def drop(self, link: Link) -> None:
+        self._shared.discard(link)
         if link.pid == os.getpid():
             self.wire.drop(link.connection)
         else:
@@ -402,6 +409,8 @@ class Pool:
                 raise
             raise AccessDenied(f"{address}: {error}; is the password right?") from None
         yield from self._greet(link := Link(address, connection, is_direct, opened=opened), budget)
+        if not is_direct:
+            self._shared.add(link)
         return link
 
     def _greet(self, link: Link, budget: Budget) -> Call[None]:
