@@ -31,7 +31,8 @@ const STEPS = {
     shell.stdout.once('data', (pid) => report('spawned', name, Number(pid)));
     await once(shell, 'exit');
   },
-  background: (seconds, name) => report('spawned', name, Number(execSync(`sleep ${seconds} >/dev/null 2>&1 & echo $!`))),
+  background: (seconds, name) =>
+    report('spawned', name, Number(execSync(`sleep ${seconds} >/dev/null 2>&1 & echo $!`))),
   'log-in'(_, name) {
     report('user', name, user.getStore() ?? 'nobody');
     user.enterWith(name);
