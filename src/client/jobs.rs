@@ -149,22 +149,14 @@ impl Client {
         Ok(value)
     }
 
-    /// Queues a prepared job. Fails if it has ended first, as by its TTL.
+    /// Queues a prepared job. Fails if it has expired, which only a job with `keep` shows.
     fn commit(&mut self, id: JobId) -> Result<(), Error> {
         if self.enqueue(&[id])? > 0 {
             return Ok(());
         }
-        // The reply is also 0 if a node without a replica forwards the commit. So a missing job proves something only
-        // at the node that has added it, with whose ID the job's ID begins.
-        let Ok(shown) = self.show(&id) else { return Ok(()) };
-        let is_origin = self
-            .current
-            .as_ref()
-            .is_some_and(|node| node.greeting.id.as_bytes().starts_with(&id.text()[2..10]));
-        let reason = match shown {
-            Some(shown) => shown.text("ended").filter(|reason| defeats_commit(reason)),
-            None => is_origin.then(|| "unknown".to_owned()),
-        };
+        // The reply is also 0 if the commit is forwarded or repeated, so a job that is missing may have run.
+        let Ok(Some(shown)) = self.show(&id) else { return Ok(()) };
+        let reason = shown.text("ended").filter(|reason| defeats_commit(id, reason));
         reason.map_or(Ok(()), |reason| Err(Error::JobFailed { id, reason }))
     }
 
@@ -393,9 +385,10 @@ impl Client {
     }
 }
 
-/// Whether a prepared job that has ended for this reason was discarded, rather than run or passed on.
-pub(super) fn defeats_commit(reason: &str) -> bool {
-    !matches!(reason, "acknowledged" | "dead" | "distributed" | "moved")
+/// Whether a prepared job that has ended for this reason still needs to run. A cancelled job may have run, and so may an
+/// expired one that runs at most once.
+pub(super) fn defeats_commit(id: JobId, reason: &str) -> bool {
+    reason == "unanswered" || (reason == "expired" && id.is_at_least_once())
 }
 
 pub(super) fn unexpected(words: &[Vec<u8>], reply: &Reply) -> Error {

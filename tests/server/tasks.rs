@@ -241,12 +241,11 @@ fn a_prepared_job_waits_for_its_commit() -> Result<(), Error> {
 }
 
 #[test]
-fn a_commit_fails_if_its_job_has_expired_or_was_cancelled() -> Result<(), Error> {
+fn a_commit_fails_if_its_job_has_expired() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
-    let prepare = |task: Task<Mail, usize>| block_on(task.prepare(&disque, &mail("a"), SECOND / 2));
-    let (expired, cancelled) = (prepare(SEND.ttl(SECOND))?, prepare(SEND)?);
-    block_on(cancelled.cancel())?;
-    let plain = client.prepared(("q", "x"), &AddOptions::new().ttl(SECOND), SECOND / 2, |id| {
+    let expired = block_on(SEND.ttl(SECOND).prepare(&disque, &mail("a"), SECOND / 2))?;
+    let options = AddOptions::new().ttl(SECOND).keep(SECOND * 600);
+    let plain = client.prepared(("q", "x"), &options, SECOND / 2, |id| {
         for job in [expired.clone(), SEND.handle(&disque, id)] {
             crate::tools::wait_until("it expires", || {
                 block_on(job.status()).expect("SHOW").state.has_ended()
@@ -254,12 +253,32 @@ fn a_commit_fails_if_its_job_has_expired_or_was_cancelled() -> Result<(), Error>
         }
         Ok(())
     });
-    for (handle, expected) in [(expired, "expired"), (cancelled, "cancelled")] {
-        let outcome = block_on(handle.commit());
-        assert!(matches!(&outcome, Err(Error::Failed { reason, .. }) if reason == expected), "{outcome:?}");
-    }
+    let outcome = block_on(expired.commit());
+    assert!(matches!(&outcome, Err(Error::Failed { reason, .. }) if reason == "expired"), "{outcome:?}");
     assert!(matches!(plain, Err(client::Error::CommitUnconfirmed { .. })), "{plain:?}");
     Ok(())
+}
+
+#[test]
+fn a_commit_succeeds_if_its_job_has_already_run() -> Result<(), Error> {
+    let (server, disque, mut other) = start();
+    for (ending, keep) in [("ACKJOB", Duration::ZERO), ("CANCEL", SECOND * 600), ("DELJOB", SECOND * 600)] {
+        // The handler of a status check commits the job first.
+        let mut run = |id: JobId| {
+            other.enqueue(&[id])?;
+            other.command(&["GETJOB", "FROM", "mail"])?;
+            other.command(&[ending, &id.to_string()])
+        };
+        let handle = block_on(SEND.keep(keep).prepare(&disque, &mail("a"), SECOND * 600))?;
+        run(handle.id())?;
+        block_on(handle.commit())?;
+        client(&server).prepared(("mail", "x"), &AddOptions::new().keep(keep), SECOND * 600, run)?;
+    }
+    let once = block_on(SEND.lease(Duration::ZERO).ttl(SECOND).prepare(&disque, &mail("a"), SECOND / 2))?;
+    block_on(once.commit())?;
+    other.command(&["GETJOB", "NOHANG", "FROM", "mail"])?;
+    crate::tools::wait_until("it expires", || block_on(once.status()).expect("SHOW").state.has_ended());
+    block_on(once.commit())
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use super::{State, lock};
-use crate::client::{End, JobId};
+use crate::client::JobId;
 use crate::types::Millis;
 
 #[derive(Default)]
@@ -33,15 +33,6 @@ impl Capture {
 
     pub(super) fn state(&self, id: JobId) -> State {
         lock(&self.0).iter().find(|job| job.id == id).map_or(State::Unknown, |job| job.state)
-    }
-
-    /// Releases a prepared job, unless it was cancelled.
-    pub(super) fn commit(&self, id: JobId) -> End {
-        self.set_state(id, State::Waiting);
-        match self.state(id) {
-            state @ State::Cancelled => End::Done { reason: state.to_string(), result: None },
-            _ => End::Open,
-        }
     }
 
     /// Changes the state of a job, unless it has ended.

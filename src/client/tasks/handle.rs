@@ -69,26 +69,29 @@ impl<R> Handle<R> {
 
     /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers. It is safe to repeat.
     ///
-    /// Fails with [`Error::Failed`] if the job has expired or was cancelled, and with [`Error::ResultExpired`] if no
-    /// node remembers it. Both need the permission for SHOW.
+    /// Fails with [`Error::Failed`] if the job has expired, which needs the permission for SHOW. It only warns if the job
+    /// may have run: if it was cancelled, if no node remembers it, or if it runs at most once.
     pub async fn commit(&self) -> Result<(), Error> {
         let id = self.id();
-        let end = match &self.disque.shared.capture {
-            Some(capture) => capture.commit(id),
-            None if self.call(|client, id| client.enqueue(&[*id])).await? > 0 => End::Open,
-            // The reply is also 0 for a repeated commit, and for one that a node without a replica forwards.
-            None => {
-                let found = self.call(|client, id| status::find(client, id, |_| true)).await;
-                found.map_or(End::Open, |found| found.end())
-            }
-        };
-        match end {
-            End::Done { reason, .. } if defeats_commit(&reason) => {
-                Err(Error::Failed { id, reason, error: None })
-            }
-            End::Unknown => Err(Error::ResultExpired(id)),
-            End::Open | End::Done { .. } => Ok(()),
+        if let Some(capture) = &self.disque.shared.capture {
+            capture.set_state(id, State::Waiting);
+            return Ok(());
         }
+        if self.call(|client, id| client.enqueue(&[*id])).await? > 0 {
+            return Ok(());
+        }
+        // The reply is also 0 for a repeated commit, and for one that a node without a replica forwards.
+        let found = self.call(|client, id| status::find(client, id, |_| true)).await;
+        match found.map_or(End::Open, |found| found.end()) {
+            End::Done { reason, .. } if defeats_commit(id, &reason) => {
+                return Err(Error::Failed { id, reason, error: None });
+            }
+            End::Open => {}
+            End::Done { reason, .. }
+                if matches!(&*reason, "acknowledged" | "dead" | "distributed" | "moved") => {}
+            _ => tracing::warn!("prepared job {id} had already ended at its commit, and may not have run"),
+        }
+        Ok(())
     }
 
     async fn call<T: Send + 'static>(
