@@ -6,6 +6,7 @@ use disque::client::Client;
 use disque::tasks::{Disque, Error, Failure, Handle, Task};
 use tokio::sync::Barrier;
 
+use crate::support::PATIENCE;
 use crate::tasks::{SECOND, block_on, start};
 use crate::tasks_worker::{Running, enqueue, worker};
 use crate::tools::wait_until;
@@ -49,16 +50,22 @@ fn a_job_runs_alone_after_two_expired_leases_or_one_before_its_last_attempt() ->
 }
 
 #[test]
-fn the_jobs_of_a_worker_that_was_killed_once_run_side_by_side() -> Result<(), Error> {
-    let (_server, disque, mut client) = start();
-    let (handles, barrier) = (after_crashes(1, TASK, &disque, &mut client), Arc::new(Barrier::new(2)));
-    let running = Running::start(worker(&disque).task(TASK, move |(), _| {
-        let barrier = Arc::clone(&barrier);
-        async move {
-            barrier.wait().await;
-            Ok::<_, Failure>(2)
-        }
-    }));
-    handles.iter().try_for_each(|handle| block_on(handle.result()).map(drop))?;
-    running.stop()
+fn the_long_jobs_of_a_killed_worker_run_side_by_side() -> Result<(), Error> {
+    // After two kills, the second job starts 20 seconds after the first.
+    for kills in 1..=testkit::budget::sized(1, 2) {
+        let (_server, disque, mut client) = start();
+        let handles = after_crashes(kills, TASK, &disque, &mut client);
+        let barrier = Arc::new(Barrier::new(2));
+        let running = Running::start(worker(&disque).task(TASK, move |(), _| {
+            let barrier = Arc::clone(&barrier);
+            async move {
+                barrier.wait().await;
+                Ok::<_, Failure>(2)
+            }
+        }));
+        let patience = if kills == 1 { PATIENCE } else { PATIENCE * 2 };
+        handles.iter().try_for_each(|handle| block_on(handle.result_within(patience)).map(drop))?;
+        running.stop()?;
+    }
+    Ok(())
 }

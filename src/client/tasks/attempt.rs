@@ -83,8 +83,9 @@ impl Attempt {
         }
         if has_lost_lease {
             let node = node.clone();
-            if self.ask(move |client, run, job| limits::is_suspect(client, run, (job, task), &node)).await? {
-                isolation::isolate(&self.run, job).await?;
+            let risk = self.ask(move |client, run, job| limits::risk(client, run, (job, task), &node));
+            if let Some(risk) = risk.await? {
+                isolation::isolate(&self.run, job, risk).await?;
             }
         }
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);

@@ -125,10 +125,10 @@ impl Capacity {
         lock(&self.state).free == self.total
     }
 
-    /// Whether only one slot is in use, and no GETJOB can take another.
-    pub(super) fn is_paused_with_one_job(&self) -> bool {
+    /// Whether at most so many slots are in use, and no GETJOB can take another.
+    pub(super) fn is_paused_with(&self, slots: usize) -> bool {
         let state = lock(&self.state);
-        state.is_paused && state.free + 1 == self.total
+        state.is_paused && self.total - state.free <= slots
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {

@@ -126,7 +126,7 @@ fn register(run: &Run, leased: Leased) -> bool {
     match running.entry(leased.job.id()) {
         Entry::Vacant(entry) => {
             run.renewal.hold([leased.lease.clone()].into_iter());
-            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None, is_suspect: false });
+            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None, risk: None });
             true
         }
         Entry::Occupied(mut entry) => {

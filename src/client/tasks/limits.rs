@@ -6,6 +6,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::adding::RESEND_PREFIX;
+use super::isolation::Risk;
 use super::options::{DEFAULT_ATTEMPTS, Declared};
 use super::run::{Leased, Run};
 use super::{Job, status};
@@ -90,12 +91,15 @@ pub(super) fn exhaustion(client: &mut Client, run: &Run, job: (&Job, usize), nod
     )
 }
 
-/// Whether a job must run alone, as `isolation.rs` explains.
-pub(super) fn is_suspect(client: &mut Client, run: &Run, job: (&Job, usize), node: &Peer) -> bool {
-    Record::read(client, run, job, node).is_some_and(|record| {
-        let is_last_attempt = job.0.attempt() >= record.server_limit.min(record.worker_limit);
-        status::expired_leases(&record.shown) >= if is_last_attempt { 1 } else { 2 }
-    })
+/// Returns the risk of a job that must run alone, as `isolation.rs` explains.
+pub(super) fn risk(client: &mut Client, run: &Run, job: (&Job, usize), node: &Peer) -> Option<Risk> {
+    let record = Record::read(client, run, job, node)?;
+    let is_last_attempt = job.0.attempt() >= record.server_limit.min(record.worker_limit);
+    match (status::expired_leases(&record.shown), is_last_attempt) {
+        (2.., true) => Some(Risk::High),
+        (2.., false) | (1, true) => Some(Risk::Low),
+        _ => None,
+    }
 }
 
 pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure: Failure) -> Verdict {

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::capacity::Capacity;
+use super::isolation::Risk;
 use super::json::Decoded;
 use super::options::Declared;
 use super::settling::Ack;
@@ -62,8 +63,8 @@ pub(super) struct Running {
     /// The time in which other jobs have blocked the runtime. It does not count against the time limit.
     pub(super) excused: Duration,
     pub(super) aborted_at: Option<Instant>,
-    /// Whether it runs alone (`isolation.rs`).
-    pub(super) is_suspect: bool,
+    /// Set if it runs alone (`isolation.rs`).
+    pub(super) risk: Option<Risk>,
 }
 
 /// How an attempt has ended.
