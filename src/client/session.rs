@@ -124,7 +124,9 @@ impl fmt::Display for ConnectError {
                     return f.write_str(advice);
                 }
                 match address {
-_ if is_connection_limit(reason.as_bytes()) => f.write_str("Close other connections, or raise the limit."),
+                    _ if is_connection_limit(reason.as_bytes()) => {
+                        f.write_str("Close other connections, or raise the limit.")
+                    }
                     Address::Unix(path) => write!(f, "{START} --unixsocket {}", path.display()),
                     Address::Tcp { host, port } if is_local(host) => write!(f, "{START} --port {port}"),
                     Address::Tcp { .. } if reason.contains("lookup") => {

@@ -93,7 +93,8 @@ impl<A, R> Task<A, R> {
     /// Sets the deadline of enqueueing, and of a handle's `status` and `cancel`. It covers connecting, failing over
     /// and the reply. The default is 5 s, and zero leaves only the timeouts of the [`Config`](super::Config).
     ///
-    /// A call that waits behind others, as in a burst, does not fail while the cluster answers those.
+    /// A call that waits behind others, as in a burst, does not fail until the cluster has answered none of them for
+    /// four seconds. For a strict deadline, wrap it in `tokio::time::timeout`.
     #[must_use]
     pub const fn enqueue_timeout(mut self, timeout: Duration) -> Task<A, R> {
         self.declared.enqueue_timeout = timeout;
@@ -107,7 +108,8 @@ impl<A, R> Task<A, R> {
 }
 
 impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
-    /// Adds a job. If the reply is lost, the job is sent again in a way that cannot add it twice.
+    /// Adds a job. If the reply is lost, the job is sent again with a generated key. Only a network partition or
+    /// a node that freezes can then add it twice.
     ///
     /// Data that JSON cannot carry, such as `f64::NAN`, is refused with [`Error::Json`]. So is an untagged enum
     /// that would arrive as another variant; within other data, that is noticed only if the variants hold different
