@@ -198,9 +198,7 @@ impl Cluster {
             return age > CONNECT_TIMEOUT;
         }
         let timeout = step.settings.node_timeout;
-        let silent = row.ping_sent.is_some_and(|ping| {
-            step.now.since(ping) > Millis(timeout.0 / 2) && row.pong_received.is_none_or(|pong| pong < ping)
-        });
+        let silent = row.ping_sent.is_some_and(|ping| step.now.since(ping) > Millis(timeout.0 / 2));
         silent && age > timeout
     }
 
