@@ -17,7 +17,7 @@ use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 /// How long the restart hold lasts before it is logged. Members that are up connect back much sooner.
 const LOG_HOLD_AFTER: Millis = Millis(1000);
 
-/// A node that this one has just met ends the hold only after this time. It may be new, and not know of a removal yet.
+/// For this long, a node that this one has just met may be too new to know of a removal.
 const TIME_TO_LEARN_BANS: Millis = Millis(3000);
 
 /// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten. Earlier releases ignore gossip about
@@ -58,6 +58,11 @@ impl Default for Acceptance {
 /// Whether the gossip of a PONG says that `node` was removed.
 pub(super) fn reports_removal(gossip: &[Gossip], node: NodeId) -> bool {
     gossip.iter().any(|about| about.node == node && about.flags == FORGOTTEN)
+}
+
+/// Whether a member has had the time to learn of a removal.
+pub(super) fn knows_bans(member: &Node, now: UnixMillis) -> bool {
+    member.admitted_at.is_none_or(|at| now.since(at) >= TIME_TO_LEARN_BANS)
 }
 
 impl Cluster {
@@ -136,9 +141,8 @@ impl Cluster {
     fn review_hold(&mut self, step: &StepContext<'_>) {
         let Some(hold) = &mut self.acceptance.hold else { return };
         let rows = || self.table.members().iter().map(|node| &self.table[node]);
-        let has_bans = |row: &Node| row.admitted_at.is_none_or(|at| step.now.since(at) >= TIME_TO_LEARN_BANS);
         let is_accepted = rows().any(|row| {
-            row.ping_received.is_some() && row.answers() && !row.has_forgotten_me && has_bans(row)
+            row.ping_received.is_some() && row.answers() && !row.has_forgotten_me && knows_bans(row, step.now)
         });
         let waited = step.now.since(hold.since);
         let has_timed_out =

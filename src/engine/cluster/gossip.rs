@@ -11,6 +11,7 @@
 use rand::Rng as _;
 use std::net::IpAddr;
 
+use super::acceptance::knows_bans;
 use super::failure::probe_timeout;
 use super::handshake::Origin;
 use super::links::Owner;
@@ -421,6 +422,10 @@ impl Cluster {
     /// Applies a member's gossip: records its failure reports, and begins handshakes with nodes that are unknown
     /// here.
     fn apply_gossip(&mut self, source: NodeIndex, gossip: &[Gossip], step: &mut StepContext<'_>) {
+        // Only a PONG reports a ban of this node.
+        let is_accepted = self.table[source].answers() && knows_bans(&self.table[source], step.now);
+        let may_be_removed = !is_accepted && !self.former_members().is_empty();
+        let origin = if may_be_removed { Origin::Rejoin } else { Origin::Gossip };
         for about in gossip.iter().take(MAX_GOSSIP_ENTRIES) {
             let address = about.ip.and_then(|ip| Address::new(ip, about.port, about.bus_port));
             let is_lost = about.flags.has(NodeFlags::NOADDR);
@@ -442,7 +447,7 @@ impl Cluster {
                     self.unmet.note(about, address.is_some(), step);
                     if let Some(address) = address {
                         // If there is no capacity now, later gossip will mention the node again.
-                        let _ = self.invite(address, Origin::Gossip, step);
+                        let _ = self.invite(address, origin, step);
                     }
                 }
             }

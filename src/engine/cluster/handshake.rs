@@ -26,8 +26,8 @@ const MIN_HANDSHAKE_TIMEOUT: Millis = Millis(1000);
 pub(super) enum Origin {
     /// A missing member may be at the address. Such a handshake never adds a new member.
     Search,
-    /// Like `Seed`, at a node that has had members. It may have been removed, so it sends MEET, which lifts a ban,
-    /// only after a PONG has reported none.
+    /// Like `Seed` or `Gossip`, at a node that may have been removed without knowing it. It sends MEET, which lifts a
+    /// ban, only after a PONG has reported none.
     Rejoin,
     /// A non-member sent a MEET. The name of this variant appears in the log.
     Stranger,
@@ -156,7 +156,9 @@ impl Cluster {
                     "CLUSTER MEET led to nothing: no node answers at {address}, the address for nodes"
                 );
             }
-            Origin::Seed | Origin::Rejoin if self.warnings.seeds.is_due(now) => {
+            Origin::Seed | Origin::Rejoin
+                if self.seeds.has_ip(address.ip()) && self.warnings.seeds.is_due(now) =>
+            {
                 tracing::warn!(
                     "no node answers at {address}, which cluster-seeds names; it will be tried again"
                 );
