@@ -124,7 +124,7 @@ impl Rollout {
         });
     }
 
-    fn replace(&mut self, slot: usize, how: Replacement) {
+    fn replace(&mut self, slot: usize, how: Replacement, gate: Gate) {
         let (old, number) = (self.nodes[slot], 100 + self.net.nodes.len());
         let ways: &[fn(&mut Net, Place)] = &[Net::stop, Net::kill, Net::freeze];
         self.rng.pick(&ways[..if how == Replacement::NewAddress { 3 } else { 2 }])(&mut self.net, old);
@@ -138,11 +138,17 @@ impl Rollout {
             Replacement::RestartWithAof => self.restart_with_aof(old),
         };
         self.configure(self.nodes[slot]);
-        if how == Replacement::NewAddress && self.rng.permille(600) {
-            let forget = format!("CLUSTER FORGET {}", self.net.nodes[old].engine.me());
-            self.nodes.iter().for_each(|place| _ = self.net.tell(*place, &forget));
-            self.removed.push(old);
+        // Two nodes and a dead member are a cluster of three, whose new jobs lack a replica. `wait` says so.
+        let must_remove = self.nodes.len() == 2 && matches!(gate, Gate::Wait);
+        if how == Replacement::NewAddress && (self.rng.permille(600) || must_remove) {
+            self.remove(old);
         }
+    }
+
+    fn remove(&mut self, old: Place) {
+        let forget = format!("CLUSTER FORGET {}", self.net.nodes[old].engine.me());
+        self.nodes.iter().for_each(|place| _ = self.net.tell(*place, &forget));
+        self.removed.push(old);
     }
 
     fn restart_with_aof(&mut self, old: Place) -> Place {
@@ -275,7 +281,7 @@ fn roll_out(seed: u64, troubles: &[Trouble]) {
     for slot in 0..rollout.nodes.len() {
         let trouble = if rollout.rng.permille(600) { usual } else { rollout.rng.pick(troubles) };
         println!("seed {seed}: node {slot} of {}, {how:?}, {gate:?}, {trouble:?}", rollout.nodes.len());
-        rollout.replace(slot, how);
+        rollout.replace(slot, how, gate);
         let delay = Millis(rollout.rng.spread(1, 300) - 1);
         rollout.pass(delay);
         rollout.begin_trouble(slot, trouble);
