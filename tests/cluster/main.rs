@@ -58,6 +58,7 @@ mod sentinel;
 mod shares;
 mod sick;
 mod talk;
+mod throttling;
 mod topics;
 mod uncounted;
 

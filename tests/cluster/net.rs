@@ -120,6 +120,8 @@ pub struct Net {
     unread: BTreeMap<Place, Vec<(Via, Vec<u8>)>>,
     /// The sender and receiver whose frames take `SLOW_LATENCY`.
     pub slow_link: Option<(Place, Place)>,
+    /// A node whose frames take this long, in both directions.
+    pub distant: Option<(Place, Millis)>,
     pub lose: Option<Box<Loses>>,
     /// Whether a message may be lost, as in a server, since its receiver has not said on a new link that it knows such messages.
     pub drops_unknown: bool,
@@ -570,7 +572,11 @@ impl Net {
         while let Some(len) = rest.get(4..8) {
             let len = u32::from_be_bytes(len.try_into().expect("four bytes")) as usize;
             let (frame, behind) = rest.split_at(len);
-            let latency = if self.slow_link == Some((sender, receiver)) { SLOW_LATENCY } else { LATENCY };
+            let latency = match self.distant {
+                Some((place, latency)) if [sender, receiver].contains(&place) => latency,
+                _ if self.slow_link == Some((sender, receiver)) => SLOW_LATENCY,
+                _ => LATENCY,
+            };
             self.schedule_in(latency, Event::Frame { to: receiver, via, bytes: frame.to_vec() });
             rest = behind;
         }

@@ -4,7 +4,7 @@
 //! | State | Begins when | Effect |
 //! |---|---|---|
 //! | lagging | a ping or another request to it times out | Requests that can do without its answer do not wait for it. |
-//! | avoided | it lags, keeps stalling, is in a crash loop, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
+//! | avoided | it lags, keeps stalling (`stalls.rs`), is in a crash loop, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
 //! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
 //! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can, or if half of the nodes are unstable. |
 //! | down | it is silent for a majority of the nodes | Its jobs are taken over. |
@@ -19,6 +19,7 @@
 //! another node with a replica queueing the jobs of a lost node. `review_lag` recomputes the states on every tick.
 
 use super::links::TICK;
+use super::stalls::Stalls;
 use super::{Cluster, StepContext};
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -96,6 +97,13 @@ pub(super) struct PeerLag {
     last_message_at: UnixMillis,
     /// The member's latest report.
     report: SilenceReport,
+    pub(super) stalls: Stalls,
+}
+
+impl PeerLag {
+    pub(super) fn prolong_avoidance(&mut self, now: UnixMillis) {
+        self.avoided_until = self.avoided_until.max(now + AVOIDANCE_TIME.delay(self.relapses));
+    }
 }
 
 /// The members in each state, as of the last [`Cluster::review_lag`].
@@ -249,7 +257,7 @@ impl Cluster {
         for node in self.lag.lagging.intersection(self.linked()).iter() {
             let (_, lag) = self.table.lag_mut(node);
             if now.since(lag.recovered_at) < RELAPSE_WINDOW {
-                lag.avoided_until = lag.avoided_until.max(now + AVOIDANCE_TIME.delay(lag.relapses));
+                lag.prolong_avoidance(now);
             }
         }
     }
@@ -263,7 +271,7 @@ impl Cluster {
             let timeout = Millis(TRIAL_TIMEOUT.0 + 2 * lag.shortest_round_trip.unwrap_or_default().0.0);
             let waited = now.since(lag.trial_at);
             if waited >= timeout && resumed_at <= lag.trial_at {
-                lag.avoided_until = now + AVOIDANCE_TIME.delay(lag.relapses);
+                lag.prolong_avoidance(now);
             }
             // The replica may have been dropped, so another one follows.
             if waited.0 >= timeout.0 + PING_TIMEOUT.0 {
@@ -415,14 +423,18 @@ impl Cluster {
     /// if its link is so slow that the wait is within two round trips.
     fn overdue(&self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) -> NodeSet {
         let waited = now.since(asked_at);
-        let has_stalled = asked_at < self.lag.resumed_at || now.since(self.tick_at) > MIN_REQUEST_TIMEOUT;
-        if waited < MIN_REQUEST_TIMEOUT || has_stalled {
+        if waited < MIN_REQUEST_TIMEOUT || self.has_stalled_since(asked_at, now) {
             return NodeSet::EMPTY;
         }
         nodes.intersection(self.members()).filter(|node| {
             let PeerLag { round_trips: [last, earlier], recovered_at, .. } = self.table[node].lag;
             recovered_at <= asked_at && waited.0 > 2 * last.min(earlier).0
         })
+    }
+
+    /// Whether this node's own process has stalled since `time`.
+    pub(super) fn has_stalled_since(&self, time: UnixMillis, now: UnixMillis) -> bool {
+        time < self.lag.resumed_at || now.since(self.tick_at) > MIN_REQUEST_TIMEOUT
     }
 
     /// Makes the next tick ping these members.
@@ -435,8 +447,8 @@ impl Cluster {
         self.members().filter(|node| self.table[node].pong_received >= Some(time))
     }
 
-    /// Records the round-trip time of a member's PONG, which may end its lag. Returns true if the PONG is late. Call
-    /// this before the ping is marked as answered.
+    /// Records the round-trip time of a member's PONG, which may end its lag. Returns true if the PONG may have met a
+    /// stall. Call this before the ping is marked as answered.
     pub(super) fn measure_round_trip(&mut self, node: NodeIndex, now: UnixMillis) -> bool {
         self.table.update(node, |row| {
             let Some(sent) = row.ping_sent else { return false };
@@ -448,11 +460,12 @@ impl Cluster {
             {
                 lag.shortest_round_trip = Some((round_trip, opened));
             }
+            lag.stalls.pongs.add(Millis(round_trip.0 - lag.shortest_round_trip.unwrap_or_default().0.0), now);
             lag.round_trips = [round_trip, lag.round_trips[0]];
             if lag.is_lagging && round_trip < PING_TIMEOUT && lag.ping_ignored_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
             }
-            round_trip >= PING_TIMEOUT
+            std::mem::take(&mut lag.stalls.needs_ping) || round_trip >= PING_TIMEOUT
         })
     }
 

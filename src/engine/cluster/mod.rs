@@ -31,6 +31,7 @@ pub(super) mod placement;
 mod presence;
 pub(super) mod references;
 mod seeds;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod unmet;

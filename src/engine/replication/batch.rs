@@ -244,12 +244,10 @@ impl Replicator {
     ) {
         let first = jobs.first().and_then(|id| local.store.jobs.find(id));
         local.nodes.end_trial(sender);
-        first
-            .into_iter()
-            .for_each(|index| self.confirmations.note(sender, &local.store.jobs[index], local.store.now));
-        // The batch is gone here, perhaps because it was withdrawn.
-        if first.is_none() {
-            self.batch_parts.withdraw_again(local, sender, jobs, out);
+        match first {
+            Some(index) => self.confirmations.note(local, sender, index, out),
+            // The batch is gone here, perhaps because it was withdrawn.
+            None => self.batch_parts.withdraw_again(local, sender, jobs, out),
         }
         let batch = first.and_then(|index| self.pending.batch_of(index));
         // Confirm the batch in one go if the message covers all of it and no job waits for disks. Otherwise go job by

@@ -25,8 +25,8 @@ impl Replicator {
         let Some(index) = local.store.jobs.find(&id) else {
             return answer_late_holder(local, sender, id, out);
         };
+        self.confirmations.note(local, sender, index, out);
         let job = &local.store.jobs[index];
-        self.confirmations.note(sender, job, local.store.now);
         let phase = job.phase;
         if phase == Phase::Ended {
             return collect::send_end_to(local, sender, index, out);

@@ -3,8 +3,10 @@
 //! A link loses nothing and keeps the order, so asking again on a slow link only adds to its queue. A job therefore
 //! waits for the link's round trip, for its own bytes to cross, and for as long as the node confirms earlier jobs.
 
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::store::Job;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Job, Phase};
 use crate::types::{Ctime, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The time that a node gets to answer, beyond what its link needs.
@@ -31,9 +33,20 @@ impl Default for Confirmations {
 }
 
 impl Confirmations {
+    /// Records that `node` has confirmed its replica of a job, and compares it with the other holders
+    /// (`cluster/stalls.rs`).
     #[inline]
-    pub(super) fn note(&mut self, node: NodeIndex, job: &Job, now: UnixMillis) {
+    pub(super) fn note(&mut self, local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
+        let (job, now) = (&local.store.jobs[index], local.store.now);
         self.0[usize::from(node.0)] = (now, job.ctime);
+        let sent_at = job.ctime.millis() + time_to_send(job.body().len());
+        let others = job.holders().without(job.replicas().confirmed()).without(NodeSet::only(node));
+        if !others.is_empty() && job.phase == Phase::Replicating && !job.waits_for_disks() {
+            local.nodes.note_lead(node, others, sent_at, now);
+        }
+        if let Some(since) = local.nodes.note_caught_up(node, sent_at, now) {
+            local.in_cluster(out, |nodes, step| nodes.count_stall(node, since, step));
+        }
     }
 
     /// Returns until when all of `nodes` can be expected to confirm a job that they were sent at `asked_at`, in a

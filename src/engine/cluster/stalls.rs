@@ -1,0 +1,136 @@
+//! Finds the members that keep stalling, but too briefly to miss a timeout, as a throttled container does.
+//!
+//! A member is *behind* from when another one has promptly confirmed a replica that both were sent, until its own next
+//! confirmation. What its distance does not explain of that time is a *stall*. A member that spends much of its time in
+//! stalls is avoided (`lag.rs`), unless the others stall too.
+//!
+//! To tell stalls from distance, a member is pinged right after a late confirmation. It is running then, so it answers
+//! as fast as its link allows. Two other members are pinged often meanwhile, because their own stalls do not show while
+//! producers wait for this one.
+
+use super::{Cluster, StepContext};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// Shorter delays are not counted.
+const MIN_DELAY: Millis = Millis(10);
+/// A shorter delay never causes an avoidance, since a slower disk can explain it.
+const MIN_STALL: Millis = Millis(50);
+/// One stall counts for no more than this, so that it takes several to be avoided.
+const MAX_COUNTED_STALL: Millis = Millis(400);
+/// A member's total covers about this time.
+const WINDOW: Millis = Millis(4000);
+/// The total at which a member is avoided, and the one at which it stays so. Its few trial replicas meet fewer stalls.
+const TOTAL_TO_AVOID: Millis = Millis(1000);
+const TOTAL_TO_PROLONG: Millis = Millis(500);
+/// The total from which the others are pinged often.
+const TOTAL_TO_WATCH: Millis = Millis(200);
+/// A member is avoided only if its total is so many times that of another.
+const MIN_RATIO: u64 = 8;
+
+/// The sum of the delays of about the last [`WINDOW`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Total {
+    sum: Millis,
+    updated_at: UnixMillis,
+}
+
+impl Total {
+    fn at(self, now: UnixMillis) -> Millis {
+        Millis(self.sum.0 * (self.updated_at + WINDOW).since(now).min(WINDOW).0 / WINDOW.0)
+    }
+
+    pub(super) fn add(&mut self, delay: Millis, now: UnixMillis) {
+        if delay >= MIN_DELAY {
+            *self = Total { sum: Millis(self.at(now).0 + delay.min(MAX_COUNTED_STALL).0), updated_at: now };
+        }
+    }
+}
+
+/// The recent stalls of one member.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Stalls {
+    behind_since: Option<UnixMillis>,
+    confirmations: Total,
+    /// By how much its PONGs have exceeded the shortest round trip.
+    pub(super) pongs: Total,
+    /// Whether the member is pinged again when it has answered the outstanding ping.
+    pub(super) needs_ping: bool,
+}
+
+impl Cluster {
+    /// Records that `sender` has confirmed a replica, and `others` have not yet. `sent_at` is when its last byte had left.
+    #[inline]
+    pub(in crate::engine) fn note_lead(
+        &mut self,
+        sender: NodeIndex,
+        others: NodeSet,
+        sent_at: UnixMillis,
+        now: UnixMillis,
+    ) {
+        if now < sent_at + MIN_STALL || now < sent_at + MIN_STALL + self.round_trip(sender) {
+            for node in others.intersection(self.members()).iter() {
+                self.table.lag_mut(node).1.stalls.behind_since.get_or_insert(now);
+            }
+        }
+    }
+
+    /// Records that a member has confirmed a replica. Returns since when it was behind, if that may be a stall.
+    #[inline]
+    pub(in crate::engine) fn note_caught_up(
+        &mut self,
+        node: NodeIndex,
+        sent_at: UnixMillis,
+        now: UnixMillis,
+    ) -> Option<UnixMillis> {
+        // The member may have refused the replica with which it fell behind.
+        let since = self.table.lag_mut(node).1.stalls.behind_since.take()?.max(sent_at);
+        (now.since(since) >= MIN_DELAY).then_some(since)
+    }
+
+    /// Handles the late confirmation of a member that was behind from `since` on.
+    #[cold]
+    pub(in crate::engine) fn count_stall(
+        &mut self,
+        node: NodeIndex,
+        since: UnixMillis,
+        step: &mut StepContext<'_>,
+    ) {
+        let now = step.now;
+        if now.since(since) >= MIN_STALL {
+            self.measure_distance(node, step);
+        }
+        if self.has_stalled_since(since, now) {
+            return;
+        }
+        let stall = now.since(since + self.round_trip(node) + self.round_trip(node));
+        let total_of = |stalls: Stalls| stalls.confirmations.at(now).max(stalls.pongs.at(now));
+        let least = self.peers_to_compare(node).map(|other| total_of(self.table[other].lag.stalls)).min();
+        let limit = if self.avoided().contains(node) { TOTAL_TO_PROLONG } else { TOTAL_TO_AVOID };
+        let (_, lag) = self.table.lag_mut(node);
+        lag.stalls.confirmations.add(stall, now);
+        let total = lag.stalls.confirmations.at(now);
+        if stall >= MIN_STALL && total >= limit && least.is_some_and(|least| total.0 >= MIN_RATIO * least.0) {
+            lag.prolong_avoidance(now);
+        }
+    }
+
+    /// Makes this tick ping the members with which a stalling one is compared.
+    pub(super) fn watch_stalls(&mut self, now: UnixMillis) {
+        let is_stalling = |node| self.table[node].lag.stalls.confirmations.at(now) >= TOTAL_TO_WATCH;
+        let peers = self.members().filter(is_stalling).iter().flat_map(|node| self.peers_to_compare(node));
+        self.ping_soon(peers.map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::union));
+    }
+
+    fn peers_to_compare(&self, node: NodeIndex) -> impl Iterator<Item = NodeIndex> {
+        self.heard().without(self.avoided()).without(NodeSet::only(node)).iter().take(2)
+    }
+
+    /// Pings a member now, or when it has answered the outstanding ping.
+    fn measure_distance(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        if self.table[node].ping_sent.is_some() {
+            self.table.lag_mut(node).1.stalls.needs_ping = true;
+        } else {
+            self.ping(node, step);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! A peer that stalls again and again, as a throttled container does, and the slow peers that must not be mistaken for one.
+
+use disque::types::Millis;
+
+use crate::budget::sample;
+use crate::combined::support::{each, pairs};
+use crate::net::{Net, Place, id};
+
+const RUN_TIME: u64 = 30;
+
+/// Adds jobs at node 0 for `seconds`, with `pause` milliseconds after each reply. `is_stalled` says whether a node stands
+/// still at a millisecond. Returns how long each add took, and how many replicas it had at its reply.
+fn add_jobs(
+    net: &mut Net,
+    seconds: u64,
+    pause: u64,
+    is_stalled: impl Fn(Place, u64) -> bool,
+) -> Vec<(u64, usize)> {
+    net.nodes.iter_mut().for_each(|node| node.is_audited = false);
+    let (mut adds, mut producer, mut sent_at) = (Vec::new(), None, 0);
+    for time in 0..seconds * 1000 {
+        for place in 1..net.nodes.len() {
+            match (net.nodes[place].up, is_stalled(place, time)) {
+                (true, true) => net.stall(place),
+                (false, false) => net.thaw(place),
+                _ => {}
+            }
+        }
+        if time == sent_at {
+            producer = Some(net.tell(0, "ADDJOB q x 0"));
+        }
+        if let Some(answer) = producer.and_then(|client| net.answer(0, client)) {
+            adds.push((time - sent_at, net.holders(answer.strip_prefix('+').expect("a job"))));
+            (producer, sent_at) = (None, time + pause);
+        }
+        net.run(Millis(1));
+    }
+    adds
+}
+
+fn troubled(net: &Net) -> Vec<disque::types::NodeId> {
+    net.nodes[0].engine.monitoring().troubled_peers().iter().map(|peer| peer.id).collect()
+}
+
+#[test]
+fn a_throttled_peer_is_avoided_within_seconds_and_used_again_when_it_recovers() {
+    each(
+        pairs(&[100, 200, 400, 800, 950, 1100, 1500, 3000], &sample(vec![(3, 50), (3, 20), (5, 20)])),
+        |(stall, (nodes, pause))| {
+            let mut net = Net::cluster(nodes);
+            let calm = add_jobs(&mut net, 1, pause, |_, _| false)[0].0;
+            let is_stalled = |place, time| place == 2 && time % (stall + RUN_TIME) < stall;
+            let adds = add_jobs(&mut net, 25, pause, is_stalled);
+            let waited: u64 = adds.iter().map(|add| add.0).filter(|took| *took > 2 * calm).sum();
+            assert!(waited <= 5000, "the producer has waited for {waited} ms");
+            assert_eq!(troubled(&net), [id(3)]);
+            let adds = add_jobs(&mut net, 22, 200, |_, _| false);
+            assert_eq!((adds.last(), troubled(&net)), (Some(&(calm, 3)), vec![]));
+        },
+    );
+}
+
+#[test]
+fn a_distant_peer_keeps_getting_replicas() {
+    each([30, 80, 200, 400], |latency| {
+        let mut net = Net::cluster(3);
+        net.distant = Some((2, Millis(latency)));
+        let adds = add_jobs(&mut net, 15, 20, |_, _| false);
+        assert!(adds.iter().all(|add| add.1 == 3), "{adds:?}");
+    });
+}
+
+#[test]
+fn peers_that_all_stall_keep_getting_replicas() {
+    each(pairs(&[100, 300], &[0, 15, 60, 200]), |(stall, shift)| {
+        let mut net = Net::cluster(3);
+        let is_stalled = |place, time| (time + place as u64 * shift) % (2 * stall + place as u64) < stall;
+        (0..4).for_each(|_| {
+            add_jobs(&mut net, 5, 20, is_stalled);
+            assert_eq!(troubled(&net), []);
+        });
+    });
+}
+
+#[test]
+fn a_peer_that_stalls_now_and_then_keeps_getting_replicas() {
+    each([(100, 1000), (700, 3000)], |(stall, period)| {
+        let adds = add_jobs(&mut Net::cluster(3), 15, 20, |place, time| place == 2 && time % period < stall);
+        assert!(adds.iter().all(|add| add.1 == 3), "{adds:?}");
+    });
+}
