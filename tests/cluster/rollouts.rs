@@ -151,6 +151,17 @@ impl Rollout {
         self.removed.push(old);
     }
 
+    /// Removes the replaced node that the new one says it waits for. Returns false if there is none.
+    fn remove_as_advised(&mut self, slot: usize) -> bool {
+        let me = |place: &Place| self.net.nodes[*place].engine.me();
+        let reason =
+            self.net.nodes[self.nodes[slot]].engine.monitoring().bootstrap_obstacle().unwrap_or_default();
+        let old = (0..self.net.nodes.len())
+            .find(|old| reason.ends_with(&format!("--cluster remove {}", me(old))))
+            .filter(|old| self.nodes.iter().chain(&self.removed).all(|place| me(place) != me(old)));
+        old.map(|old| self.remove(old)).is_some()
+    }
+
     fn restart_with_aof(&mut self, old: Place) -> Place {
         let file = self.net.nodes[old].file.clone();
         let new = self.net.restart_from_file(old);
@@ -278,6 +289,7 @@ fn roll_out(seed: u64, troubles: &[Trouble]) {
     ]);
     // A wrong setting affects every replacement, so one kind of trouble prevails.
     let usual = rollout.rng.pick(troubles);
+    let mut has_stalled = false;
     for slot in 0..rollout.nodes.len() {
         let trouble = if rollout.rng.permille(600) { usual } else { rollout.rng.pick(troubles) };
         println!("seed {seed}: node {slot} of {}, {how:?}, {gate:?}, {trouble:?}", rollout.nodes.len());
@@ -287,7 +299,12 @@ fn roll_out(seed: u64, troubles: &[Trouble]) {
         rollout.begin_trouble(slot, trouble);
         if !rollout.wait(slot, gate, TROUBLE_TIME) {
             rollout.end_trouble();
-            let goes_on = rollout.wait(slot, gate, STEP_LIMIT);
+            let mut goes_on = rollout.wait(slot, gate, STEP_LIMIT);
+            // For a node that was stalled throughout, two replaced members were lost together. It rightly stops the
+            // rollout until they are removed.
+            while !goes_on && has_stalled && rollout.remove_as_advised(slot) {
+                goes_on = rollout.wait(slot, gate, STEP_LIMIT);
+            }
             let obstacle = rollout.net.nodes[rollout.nodes[slot]].engine.monitoring().bootstrap_obstacle();
             assert!(
                 goes_on,
@@ -295,6 +312,7 @@ fn roll_out(seed: u64, troubles: &[Trouble]) {
                 rollout.ask_all("CLUSTER NODES").join("\n")
             );
         }
+        has_stalled |= rollout.nodes.iter().any(|place| !rollout.net.nodes[*place].up);
         rollout.check_replicas(seed);
     }
     rollout.check_removals();
