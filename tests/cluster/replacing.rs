@@ -209,3 +209,16 @@ fn a_job_that_expires_while_its_node_is_down_is_counted() {
     assert_eq!(net.nodes[place].engine.ended().iter().map(|(_, jobs)| jobs).sum::<u64>(), 1);
     assert_eq!(net.jobs(), 0);
 }
+
+#[test]
+fn empty_nodes_wait_for_a_stopped_member_only_if_it_may_have_an_aof() {
+    for (nodes, has_aof) in [(2, false), (3, false), (2, true), (3, true)] {
+        let mut net = Net::cluster(nodes);
+        (0..nodes).for_each(|place| net.stop(place));
+        let back = Vec::from_iter((1..nodes).map(|place| net.restart(place)));
+        net.turn_files_on(if has_aof { &back } else { &[] });
+        for place in back {
+            assert_eq!(net.nodes[place].engine.monitoring().is_bootstrapping(), has_aof, "{nodes} nodes");
+        }
+    }
+}

@@ -10,6 +10,7 @@
 
 use super::Cluster;
 use super::node_table::Node;
+use crate::bus::Features;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// The losses on which a member has not reported yet.
@@ -33,6 +34,14 @@ impl Cluster {
     /// bring them back.
     pub(in crate::engine) fn unverified(&self) -> NodeSet {
         self.members().filter(|node| !self.table[node].losses.is_empty()).without(self.replaced())
+    }
+
+    /// Returns the members whose jobs have ended with their process, because they had no AOF. A member that has not
+    /// answered in this run is taken to be configured like this node.
+    pub(in crate::engine) fn exited_without_aof(&self, has_aof: bool, now: UnixMillis) -> NodeSet {
+        self.exited(now).filter(|node| {
+            !self.table[node].last_features.map_or(has_aof, |last| last.contains(Features::DISK))
+        })
     }
 
     /// Records the loss of a member. Call this before it is marked as suspected or failed.

@@ -264,8 +264,10 @@ impl Wait {
         } else {
             NodeSet::EMPTY
         };
+        let emptied = nodes.exited_without_aof(local.store.journal.has_file(), local.store.now);
         let mut unverified = ids(nodes.unverified().union(unheard))
-            .chain(self.answers.values().flat_map(|status| status.unverified.iter().copied()));
+            .chain(self.answers.values().flat_map(|status| status.unverified.iter().copied()))
+            .filter(|id| !nodes.find_member(id).is_some_and(|node| emptied.contains(node)));
         let mut unreached =
             self.answers.values().flat_map(|status| status.counted.iter().copied()).filter(|id| {
                 *id != nodes.me() && !nodes.find_member(id).is_some_and(|node| heard.contains(node))
