@@ -124,7 +124,7 @@ pub(super) fn stranded_jobs_warning(nodes: &[Node], missing: &[(Member, String)]
         || nodes.iter().all(|node| node.field("unverified_nodes").is_none());
     (!lost.is_empty() && missing.len() > 1 && (is_unknown || has_unverified_nodes(nodes))).then(|| {
         format!(
-            "jobs may exist only on the nodes that are down ({}). Start them if you can: removing them gives those jobs up",
+            "jobs may exist only on the nodes that are down ({}). Those jobs return only if the nodes rejoin with their data",
             Vec::from_iter(lost.iter().map(|member| short(&member.id))).join(", ")
         )
     })
