@@ -44,7 +44,6 @@ pub fn is_client_name(name: &[u8]) -> bool {
 /// How long ACKJOB … THEN stays safe to repeat, even if the successor has already ended.
 pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
 
-/// A successor of THEN without a key gets this text and the ID of its predecessor as its key.
 /// The job that ACKJOB … THEN adds needs a deduplication key. If it has none, its key is this text followed
 /// by the ID of the acknowledged job.
 #[cfg(feature = "server")]

@@ -417,8 +417,6 @@ impl Server {
         }
     }
 
-    /// Whether the start barrier is closed, so that no client is served. While the AOF loads, the commands that need it are
-    /// refused instead.
     /// Whether the start barrier is closed: the node has just started, joined or stalled, and serves no
     /// client until it has learned from the other nodes what it has missed. While the AOF loads, the commands
     /// that need it are refused instead.

@@ -459,8 +459,6 @@ impl Server {
         }
     }
 
-    /// Answers another node's request for a report. The engine decides whether the sender gets an answer, and on which link.
-    /// The report is sent ahead of the engine's empty page, which the sender then ignores.
     /// Answers another node's request for a report. `question` is the request's ID.
     ///
     /// The engine decides whether the sender gets an answer, and on which link: it replies with an empty page

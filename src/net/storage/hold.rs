@@ -19,7 +19,6 @@ use crate::engine;
 pub struct Hold {
     /// The position that must be as safe as `appendfsync` says.
     written: Seq,
-    /// The same, unless the disk fails. The records end jobs, so their loss only leads to another delivery.
     /// Like `written`, but waived while the disk fails, except under `always`. These records end jobs, so
     /// their loss only leads to another delivery.
     ended: Seq,
@@ -48,7 +47,6 @@ impl Hold {
         self == Hold::NONE
     }
 
-    /// What waits for both.
     /// Returns the hold that waits for both `self` and `other`.
     #[inline]
     pub fn and(self, other: Hold) -> Hold {
@@ -73,7 +71,6 @@ impl Hold {
         }
     }
 
-    /// The same hold for a step that only ends jobs.
     /// Weakens the hold so that a failing disk lifts it, except under `always`. This suits a step that only
     /// ends jobs.
     #[inline]

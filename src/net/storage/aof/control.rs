@@ -160,9 +160,6 @@ impl Storage {
         self.aof.file.as_ref().is_some_and(|file| file.awaits_base)
     }
 
-    /// Detects that the wall clock was set, and if so requests a rewrite and returns true. Records use wall-clock
-    /// times, because the next process starts from the wall clock. With outdated times it would expire jobs early or
-    /// keep them too long.
     /// Detects that the wall clock was set, and if so requests a rewrite and returns true. `ahead` is how
     /// many milliseconds the wall clock is ahead of the engine's time.
     ///

@@ -69,8 +69,6 @@ impl Aof {
         self.held_messages[HeldFor::NodeTable as usize].retain(|held| held.hold.table() <= saved);
     }
 
-    /// Releases the transfers of at-least-once jobs when the disk starts failing, since later transfers will not wait
-    /// either. If their records are lost, the jobs are only delivered again.
     /// Lets the transfers of at-least-once jobs go when the disk starts failing, since later transfers will
     /// not wait either. If their records are lost, the jobs are only delivered again.
     ///

@@ -39,7 +39,6 @@ pub(crate) struct Load {
     has_begun: bool,
     /// Whether a segment was found empty without the marker that says that its jobs had ended.
     has_lost_bodies: bool,
-    /// Declared before `lock`, so that it is dropped first.
     /// Spills bodies during the load, if that is enabled. Declared before `lock`, so that its files are
     /// deleted while the lock is still held.
     spill: Option<LoadSpill>,
