@@ -129,16 +129,27 @@ impl Features {
     /// Holds jobs that wait for other jobs, and answers ASKJOBS.
     pub(crate) const DEPENDENCIES: Features = Features(1 << 30);
     /// The features that this version always announces.
-    pub const OURS: Features =
-        Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23 | 1 << 24)
-            .and(Features::ID_LISTS)
-            .and(Features::SENTINEL)
-            .and(Features::REPLICA_STATUS)
-            .and(Features::CRITERIA)
-            .and(Features::BATCH_POLLS)
-            .and(Features::DEPENDENCIES);
+    pub const OURS: Features = Features::CHECKSUM
+        .union(Features::BATCH)
+        .union(Features::LOSSES)
+        .union(Features::SKIPS)
+        .union(Features::EXTRAS)
+        .union(Features::MATCHES)
+        .union(Features::KEYS)
+        .union(Features::EXTENSIONS)
+        .union(Features::OWNERSHIP)
+        .union(Features::LARGE_POLICIES)
+        .union(Features::QUEUE_CONTROLS)
+        .union(Features::BODY_REFERENCES)
+        .union(Features::SILENCE)
+        .union(Features::ID_LISTS)
+        .union(Features::SENTINEL)
+        .union(Features::REPLICA_STATUS)
+        .union(Features::CRITERIA)
+        .union(Features::BATCH_POLLS)
+        .union(Features::DEPENDENCIES);
     /// The features of a node that has an append-only file: [`Features::OURS`] and [`Features::DISK`].
-    pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
+    pub const ALL: Features = Features::OURS.union(Features::DISK);
 
     /// Creates a set from its wire representation.
     pub const fn from_bits(bits: u32) -> Features {
@@ -157,6 +168,10 @@ impl Features {
 
     /// Returns the union of both sets: the features of this set and those of `features`.
     pub const fn and(self, features: Features) -> Features {
+        self.union(features)
+    }
+
+    pub(crate) const fn union(self, features: Features) -> Features {
         Features(self.0 | features.0)
     }
 }

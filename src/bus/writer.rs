@@ -96,7 +96,7 @@ impl FrameWriter {
 
     /// Appends a note. Returns false, and appends nothing, if the peer cannot skip unknown messages.
     pub(crate) fn push_note(&mut self, header: &Header, note: LinkNote<'_>) -> bool {
-        let is_understood = self.both_have(header, Features::BATCH.and(Features::SKIPS));
+        let is_understood = self.both_have(header, Features::BATCH.union(Features::SKIPS));
         if is_understood {
             self.close_batch();
             // A note has no durations, so its batch needs no send time. 0 means none.
@@ -158,7 +158,7 @@ impl FrameWriter {
                 true
             }
             // An older peer gets one REPLJOB for each job.
-            Message::ReplJobs { first, others } if !self.peer_has(Features::BATCH.and(Features::SKIPS)) => {
+            Message::ReplJobs { first, others } if !self.peer_has(Features::BATCH.union(Features::SKIPS)) => {
                 self.push_message(header, &Message::ReplJob { job: (**first).clone(), no_reply: false }, now);
                 for job in others {
                     self.push_message(

@@ -19,7 +19,7 @@ use crate::types::{ArgList, Args, JobId, Millis};
 pub(super) const ACKJOB: CommandSpec = CommandSpec {
     name: "ackjob",
     arity: Arity::AtLeast(1),
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     group: Group::Jobs,
     summary: "Acknowledges jobs, so that no node delivers them again.",
     complexity: "O(N) in the number of IDs",
@@ -96,7 +96,7 @@ pub(super) const CANCEL: CommandSpec = CommandSpec {
 pub(super) const FASTACK: CommandSpec = CommandSpec {
     name: "fastack",
     arity: Arity::AtLeast(1),
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     group: Group::Jobs,
     summary: "Acknowledges jobs without waiting for other nodes; a failure can cause redelivery.",
     complexity: "O(N) in the number of IDs",
@@ -231,7 +231,7 @@ static WAITJOB_DOCS: [ArgDoc; 3] = {
 pub(super) const WAITJOB: CommandSpec = CommandSpec {
     name: "waitjob",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::FAST).and(Flags::BLOCKING).and(Flags::NO_MULTI),
+    flags: Flags::READONLY.union(Flags::FAST).union(Flags::BLOCKING).union(Flags::NO_MULTI),
     group: Group::Jobs,
     since: "0.2.0",
     summary: "Waits for jobs to end and returns their outcomes and results.",

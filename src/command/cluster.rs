@@ -13,7 +13,7 @@ use crate::types::{Args, NodeId, limits};
 pub(super) const CLUSTER: CommandSpec = CommandSpec {
     name: "cluster",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::ADMIN),
+    flags: Flags::READONLY.union(Flags::ADMIN),
     group: Group::Cluster,
     summary: "Inspects and changes cluster membership.",
     complexity: "O(N) in the number of nodes, or of jobs for RESET",
@@ -34,7 +34,7 @@ pub(super) const HELLO: CommandSpec = CommandSpec { with_arguments: Some(&HELLO_
 const HELLO_NODES: CommandSpec = CommandSpec {
     name: "hello",
     arity: Arity::AtLeast(1),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Cluster,
     summary: "Lists the cluster's nodes or, with a protocol version, performs the Redis handshake.",
     complexity: "O(N) in the number of nodes",
@@ -55,11 +55,11 @@ const HELLO_NODES: CommandSpec = CommandSpec {
 /// HELLO with arguments. It concerns the connection, so it runs in the shell (the event loop in `net`).
 static HELLO_HANDSHAKE: CommandSpec = CommandSpec {
     flags: Flags::READONLY
-        .and(Flags::LOADING)
-        .and(Flags::FAST)
-        .and(Flags::NO_AUTH)
-        .and(Flags::NO_MULTI)
-        .and(Flags::SECRET),
+        .union(Flags::LOADING)
+        .union(Flags::FAST)
+        .union(Flags::NO_AUTH)
+        .union(Flags::NO_MULTI)
+        .union(Flags::SECRET),
     runs: Runs::InShell(ShellCommand::HelloHandshake),
     index: HELLO_INDEX,
     ..HELLO_NODES

@@ -11,11 +11,11 @@ pub(super) const AUTH: CommandSpec = CommandSpec {
     // password.
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY
-        .and(Flags::LOADING)
-        .and(Flags::FAST)
-        .and(Flags::NO_AUTH)
-        .and(Flags::NO_MULTI)
-        .and(Flags::SECRET),
+        .union(Flags::LOADING)
+        .union(Flags::FAST)
+        .union(Flags::NO_AUTH)
+        .union(Flags::NO_MULTI)
+        .union(Flags::SECRET),
     summary: "Authenticates the connection.",
     args: &[
         ArgDoc::required("username", ArgType::Text, "the user; `default` if omitted").optional(),
@@ -28,7 +28,7 @@ pub(super) const AUTH: CommandSpec = CommandSpec {
 pub(super) const PING: CommandSpec = CommandSpec {
     name: "ping",
     arity: Arity::AtLeast(1),
-    flags: Flags::READONLY.and(Flags::FAST).and(Flags::NEEDS_AOF),
+    flags: Flags::READONLY.union(Flags::FAST).union(Flags::NEEDS_AOF),
     summary: "Returns PONG, or the message.",
     args: &[ArgDoc::required("message", ArgType::Text, "any text").optional()],
     runs: Runs::InShell(ShellCommand::Ping),
@@ -38,7 +38,7 @@ pub(super) const PING: CommandSpec = CommandSpec {
 pub(super) const ECHO: CommandSpec = CommandSpec {
     name: "echo",
     arity: Arity::Exactly(2),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     summary: "Returns the message.",
     args: &[ArgDoc::required("message", ArgType::Text, "any text")],
     runs: Runs::InShell(ShellCommand::Echo),
@@ -48,7 +48,7 @@ pub(super) const ECHO: CommandSpec = CommandSpec {
 pub(super) const SELECT: CommandSpec = CommandSpec {
     name: "select",
     arity: Arity::Exactly(2),
-    flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::LOADING).union(Flags::FAST),
     summary: "Does nothing; only database 0 exists.",
     args: &[ArgDoc::required("index", ArgType::Integer, "0")],
     runs: Runs::InShell(ShellCommand::Select),
@@ -58,7 +58,11 @@ pub(super) const SELECT: CommandSpec = CommandSpec {
 pub(super) const QUIT: CommandSpec = CommandSpec {
     name: "quit",
     arity: Arity::Any,
-    flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST).and(Flags::NO_AUTH).and(Flags::AT_ONCE),
+    flags: Flags::READONLY
+        .union(Flags::LOADING)
+        .union(Flags::FAST)
+        .union(Flags::NO_AUTH)
+        .union(Flags::AT_ONCE),
     summary: "Closes the connection.",
     runs: Runs::InShell(ShellCommand::Quit),
     ..BASE
@@ -67,7 +71,11 @@ pub(super) const QUIT: CommandSpec = CommandSpec {
 pub(super) const RESET: CommandSpec = CommandSpec {
     name: "reset",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST).and(Flags::NO_AUTH).and(Flags::AT_ONCE),
+    flags: Flags::READONLY
+        .union(Flags::LOADING)
+        .union(Flags::FAST)
+        .union(Flags::NO_AUTH)
+        .union(Flags::AT_ONCE),
     summary: "Resets the connection's protocol, name, transaction and authentication.",
     runs: Runs::InShell(ShellCommand::Reset),
     ..BASE
@@ -76,7 +84,7 @@ pub(super) const RESET: CommandSpec = CommandSpec {
 pub(super) const READONLY: CommandSpec = CommandSpec {
     name: "readonly",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     summary: "Does nothing; for Redis compatibility.",
     runs: Runs::InShell(ShellCommand::Readonly),
     ..BASE
@@ -85,7 +93,7 @@ pub(super) const READONLY: CommandSpec = CommandSpec {
 pub(super) const READWRITE: CommandSpec = CommandSpec {
     name: "readwrite",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     summary: "Does nothing; for Redis compatibility.",
     runs: Runs::InShell(ShellCommand::Readwrite),
     ..BASE

@@ -33,7 +33,7 @@ const WRONG_MISSED: CommandError = CommandError::Cron("ERR MISSED must be skip, 
 pub(super) const CRON: CommandSpec = CommandSpec {
     name: "cron",
     arity: Arity::AtLeast(2),
-    flags: Flags::WRITE.and(Flags::BLOCKING).and(Flags::NO_MULTI),
+    flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::NO_MULTI),
     group: Group::Jobs,
     since: "0.2.0",
     summary: "Manages cluster-wide schedules that add recurring jobs.",

@@ -26,7 +26,7 @@ pub(super) const ID: ArgDoc = ArgDoc::required("id", ArgType::Text, "the job's I
 pub(super) const ADDJOB: CommandSpec = CommandSpec {
     name: "addjob",
     arity: Arity::AtLeast(4),
-    flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::BLOCKING),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST).union(Flags::BLOCKING),
     group: Group::Jobs,
     summary: "Adds a job to a queue and returns its ID once it is replicated.",
     complexity: "O(1) for the newest job, otherwise O(log N) in the queue's length",
@@ -67,7 +67,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
     name: "show",
     arity: Arity::Exactly(2),
     beyond: 2,
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Jobs,
     summary: "Returns this node's state of a job, or null.",
     args: &[ID.optional()],
@@ -79,7 +79,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
 pub(super) const DELJOB: CommandSpec = CommandSpec {
     name: "deljob",
     arity: Arity::AtLeast(1),
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     group: Group::Jobs,
     summary: "Deletes jobs from this node only.",
     complexity: "O(N) in the number of IDs",

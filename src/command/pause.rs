@@ -11,7 +11,7 @@ use crate::types::Args;
 pub(super) const PAUSE: CommandSpec = CommandSpec {
     name: "pause",
     arity: Arity::AtLeast(3),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Queues,
     summary: "Pauses or resumes a queue's input or output, and returns its state.",
     args: &[

@@ -12,7 +12,7 @@ use crate::types::Args;
 pub(super) const QCONF: CommandSpec = CommandSpec {
     name: "qconf",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::ADMIN),
+    flags: Flags::READONLY.union(Flags::ADMIN),
     group: Group::Queues,
     summary: "Reads and changes queue policies on all nodes.",
     complexity: "O(N) in the number of values, or of queues for a prefix",
@@ -30,7 +30,7 @@ pub(super) const QCONF: CommandSpec = CommandSpec {
 pub(super) const QPURGE: CommandSpec = CommandSpec {
     name: "qpurge",
     arity: Arity::AtLeast(2),
-    flags: Flags::WRITE.and(Flags::DRAINS),
+    flags: Flags::WRITE.union(Flags::DRAINS),
     group: Group::Queues,
     summary: "Deletes all current jobs of a queue on all nodes.",
     complexity: "O(N) in the queue's length",

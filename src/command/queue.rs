@@ -34,7 +34,7 @@ fn is_global(command: &'static str, args: &Args<'_>) -> Result<bool, CommandErro
 pub(super) const GETJOB: CommandSpec = CommandSpec {
     name: "getjob",
     arity: Arity::AtLeast(2),
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST).and(Flags::BLOCKING),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST).union(Flags::BLOCKING),
     group: Group::Queues,
     summary: "Fetches jobs from the first non-empty queue, blocking until there is one.",
     complexity: "O(N + M) for N queues and M jobs",
@@ -45,7 +45,7 @@ pub(super) const GETJOB: CommandSpec = CommandSpec {
 
 pub(super) const ENQUEUE: CommandSpec = CommandSpec {
     name: "enqueue",
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     summary: "Queues delayed, leased, retrying or prepared jobs now.",
     options: &[IN_FORM],
     runs: Runs::InEngine(parse_enqueue),
@@ -61,7 +61,7 @@ fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 
 pub(super) const NACK: CommandSpec = CommandSpec {
     name: "nack",
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     summary: "Returns failed jobs for a retry.",
     options: &NACK_DOCS,
     runs: Runs::InEngine(parse_nack),
@@ -70,7 +70,7 @@ pub(super) const NACK: CommandSpec = CommandSpec {
 
 pub(super) const DEQUEUE: CommandSpec = CommandSpec {
     name: "dequeue",
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     summary: "Removes jobs from this node's queue until their retry time.",
     runs: Runs::InEngine(|args| Ok(Request::Dequeue { ids: arguments::job_ids(args)? })),
     ..ID_LIST_BASE
@@ -88,7 +88,7 @@ const ID_LIST_BASE: CommandSpec = CommandSpec {
 pub(super) const WORKING: CommandSpec = CommandSpec {
     name: "working",
     arity: Arity::Exactly(2),
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     group: Group::Queues,
     summary: "Renews a job's lease.",
     args: &[ID],
@@ -101,7 +101,7 @@ pub(super) const WORKING: CommandSpec = CommandSpec {
 pub(super) const QLEN: CommandSpec = CommandSpec {
     name: "qlen",
     arity: Arity::Exactly(2),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Queues,
     beyond: 1,
     summary: "Returns the number of jobs waiting in a queue.",
@@ -139,7 +139,7 @@ pub(super) const QPEEK: CommandSpec = CommandSpec {
 pub(super) const QSTAT: CommandSpec = CommandSpec {
     name: "qstat",
     arity: Arity::Exactly(2),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Queues,
     beyond: 1,
     summary: "Returns a queue's statistics, or null.",

@@ -37,7 +37,7 @@ pub(super) const SENTINEL: CommandSpec = CommandSpec {
     name: "sentinel",
     arity: Arity::AtLeast(2),
     // A loading node answers that it knows no master. Some libraries try no other node after LOADING.
-    flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::LOADING).union(Flags::FAST),
     summary: "Tells a Redis library in Sentinel mode which node to use.",
     complexity: "O(N) in the number of nodes",
     args: &[
@@ -55,7 +55,7 @@ pub(super) const SENTINEL: CommandSpec = CommandSpec {
 pub(super) const ROLE: CommandSpec = CommandSpec {
     name: "role",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     summary: "Returns `master` on every node, because every node accepts jobs.",
     runs: runs(Discovery::Role),
     ..BASE
@@ -67,7 +67,7 @@ const PATTERNS: ArgDoc = ArgDoc::required("pattern", ArgType::Text, "any text").
 pub(super) const SUBSCRIBE: CommandSpec = CommandSpec {
     name: "subscribe",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST).and(Flags::NO_MULTI),
+    flags: Flags::READONLY.union(Flags::LOADING).union(Flags::FAST).union(Flags::NO_MULTI),
     summary: "Subscribes to failover events.",
     complexity: "O(N) per argument, for N subscriptions of the connection",
     args: &[CHANNELS],

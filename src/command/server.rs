@@ -12,7 +12,7 @@ const BASE: CommandSpec = CommandSpec { group: Group::Server, ..CommandSpec::BAS
 pub(super) const INFO: CommandSpec = CommandSpec {
     name: "info",
     arity: Arity::AtLeast(1),
-    flags: Flags::READONLY.and(Flags::LOADING),
+    flags: Flags::READONLY.union(Flags::LOADING),
     summary: "Returns server statistics.",
     args: &[ArgDoc::required("section", ArgType::Text, "a section, or all; default all except commandstats")
         .multiple()
@@ -24,7 +24,7 @@ pub(super) const INFO: CommandSpec = CommandSpec {
 pub(super) const SHUTDOWN: CommandSpec = CommandSpec {
     name: "shutdown",
     arity: Arity::AtLeast(1),
-    flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::LOADING).and(Flags::NO_MULTI),
+    flags: Flags::READONLY.union(Flags::ADMIN).union(Flags::LOADING).union(Flags::NO_MULTI),
     summary: "Syncs the AOF and stops the server.",
     complexity: "O(1); O(N) in the number of jobs with REWRITE-AOF",
     args: &[
@@ -46,7 +46,7 @@ pub(super) const SHUTDOWN: CommandSpec = CommandSpec {
 pub(super) const ACL: CommandSpec = CommandSpec {
     name: "acl",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::SECRET),
+    flags: Flags::READONLY.union(Flags::ADMIN).union(Flags::SECRET),
     summary: "Manages users and their permissions.",
     args: &[
         ArgDoc::required(
@@ -64,7 +64,7 @@ pub(super) const ACL: CommandSpec = CommandSpec {
 pub(super) const MONITOR: CommandSpec = CommandSpec {
     name: "monitor",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::NO_MULTI),
+    flags: Flags::READONLY.union(Flags::ADMIN).union(Flags::NO_MULTI),
     summary: "Streams every command that the server runs.",
     runs: Runs::InShell(ShellCommand::Monitor),
     ..BASE
@@ -84,7 +84,7 @@ pub(super) const DEBUG: CommandSpec = CommandSpec {
 pub(super) const CONFIG: CommandSpec = CommandSpec {
     name: "config",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::ADMIN),
+    flags: Flags::READONLY.union(Flags::ADMIN),
     summary: "Reads and changes the configuration: GET, SET, RESETSTAT, REWRITE.",
     complexity: "O(N) in the number of parameters",
     args: &[SUBCOMMAND, ARGUMENTS],
@@ -95,7 +95,7 @@ pub(super) const CONFIG: CommandSpec = CommandSpec {
 pub(super) const CLIENT: CommandSpec = CommandSpec {
     name: "client",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::WHILE_LOADING),
+    flags: Flags::READONLY.union(Flags::ADMIN).union(Flags::WHILE_LOADING),
     summary: "Manages connections: LIST, INFO, ID, KILL, PAUSE, UNPAUSE, GETNAME, SETNAME and others.",
     complexity: "O(N) in the number of connections for LIST and KILL",
     args: &[SUBCOMMAND, ARGUMENTS],
@@ -117,7 +117,7 @@ pub(super) const SLOWLOG: CommandSpec = CommandSpec {
 pub(super) const TIME: CommandSpec = CommandSpec {
     name: "time",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     summary: "Returns the server's time in seconds and microseconds.",
     runs: Runs::InShell(ShellCommand::Time),
     ..BASE
@@ -126,7 +126,7 @@ pub(super) const TIME: CommandSpec = CommandSpec {
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "command",
     arity: Arity::Any,
-    flags: Flags::READONLY.and(Flags::LOADING),
+    flags: Flags::READONLY.union(Flags::LOADING),
     summary: "Describes commands: COUNT, INFO, LIST, DOCS.",
     complexity: "O(N) in the number of commands",
     args: &[
@@ -140,7 +140,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 pub(super) const LATENCY: CommandSpec = CommandSpec {
     name: "latency",
     arity: Arity::AtLeast(2),
-    flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::LOADING),
+    flags: Flags::READONLY.union(Flags::ADMIN).union(Flags::LOADING),
     summary: "Reports latency spikes: LATEST, HISTORY, GRAPH, DOCTOR, RESET.",
     args: &[SUBCOMMAND, ARGUMENTS],
     runs: Runs::InShell(ShellCommand::Latency),
@@ -150,7 +150,7 @@ pub(super) const LATENCY: CommandSpec = CommandSpec {
 pub(super) const BGREWRITEAOF: CommandSpec = CommandSpec {
     name: "bgrewriteaof",
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::ADMIN),
+    flags: Flags::READONLY.union(Flags::ADMIN),
     summary: "Compacts the AOF in the background.",
     complexity: "O(N) in the number of jobs, in the background",
     runs: Runs::InShell(ShellCommand::Bgrewriteaof),

@@ -201,6 +201,10 @@ impl Flags {
 
     /// Returns the union of both sets of flags.
     pub const fn and(self, other: Flags) -> Flags {
+        self.union(other)
+    }
+
+    pub(crate) const fn union(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
 

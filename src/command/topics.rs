@@ -181,7 +181,7 @@ pub(super) const QREAD: CommandSpec = CommandSpec {
     name: "qread",
     arity: Arity::AtLeast(2),
     beyond: 0,
-    flags: Flags::READONLY.and(Flags::BLOCKING).and(Flags::NO_MULTI),
+    flags: Flags::READONLY.union(Flags::BLOCKING).union(Flags::NO_MULTI),
     summary: "Reads retained jobs from all nodes in order of creation.",
     complexity: "O(N log M) for N jobs returned and M retained",
     args: &[RETAINING_QUEUE],

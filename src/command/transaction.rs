@@ -5,7 +5,7 @@ use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, Shell
 
 const BASE: CommandSpec = CommandSpec {
     arity: Arity::Exactly(1),
-    flags: Flags::READONLY.and(Flags::FAST).and(Flags::AT_ONCE),
+    flags: Flags::READONLY.union(Flags::FAST).union(Flags::AT_ONCE),
     group: Group::Transactions,
     ..CommandSpec::BASE
 };
@@ -19,7 +19,7 @@ pub(super) const MULTI: CommandSpec = CommandSpec {
 
 pub(super) const EXEC: CommandSpec = CommandSpec {
     name: "exec",
-    flags: Flags::READONLY.and(Flags::AT_ONCE),
+    flags: Flags::READONLY.union(Flags::AT_ONCE),
     summary: "Runs the queued commands and returns their replies.",
     complexity: "that of the commands",
     runs: Runs::InShell(ShellCommand::Exec),
@@ -44,7 +44,7 @@ pub(super) const WATCH: CommandSpec = CommandSpec {
 
 pub(super) const UNWATCH: CommandSpec = CommandSpec {
     name: "unwatch",
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST),
     summary: "Does nothing; for Redis compatibility.",
     runs: Runs::InShell(ShellCommand::Unwatch),
     ..BASE

@@ -212,15 +212,15 @@ kinds! {
         YourJobs "YOURJOBS", Pause "PAUSE";
     Some(Features::BATCH) =>
         Holders "HOLDERS", HaveJobs "HAVEJOBS";
-    Some(Features::BATCH.and(Features::DISK)) =>
+    Some(Features::BATCH.union(Features::DISK)) =>
         SyncJob "SYNCJOB";
-    Some(Features::BATCH.and(Features::LOSSES)) =>
+    Some(Features::BATCH.union(Features::LOSSES)) =>
         LostJobs "LOSTJOBS";
-    Some(Features::BATCH.and(Features::MATCHES)) =>
+    Some(Features::BATCH.union(Features::MATCHES)) =>
         Match "MATCH";
-    Some(Features::BATCH.and(Features::KEYS)) =>
+    Some(Features::BATCH.union(Features::KEYS)) =>
         AskKey "ASKKEY", KeyIs "KEYIS", Group "GROUP";
-    Some(Features::BATCH.and(Features::SKIPS)) =>
+    Some(Features::BATCH.union(Features::SKIPS)) =>
         ReplJobs "REPLJOBS", GotJobs "GOTJOBS", AskNames "ASKNAMES", Names "NAMES", AskKept "ASKKEPT",
         Kept "KEPT", HeldBack "HELDBACK", PolicyDigests "POLICYDIGESTS", Policies "POLICIES",
         AskFigures "ASKFIGURES", Figures "FIGURES", AskPiece "ASKPIECE", Piece "PIECE", Order "ORDER",

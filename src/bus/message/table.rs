@@ -26,17 +26,19 @@ use crate::types::{
 // The values of the features column. `RC1` means that every peer understands the message.
 const RC1: Option<Features> = None;
 const BATCH: Option<Features> = Some(Features::BATCH);
-const DISK: Option<Features> = Some(Features::BATCH.and(Features::DISK));
-const LOSSES: Option<Features> = Some(Features::BATCH.and(Features::LOSSES));
-const SKIPS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS));
-const MATCHES: Option<Features> = Some(Features::BATCH.and(Features::MATCHES));
-const KEYS: Option<Features> = Some(Features::BATCH.and(Features::KEYS));
-const EXTENSIONS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::EXTENSIONS));
-const OWNERSHIP: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::OWNERSHIP));
+const DISK: Option<Features> = Some(Features::BATCH.union(Features::DISK));
+const LOSSES: Option<Features> = Some(Features::BATCH.union(Features::LOSSES));
+const SKIPS: Option<Features> = Some(Features::BATCH.union(Features::SKIPS));
+const MATCHES: Option<Features> = Some(Features::BATCH.union(Features::MATCHES));
+const KEYS: Option<Features> = Some(Features::BATCH.union(Features::KEYS));
+const EXTENSIONS: Option<Features> = Some(Features::BATCH.union(Features::SKIPS).union(Features::EXTENSIONS));
+const OWNERSHIP: Option<Features> = Some(Features::BATCH.union(Features::SKIPS).union(Features::OWNERSHIP));
 
-const SILENCE: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::SILENCE));
-const BATCH_POLLS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::BATCH_POLLS));
-const DEPENDENCIES: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::DEPENDENCIES));
+const SILENCE: Option<Features> = Some(Features::BATCH.union(Features::SKIPS).union(Features::SILENCE));
+const BATCH_POLLS: Option<Features> =
+    Some(Features::BATCH.union(Features::SKIPS).union(Features::BATCH_POLLS));
+const DEPENDENCIES: Option<Features> =
+    Some(Features::BATCH.union(Features::SKIPS).union(Features::DEPENDENCIES));
 
 messages! {
     // The messages of Disque 1.0-rc1. Each can be a frame of its own (`encode.rs`), and all but the heartbeats can also be

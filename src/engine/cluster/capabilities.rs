@@ -14,7 +14,7 @@ use crate::types::NodeSet;
 impl Cluster {
     /// Returns the members that understand the HELDBACK message, which announces a job's backoff.
     pub(crate) fn members_with_backoff(&self) -> NodeSet {
-        self.members_with(Features::BATCH.and(Features::SKIPS))
+        self.members_with(Features::BATCH.union(Features::SKIPS))
     }
 
     /// Returns the other members that have a link up and can be sent a request (they announced `SKIPS`).
@@ -73,4 +73,4 @@ impl Cluster {
 }
 
 /// The features that a node must announce to hold jobs with keys.
-pub(crate) const KEYS: Features = Features::BATCH.and(Features::EXTRAS).and(Features::KEYS);
+pub(crate) const KEYS: Features = Features::BATCH.union(Features::EXTRAS).union(Features::KEYS);

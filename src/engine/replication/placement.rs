@@ -117,4 +117,4 @@ pub(super) fn choose_preferring_disks(local: &mut Local, nodes: NodeSet, wanted:
 }
 
 /// The features that a node needs in order to be asked for a replica on disk.
-pub(crate) const DISK_FEATURES: Features = Features::BATCH.and(Features::DISK);
+pub(crate) const DISK_FEATURES: Features = Features::BATCH.union(Features::DISK);

@@ -114,7 +114,7 @@ impl Engine {
         // `FULL` means that this node accepts no replicas for now.
         let space =
             if has_capacity_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
-        let union = features.and(space).and(self.local.nodes.reasons_not_to_coordinate());
+        let union = features.union(space).union(self.local.nodes.reasons_not_to_coordinate());
         self.local.nodes.header(&self.local.rt.settings, union)
     }
 
