@@ -31,8 +31,7 @@ pub(super) const ACKJOB: CommandSpec = CommandSpec {
 
 pub(super) const TOKEN: ArgDoc = ArgDoc {
     token: Some("TOKEN"),
-    ..ArgDoc::required("token", ArgType::Integer, "fencing token from GETJOB WITHTOKEN, for a single job")
-        .optional()
+    ..ArgDoc::optional("token", ArgType::Integer, "fencing token from GETJOB WITHTOKEN, for a single job")
 };
 
 /// Parses the value of TOKEN.

@@ -15,14 +15,13 @@ use crate::types::{Args, JobId, error_text, failure};
 /// Documents the IN form of both commands.
 pub(super) const IN_FORM: ArgDoc = ArgDoc {
     token: Some("IN"),
-    ..ArgDoc::required(
+    ..ArgDoc::optional(
         "queue STATE state",
         ArgType::Text,
         "all waiting, delayed, retrying, working or dead jobs of a queue (* for all), on all nodes; \
          append FIND text to search IDs, keys, attributes, last errors and the start of bodies, \
          or CONTAINS text, WHERE filter, ERROR exception or IDS id,id,…",
     )
-    .optional()
 };
 
 #[derive(Default)]

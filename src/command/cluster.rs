@@ -19,7 +19,7 @@ pub(super) const CLUSTER: CommandSpec = CommandSpec {
     complexity: "O(N) in the number of nodes, or of jobs for RESET",
     args: &[
         ArgDoc::required("subcommand", ArgType::Text, "the subcommand"),
-        ArgDoc::required("argument", ArgType::Text, "its arguments").multiple().optional(),
+        ArgDoc::optional("argument", ArgType::Text, "its arguments").multiple(),
     ],
     runs: Runs::InEngine(parse_cluster),
     ..CommandSpec::BASE
@@ -39,14 +39,14 @@ const HELLO_NODES: CommandSpec = CommandSpec {
     summary: "Lists the cluster's nodes or, with a protocol version, performs the Redis handshake.",
     complexity: "O(N) in the number of nodes",
     args: &[
-        ArgDoc::required("protocol-version", ArgType::Integer, "2 or 3").optional(),
+        ArgDoc::optional("protocol-version", ArgType::Integer, "2 or 3"),
         ArgDoc { token: Some("AUTH"), ..ArgDoc::required("username password", ArgType::Text, "credentials") }
-            .optional(),
+            .into_optional(),
         ArgDoc {
             token: Some("SETNAME"),
             ..ArgDoc::required("name", ArgType::Text, "a name for the connection")
         }
-        .optional(),
+        .into_optional(),
     ],
     runs: Runs::InEngine(|_| Ok(Request::Hello)),
     ..CommandSpec::BASE

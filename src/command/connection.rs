@@ -18,7 +18,7 @@ pub(super) const AUTH: CommandSpec = CommandSpec {
         .union(Flags::SECRET),
     summary: "Authenticates the connection.",
     args: &[
-        ArgDoc::required("username", ArgType::Text, "the user; `default` if omitted").optional(),
+        ArgDoc::optional("username", ArgType::Text, "the user; `default` if omitted"),
         ArgDoc::required("password", ArgType::Text, "the user's password"),
     ],
     runs: Runs::InShell(ShellCommand::Auth),
@@ -30,7 +30,7 @@ pub(super) const PING: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.union(Flags::FAST).union(Flags::NEEDS_AOF),
     summary: "Returns PONG, or the message.",
-    args: &[ArgDoc::required("message", ArgType::Text, "any text").optional()],
+    args: &[ArgDoc::optional("message", ArgType::Text, "any text")],
     runs: Runs::InShell(ShellCommand::Ping),
     ..BASE
 };

@@ -40,7 +40,7 @@ pub(super) const CRON: CommandSpec = CommandSpec {
     complexity: "O(log N) in the number of schedules; O(N) for LIST",
     args: &[
         ArgDoc::required("subcommand", ArgType::Text, "SET, GET, LIST, PAUSE, RESUME, RUN or DEL"),
-        ArgDoc::required("name", ArgType::Text, "the schedule's name; omitted for LIST").optional(),
+        ArgDoc::optional("name", ArgType::Text, "the schedule's name; omitted for LIST"),
     ],
     options: &[
         WHEN,
@@ -49,20 +49,19 @@ pub(super) const CRON: CommandSpec = CommandSpec {
         with_token("QUEUE", ArgType::Text, "queue", "the jobs' queue"),
         with_token("BODY", ArgType::Text, "body", "the job's payload"),
         with_token("MISSED", ArgType::Text, "skip|one|all", MISSED),
-        ArgDoc::required("option", ArgType::Text, "any ADDJOB option except AT").multiple().optional(),
+        ArgDoc::optional("option", ArgType::Text, "any ADDJOB option except AT").multiple(),
     ],
     runs: Runs::InEngine(parse_cron),
     ..CommandSpec::BASE
 };
 
 const WHEN: ArgDoc =
-    ArgDoc::required("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\" or @daily")
-        .optional();
+    ArgDoc::optional("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\" or @daily");
 
 const MISSED: &str = "add no job, one job (the default) or all jobs for missed ticks";
 
 const fn with_token(token: &'static str, kind: ArgType, name: &'static str, summary: &'static str) -> ArgDoc {
-    ArgDoc { token: Some(token), ..ArgDoc::required(name, kind, summary).optional() }
+    ArgDoc { token: Some(token), ..ArgDoc::optional(name, kind, summary) }
 }
 
 fn parse_cron(args: Args<'_>) -> Result<Request<'_>, CommandError> {

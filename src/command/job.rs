@@ -19,7 +19,7 @@ use crate::types::value::{Value as _, ValueError};
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis, parse_instant};
 
 /// The list of job IDs that many commands take.
-pub(super) const IDS: ArgDoc = ArgDoc::required("id", ArgType::Text, "a job ID").multiple().optional();
+pub(super) const IDS: ArgDoc = ArgDoc::optional("id", ArgType::Text, "a job ID").multiple();
 /// The one job ID that some commands take.
 pub(super) const ID: ArgDoc = ArgDoc::required("id", ArgType::Text, "the job's ID");
 
@@ -70,7 +70,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
     flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Jobs,
     summary: "Returns this node's state of a job, or null.",
-    args: &[ID.optional()],
+    args: &[ID.into_optional()],
     options: &[WITH_WORKER, WITH_HISTORY, KEY_FORM],
     runs: Runs::InEngine(parse_show),
     ..CommandSpec::BASE
@@ -101,13 +101,12 @@ pub(super) const LOADJOB: CommandSpec = CommandSpec {
 
 const WITH_WORKER: ArgDoc = ArgDoc {
     token: Some("WORKER"),
-    ..ArgDoc::required("worker", ArgType::Flag, "include the worker that has the job").optional()
+    ..ArgDoc::optional("worker", ArgType::Flag, "include the worker that has the job")
 };
 
 const WITH_HISTORY: ArgDoc = ArgDoc {
     token: Some("HISTORY"),
-    ..ArgDoc::required("history", ArgType::Flag, "include the first and the last four failed attempts")
-        .optional()
+    ..ArgDoc::optional("history", ArgType::Flag, "include the first and the last four failed attempts")
 };
 
 /// Documents `KEY queue key`, which identifies a job by its deduplication key instead of its ID.

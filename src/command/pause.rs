@@ -24,7 +24,7 @@ pub(super) const PAUSE: CommandSpec = CommandSpec {
         .multiple(),
         ArgDoc {
             token: Some("FOR"),
-            ..ArgDoc::required("duration", ArgType::Text, "pause all nodes for so long").optional()
+            ..ArgDoc::optional("duration", ArgType::Text, "pause all nodes for so long")
         },
     ],
     runs: Runs::InEngine(parse_pause),

@@ -18,10 +18,8 @@ pub(super) const QCONF: CommandSpec = CommandSpec {
     complexity: "O(N) in the number of values, or of queues for a prefix",
     args: &[
         ArgDoc::required("subcommand", ArgType::Text, "SET, GET, DEL or LIST"),
-        ArgDoc::required("queue", ArgType::Text, "a queue, or a prefix followed by *").optional(),
-        ArgDoc::required("field", ArgType::Text, "a field, followed by its value for SET")
-            .multiple()
-            .optional(),
+        ArgDoc::optional("queue", ArgType::Text, "a queue, or a prefix followed by *"),
+        ArgDoc::optional("field", ArgType::Text, "a field, followed by its value for SET").multiple(),
     ],
     runs: Runs::InEngine(parse_qconf),
     ..CommandSpec::BASE
@@ -38,8 +36,7 @@ pub(super) const QPURGE: CommandSpec = CommandSpec {
         ArgDoc::required("queue", ArgType::Text, "a queue, or a prefix followed by *"),
         ArgDoc {
             token: Some("KEYS"),
-            ..ArgDoc::required("keys", ArgType::Flag, "delete no job, and release the keys of finished jobs")
-                .optional()
+            ..ArgDoc::optional("keys", ArgType::Flag, "delete no job, and release the keys of finished jobs")
         },
     ],
     options: &[WHERE],
@@ -56,25 +53,18 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     complexity: "O(1), plus one add per job in the background",
     args: &[
         ArgDoc::required("queue", ArgType::Text, "the source queue"),
-        ArgDoc::required("to", ArgType::Text, "the destination; default each dead letter's original queue")
-            .optional(),
+        ArgDoc::optional("to", ArgType::Text, "the destination; default each dead letter's original queue"),
         ArgDoc {
             token: Some("COUNT"),
-            ..ArgDoc::required("count", ArgType::Integer, "maximum number of jobs; default all").optional()
+            ..ArgDoc::optional("count", ArgType::Integer, "maximum number of jobs; default all")
         },
         ArgDoc {
             token: Some("RATE"),
-            ..ArgDoc::required("jobs", ArgType::Integer, "jobs per second; default 10,000").optional()
+            ..ArgDoc::optional("jobs", ArgType::Integer, "jobs per second; default 10,000")
         },
         WHERE,
-        ArgDoc {
-            token: Some("STATE"),
-            ..ArgDoc::required("state", ArgType::Flag, "report progress").optional()
-        },
-        ArgDoc {
-            token: Some("STOP"),
-            ..ArgDoc::required("stop", ArgType::Flag, "stop the operation").optional()
-        },
+        ArgDoc { token: Some("STATE"), ..ArgDoc::optional("state", ArgType::Flag, "report progress") },
+        ArgDoc { token: Some("STOP"), ..ArgDoc::optional("stop", ArgType::Flag, "stop the operation") },
     ],
     runs: Runs::InEngine(parse_move),
     ..CommandSpec::BASE

@@ -19,7 +19,7 @@ pub(super) const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the q
 
 const GLOBAL: ArgDoc = ArgDoc {
     token: Some("GLOBAL"),
-    ..ArgDoc::required("global", ArgType::Flag, "sum over all nodes instead of this one").optional()
+    ..ArgDoc::optional("global", ArgType::Flag, "sum over all nodes instead of this one")
 };
 
 /// Whether GLOBAL follows the queue name. Any other argument is an arity error, as in Disque 1.0-rc1.

@@ -9,7 +9,7 @@ use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, ScanBudget};
 use crate::types::{Args, Filter};
 
 const CURSOR: ArgDoc =
-    ArgDoc::required("cursor", ArgType::Integer, "the cursor from the previous call; 0 to start").optional();
+    ArgDoc::optional("cursor", ArgType::Integer, "the cursor from the previous call; 0 to start");
 
 /// The default page size.
 const DEFAULT_COUNT: i64 = 100;

@@ -46,7 +46,7 @@ pub(super) const SENTINEL: CommandSpec = CommandSpec {
             ArgType::Text,
             "GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, SENTINELS, REPLICAS or SLAVES",
         ),
-        ArgDoc::required("name", ArgType::Text, "`disque`; omitted for MASTERS").optional(),
+        ArgDoc::optional("name", ArgType::Text, "`disque`; omitted for MASTERS"),
     ],
     runs: runs(Discovery::Sentinel),
     ..BASE
@@ -87,7 +87,7 @@ pub(super) const UNSUBSCRIBE: CommandSpec = CommandSpec {
     name: "unsubscribe",
     arity: Arity::AtLeast(1),
     summary: "Unsubscribes from these channels, or from all.",
-    args: &[CHANNELS.optional()],
+    args: &[CHANNELS.into_optional()],
     runs: runs(Discovery::Unsubscribe(SubscriptionKind::Channel)),
     ..SUBSCRIBE
 };
@@ -95,7 +95,7 @@ pub(super) const UNSUBSCRIBE: CommandSpec = CommandSpec {
 pub(super) const PUNSUBSCRIBE: CommandSpec = CommandSpec {
     name: "punsubscribe",
     summary: "Unsubscribes from these patterns, or from all.",
-    args: &[PATTERNS.optional()],
+    args: &[PATTERNS.into_optional()],
     runs: runs(Discovery::Unsubscribe(SubscriptionKind::Pattern)),
     ..UNSUBSCRIBE
 };

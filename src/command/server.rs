@@ -5,7 +5,7 @@
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, ShellCommand};
 
 const SUBCOMMAND: ArgDoc = ArgDoc::required("subcommand", ArgType::Text, "the subcommand");
-const ARGUMENTS: ArgDoc = ArgDoc::required("argument", ArgType::Text, "its arguments").multiple().optional();
+const ARGUMENTS: ArgDoc = ArgDoc::optional("argument", ArgType::Text, "its arguments").multiple();
 
 const BASE: CommandSpec = CommandSpec { group: Group::Server, ..CommandSpec::BASE };
 
@@ -14,9 +14,8 @@ pub(super) const INFO: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.union(Flags::LOADING),
     summary: "Returns server statistics.",
-    args: &[ArgDoc::required("section", ArgType::Text, "a section, or all; default all except commandstats")
-        .multiple()
-        .optional()],
+    args: &[ArgDoc::optional("section", ArgType::Text, "a section, or all; default all except commandstats")
+        .multiple()],
     runs: Runs::InShell(ShellCommand::Info),
     ..BASE
 };
@@ -32,12 +31,12 @@ pub(super) const SHUTDOWN: CommandSpec = CommandSpec {
             token: Some("REWRITE-AOF"),
             ..ArgDoc::required("rewrite-aof", ArgType::Flag, "rewrite the AOF first")
         }
-        .optional(),
+        .into_optional(),
         ArgDoc {
             token: Some("NOSAVE"),
             ..ArgDoc::required("nosave", ArgType::Flag, "do not wait for the disk")
         }
-        .optional(),
+        .into_optional(),
     ],
     runs: Runs::InShell(ShellCommand::Shutdown),
     ..BASE
@@ -54,7 +53,7 @@ pub(super) const ACL: CommandSpec = CommandSpec {
             ArgType::Text,
             "SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, LOG, GENPASS, DRYRUN, SAVE or LOAD",
         ),
-        ArgDoc::required("argument", ArgType::Text, "a user, and for SETUSER rules").optional().multiple(),
+        ArgDoc::optional("argument", ArgType::Text, "a user, and for SETUSER rules").multiple(),
     ],
     complexity: "O(N) in the users for LIST, USERS and LOAD",
     runs: Runs::InShell(ShellCommand::Acl),
@@ -129,10 +128,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     flags: Flags::READONLY.union(Flags::LOADING),
     summary: "Describes commands: COUNT, INFO, LIST, DOCS.",
     complexity: "O(N) in the number of commands",
-    args: &[
-        SUBCOMMAND.optional(),
-        ArgDoc::required("name", ArgType::Text, "a command").multiple().optional(),
-    ],
+    args: &[SUBCOMMAND.into_optional(), ArgDoc::optional("name", ArgType::Text, "a command").multiple()],
     runs: Runs::InShell(ShellCommand::Command),
     ..BASE
 };

@@ -289,8 +289,13 @@ impl ArgDoc {
         ArgDoc { name, kind, token: None, optional: false, repeats: Repeats::Never, summary }
     }
 
+    /// Creates an optional positional argument.
+    pub(super) const fn optional(name: &'static str, kind: ArgType, summary: &'static str) -> ArgDoc {
+        ArgDoc::required(name, kind, summary).into_optional()
+    }
+
     /// Marks the argument as optional.
-    pub(super) const fn optional(self) -> ArgDoc {
+    pub(super) const fn into_optional(self) -> ArgDoc {
         ArgDoc { optional: true, ..self }
     }
 
@@ -445,13 +450,13 @@ mod tests {
         let with = |token, kind| ArgDoc { token: Some(token), kind, ..id };
         for (doc, syntax) in [
             (id, "id"),
-            (id.optional(), "[id]"),
+            (id.into_optional(), "[id]"),
             (id.multiple(), "id [id ...]"),
-            (id.multiple().optional(), "[id [id ...]]"),
+            (id.multiple().into_optional(), "[id [id ...]]"),
             (with("FROM", ArgType::Text).multiple(), "FROM id [id ...]"),
-            (with("ASYNC", ArgType::Flag).optional(), "[ASYNC]"),
+            (with("ASYNC", ArgType::Flag).into_optional(), "[ASYNC]"),
             (
-                ArgDoc { repeats: Repeats::TokenAndValue, ..with("STATE", ArgType::Text) }.optional(),
+                ArgDoc { repeats: Repeats::TokenAndValue, ..with("STATE", ArgType::Text) }.into_optional(),
                 "[STATE id [STATE id ...]]",
             ),
         ] {

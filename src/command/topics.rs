@@ -23,12 +23,11 @@ const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the receiving qu
 /// Documents the WHERE option for all commands that take a filter.
 pub(super) const WHERE: ArgDoc = ArgDoc {
     token: Some("WHERE"),
-    ..ArgDoc::required(
+    ..ArgDoc::optional(
         "filter",
         ArgType::Text,
         "only jobs that match, such as \"region = eu AND total > 100\"",
     )
-    .optional()
 };
 
 pub(super) const QBIND: CommandSpec = CommandSpec {
@@ -66,7 +65,7 @@ pub(super) const QBINDINGS: CommandSpec = CommandSpec {
     flags: Flags::READONLY,
     summary: "Lists bindings as topic, queue and filter.",
     complexity: "O(N) in the number of policy values",
-    args: &[TOPIC.optional()],
+    args: &[TOPIC.into_optional()],
     options: &[],
     runs: Runs::InEngine(|args| {
         let topic = args.list_from(1).iter().next();
@@ -152,14 +151,10 @@ static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
 static QREAD_DOCS: [ArgDoc; 4] = options::first_docs(&RANGE_OPTIONS);
 static REPLAY_DOCS: [ArgDoc; 7] = {
     let [_, from, to, filter, into, name] = options::docs(&RANGE_OPTIONS);
-    let state = ArgDoc {
-        token: Some("STATE"),
-        ..ArgDoc::required("state", ArgType::Flag, "report progress").optional()
-    };
-    let stop = ArgDoc {
-        token: Some("STOP"),
-        ..ArgDoc::required("stop", ArgType::Flag, "stop the operation").optional()
-    };
+    let state =
+        ArgDoc { token: Some("STATE"), ..ArgDoc::optional("state", ArgType::Flag, "report progress") };
+    let stop =
+        ArgDoc { token: Some("STOP"), ..ArgDoc::optional("stop", ArgType::Flag, "stop the operation") };
     [from, to, filter, into, name, state, stop]
 };
 
