@@ -18,7 +18,8 @@ macro_rules! messages {
             $($($(#[$doc])* $variant $(($value_type))? $({ $($(#[$field_doc])* $field: $type,)+ })?,)+)+
         }
 
-        $(pub(crate) mod $section {
+        $(#[deny(dead_code, reason = "a number that is never used belongs to a message without a decoder")]
+        pub(crate) mod $section {
             $(
                 pub(in crate::bus) const $kind: u16 = $number;
                 $(pub(in crate::bus) const $other_kind: u16 = $other_number;)*
