@@ -85,6 +85,14 @@ fn remove_refuses_a_running_node_that_it_cannot_drain() {
 }
 
 #[test]
+fn check_fails_on_a_lone_node_that_cannot_join() {
+    let server = Server::start(&["--cluster-node-timeout", "600000"]);
+    server.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", crate::support::free_port()));
+    let (code, output) = cluster(&["check", &address(&server)]);
+    assert!(code == Some(1) && output.contains("unfinished handshake"), "{output}");
+}
+
+#[test]
 fn check_only_notes_a_retired_seed() {
     let servers: [Server; 2] = start();
     created(&servers);

@@ -28,13 +28,18 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         // Waiting for a frozen node takes seconds, during which the others begin to report it.
         nodes.iter_mut().try_for_each(Node::refresh)?;
     }
-    let faults = find_faults(&mut nodes, &missing)?;
+    let mut faults = find_faults(&mut nodes, &missing)?;
+    let mut unfinished = Vec::from_iter(nodes.iter().flat_map(handshakes));
+    // A member keeps trying a seed that has been retired, which is no fault. A lone node has failed to join.
+    if nodes.len() == 1 {
+        faults.append(&mut unfinished);
+    }
     let mut stdout = io::stdout().lock();
     let noted = nodes.iter().flat_map(Node::conditions).filter(Condition::is_note).map(|found| found.text());
     let notes = versions(&nodes).into_iter().chain(translated(&nodes)).chain(some_full(&nodes)).chain(noted);
     // A node that is alone has nowhere to drain to.
     let notes = notes.chain(nodes.iter().filter(|_| nodes.len() > 1).filter_map(Node::unreplicated_note));
-    let notes = notes.chain(super::zones::notes(&nodes)).chain(nodes.iter().flat_map(handshakes));
+    let notes = notes.chain(super::zones::notes(&nodes)).chain(unfinished);
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
         let found = json!({
@@ -157,7 +162,7 @@ fn views(node: &Node, nodes: &[Node], faults: &mut Vec<String>) {
     }
 }
 
-/// Returns a note for each handshake. It is no fault, since a node keeps trying a seed that has been retired.
+/// Describes each unfinished handshake.
 fn handshakes(node: &Node) -> impl Iterator<Item = String> {
     node.members.iter().filter(|row| row.has("handshake")).map(|row| {
         let remedy = "If this lasts, nothing answers there on the port for nodes. Take a retired node out of cluster-seeds";
