@@ -41,6 +41,8 @@ use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis, after};
 
 /// The round of a JOBSTATES message that answers no request.
 const UNASKED: u64 = 0;
+/// How many ends of members are followed up at once while the time stands still, as within one large request or frame.
+const ENDS_AT_ONCE: usize = 64;
 
 /// The waiting jobs that this node owns, and what it knows about their members.
 #[derive(Debug, Default)]
@@ -51,6 +53,8 @@ pub(crate) struct WaitingJobs {
     ends: Deferred,
     /// The redriven jobs whose members a running ENQUEUE IN may have yet to redrive.
     redriven: Deferred,
+    /// When a member last ended, and how many have ended at that time.
+    recent_ends: (UnixMillis, usize),
     reservation: Reservation,
     reserved_bytes: usize,
 }
@@ -73,7 +77,7 @@ impl WaitingJobs {
         event: Dependency,
         out: &mut Effects,
     ) {
-        let has_backlog = self.waiters.has_work();
+        let mut has_backlog = self.waiters.has_work();
         match event {
             Dependency::Waits(job) => match local.store.jobs.find(&job) {
                 Some(index) if after::is_redriven(local.store.jobs.extras_at(index)) => {
@@ -85,6 +89,9 @@ impl WaitingJobs {
                 self.waiters.remove(&mut local.store, &mut self.inquiries, &job)
             }
             Dependency::MemberGone { id, why, subscribers } => {
+                let (at, count) = self.recent_ends;
+                self.recent_ends = (local.store.now, if at == local.store.now { count + 1 } else { 1 });
+                has_backlog |= self.recent_ends.1 > ENDS_AT_ONCE;
                 let state = MemberState::after_end(why);
                 if !subscribers.is_empty() {
                     let message = match state {
