@@ -312,3 +312,16 @@ fn expired_results_leave_no_dead_letters() {
         ["celery", "shop.django", "my"].map(|name| net.bodies(&format!("{name}.results.dead")).len());
     assert_eq!(letters, [0, 0, 1]);
 }
+
+#[test]
+fn a_waiting_task_counts_about_as_much_memory_as_its_outcome() {
+    let mut net = small(1);
+    let used = |net: &Net| net.nodes[0].engine.memory_use().total();
+    let (empty, add) =
+        (used(&net), format!("ADDJOB q {} 0 KEEP 3600 WINDOW 60 DEDUP disque-resend:", text(100)));
+    let jobs = Vec::from_iter((0..2000).map(|number| run(&mut net, &format!("{add}{number:016}"))));
+    let waiting = used(&net) - empty;
+    jobs.iter().for_each(|job| _ = run(&mut net, &format!("ACKJOB {}", &job[1..])));
+    let ended = used(&net) - empty;
+    assert!(ended <= waiting && waiting < ended * 5 / 4, "{waiting} bytes, and then {ended}");
+}

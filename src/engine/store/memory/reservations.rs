@@ -10,6 +10,7 @@
 use super::bodies::{MIN_SHARED_LEN, may_be_derived};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
@@ -45,6 +46,11 @@ impl Store {
             let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
             let unfreed = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(unfreed));
+            if !retains_body && is_resend_key(extras) {
+                // A task's end frees its body and options. Should that come too late, its outcome can be evicted.
+                let options = extras.bytes().len() - extras.get(KEY).map_or(0, <[u8]>::len);
+                bytes = bytes.saturating_sub(body + options + size_of::<Extras<'_>>());
+            }
         }
         if has_targets && (!job.delay().is_zero() || job.phase.is_uncommitted()) {
             bytes += self.fan_out_bytes(extras, body);
