@@ -105,6 +105,8 @@ impl Features {
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// Answers SENTINEL and ROLE, so that libraries in Sentinel mode can be sent to it.
     pub(crate) const SENTINEL: Features = Features(1 << 14);
+    /// Refuses the replica of a tentative job whose key is taken. It came in the same release as `SENTINEL`.
+    pub(crate) const CHECKS_KEYS: Features = Features::SENTINEL;
     /// Answers ASKREPLICAS.
     pub(crate) const REPLICA_STATUS: Features = Features(1 << 19);
     /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.

@@ -48,6 +48,7 @@ mod removals;
 mod repair;
 mod replacing;
 mod replay;
+mod resends;
 mod rest;
 mod rollouts;
 mod scaling;

@@ -15,7 +15,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::{Effects, JobState, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::Phase;
+use crate::engine::store::{JobFlags, Phase};
 use crate::types::{JobId, NodeId, NodeIndex, NodeSet};
 
 impl Replicator {
@@ -37,6 +37,7 @@ impl Replicator {
         }
         local.store.confirm_replicas(index, NodeSet::only(sender));
         if phase == Phase::Replicating {
+            local.store.jobs.marks(index).flags_mut().remove(JobFlags::TENTATIVE);
             if self.has_enough_replicas(local, index) {
                 self.on_replicated(local, index, out);
             }

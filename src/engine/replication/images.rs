@@ -7,6 +7,7 @@
 //!
 //! *Extras* are a job's optional fields. A *legacy* node runs a version before 0.4, which knows no owners.
 
+use crate::bus::Features;
 use crate::bus::internal::JobReport;
 use crate::engine::api::effect::{Image, ImageFields};
 use crate::engine::api::{BodyView, Effects};
@@ -138,6 +139,11 @@ pub(super) fn image_with_reference(
     // A legacy node would write this bit to its AOF, where it has another meaning.
     if flags.contains(JobFlags::GROWS) && !local.nodes.current().contains_all(local.nodes.linked()) {
         flags.remove(JobFlags::GROWS);
+    }
+    if flags.contains(JobFlags::TENTATIVE)
+        && !local.nodes.members_known_without(Features::CHECKS_KEYS).intersection(job.holders()).is_empty()
+    {
+        flags.remove(JobFlags::TENTATIVE);
     }
     let fields = ImageFields {
         id: job.id,

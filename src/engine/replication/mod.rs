@@ -40,7 +40,7 @@
 //!    `shortage_scan.rs`, `verification.rs` and `bootstrap.rs`.
 //! 6. Leaving the cluster: `drain.rs` and `outcome_transfer.rs`.
 //! 7. Variants of adding: `batch.rs` and `batch_parts.rs` for ADDJOBS, `sequence.rs` and `quorum.rs` for ordered
-//!    groups, and the optimizations in `offers.rs` and `body_reference.rs`.
+//!    groups, `tentative.rs` for keys, and the optimizations in `offers.rs` and `body_reference.rs`.
 //! 8. Older nodes: `legacy/`.
 //!
 //! `inbox.rs` and `lifecycle.rs` dispatch messages and events to these files, and `send.rs` has helpers for sending. A
@@ -80,6 +80,7 @@ mod resync;
 pub(crate) mod send;
 pub(crate) mod sequence;
 pub(crate) mod shortage_scan;
+pub(crate) mod tentative;
 pub(crate) mod unreadable;
 mod verification;
 

@@ -211,6 +211,10 @@ impl Replicator {
         if local.store.jobs.lacks_sequence_number(index) {
             return self.continue_waiting_for_sequence_number(local, index, wait, out);
         }
+        let is_tentative = local.store.jobs[index].is_tentative();
+        if is_tentative && wait.requester == Requester::Nobody {
+            return self.retry_without_producer(local, index, out);
+        }
         let is_hopeless = is_hopeless(local, index, wait);
         if !is_hopeless && let Some(until) = self.patient_until(local, index, wait) {
             return local.store.set_due(index, Due::Attempt(until));
@@ -229,9 +233,13 @@ impl Replicator {
         };
         match rules::next_step(status) {
             NextStep::Activate => self.on_replicated(local, index, out),
-            NextStep::ActivateLate(key) => {
+            NextStep::Keep(key) => {
                 local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
-                self.on_replicated(local, index, out);
+                if is_tentative {
+                    self.wait_without_producer(local, index, out);
+                } else {
+                    self.on_replicated(local, index, out);
+                }
             }
             NextStep::Fail => self.fail_replication(local, index, Refusal::NotReplicated, out),
             NextStep::AskAgain => {

@@ -6,6 +6,7 @@
 
 use crate::bus::internal::{Message, extensions, frames, long_entries, short_entries};
 use crate::bus::{Header, Matching, Notice};
+use crate::engine::admission::unique::conflicts;
 use crate::engine::api::Effects;
 use crate::engine::api::input::Via;
 use crate::engine::api::request::Order;
@@ -40,6 +41,8 @@ impl Engine {
             Message::Fail { node } => {
                 self.in_cluster(out, |nodes, step| nodes.fail_message(sender, node, step))
             }
+            Message::ReplJob { ref job, .. } | Message::SyncJob { ref job }
+                if conflicts::refuse_if_key_is_taken(local, sender, job, out) => {}
             Message::ReplJob { job, no_reply: false } => {
                 replicator.repl_job(local, sender, job, Confirm::Stored, out)
             }

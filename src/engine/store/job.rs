@@ -154,6 +154,11 @@ impl Job {
         self.phase == Phase::Replicating && self.flags.contains(JobFlags::ON_DISK)
     }
 
+    /// Whether the job is withdrawn if another job turns out to have its key.
+    pub(crate) fn is_tentative(&self) -> bool {
+        self.phase == Phase::Replicating && self.flags.contains(JobFlags::TENTATIVE)
+    }
+
     /// Whether the job runs at most once and was delivered, so that no worker gets it again.
     pub(crate) fn is_spent(&self) -> bool {
         self.is_at_most_once() && self.flags.contains(JobFlags::DELIVERED)
@@ -224,6 +229,8 @@ impl JobFlags {
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
     /// The job's number of replicas is the default of a cluster of one or two nodes, and rises when members join.
     pub(crate) const GROWS: JobFlags = JobFlags(1 << 4);
+    /// The job has a key, and no other node has stored it yet (`replication/tentative.rs`). Receivers clear the flag.
+    pub(crate) const TENTATIVE: JobFlags = JobFlags(1 << 5);
     /// The job was made by a fan-out, so it stays in its queue if that turns out to be a topic.
     pub(crate) const BOUND: JobFlags = JobFlags(1 << 7);
 
@@ -262,7 +269,7 @@ impl JobFlags {
 
     /// Decodes the flags received in a message.
     pub(crate) fn from_wire(bits: u8) -> JobFlags {
-        JobFlags(u16::from(bits & !JobFlags::WARNS_ON_WIRE))
+        JobFlags(u16::from(bits & !JobFlags::WARNS_ON_WIRE) & !JobFlags::TENTATIVE.0)
     }
 
     /// Replaces the flags with those of an AOF record, keeping `EXTRAS` and `HANDED_ON`.

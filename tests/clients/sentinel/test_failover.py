@@ -26,8 +26,7 @@ def test_every_confirmed_job_runs_and_keeps_its_key(cluster, app, fault):
     master = cluster.start()
     app.start(master)
     assert cluster.creator_of(app.run_job()) is master
-    # The node may have created the job that was under way, and be unable to say so (docs/guarantees.md, "Uniqueness").
-    assert len(fail_over(cluster, app, master, fault)) <= (1 if fault in ("cut", "freeze") else 0)
+    assert fail_over(cluster, app, master, fault) == []
 
 
 def test_failover_works_over_tls(cluster, app):

@@ -8,14 +8,14 @@
 
 use rand::Rng as _;
 
-use super::{Known, SearchStage, Searches, find_key, is_id_used, show};
+use super::{Known, SearchStage, Searches, conflicts, find_key, is_id_used, show};
 use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
-use crate::engine::replication::Replicator;
+use crate::engine::replication::{Replicator, tentative};
 use crate::types::extras::PREPARED;
 use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
 
@@ -29,7 +29,7 @@ const LINK_CHECK_INTERVAL: Millis = Millis(20);
 /// How many nodes are asked in the first round.
 const FIRST_ASKED: usize = 2;
 /// The minimum delay after yielding to another node. Jitter makes it up to three times as long.
-const YIELD_DELAY: Millis = Millis(20);
+pub(super) const YIELD_DELAY: Millis = Millis(20);
 
 /// The placeholder in ASKKEY for a job that will get a random ID.
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
@@ -104,7 +104,11 @@ impl Searches {
             // A repeated THEN must learn that its job has existed, even if another job has the key now.
             let is_used = job != NO_JOB && is_id_used(&local.store, &job);
             match find_key(&local.store, key).filter(|known| !is_used || known.id == job) {
-                Some(Known { id, stage, is_prepared }) => {
+                Some(known) if adds && known.is_tentative => {
+                    tentative::retry_soon(&mut local.store, &known.id);
+                    (KeyAnswer::Wait, None)
+                }
+                Some(Known { id, stage, is_prepared, .. }) => {
                     // The sender can see that a job is prepared only from its image.
                     let image =
                         if adds && !is_prepared { None } else { show::image_for_show(local, id, out) };
@@ -150,6 +154,11 @@ impl Searches {
         out: &mut Effects,
     ) {
         local.nodes.note_answer(sender);
+        if let KeyAnswer::Known(id, stage) = answer
+            && let Some(index) = conflicts::refused_job(&local.store, key, question)
+        {
+            return self.key_is_taken(local, replicator, sender, index, Known::new(id, stage), out);
+        }
         let Some(search) = self.by_key.get_mut(&key) else { return };
         // Ignore an answer that is late, repeated, or from a node that was not waited for.
         if search.stage != SearchStage::Asking
@@ -169,7 +178,7 @@ impl Searches {
             }
             KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !local.store.has_ended(&id) => {
                 let is_prepared = job.is_some_and(|job| job.extras.get(PREPARED).is_some());
-                let known = Known { id, stage, is_prepared };
+                let known = Known { is_prepared, ..Known::new(id, stage) };
                 if self.resolves(key, known) {
                     return self.key_is_known(local, replicator, key, known, job, out);
                 }

@@ -26,8 +26,10 @@
 //!
 //! `add_unique`, `ask_about_key` and `claim_key` queue a waiter. The router calls `start_ready_searches` at
 //! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.
+//! `conflicts.rs` handles a key that is taken between the search and the arrival of the replicas.
 
 pub(crate) mod asking;
+pub(crate) mod conflicts;
 mod repeats;
 pub(crate) mod resolve;
 pub(crate) mod show;
@@ -135,7 +137,7 @@ pub(super) enum SearchStage {
     Ready,
     /// Other nodes were asked.
     Asking,
-    /// Another node won the tie-break, so this search waits and then restarts.
+    /// Another node won the tie-break, or a tentative job has the key, so this search waits and then restarts.
     Yielding,
     /// The owner of the job that is to be replaced was asked to suspend it.
     Suspending,
@@ -278,6 +280,19 @@ pub(crate) struct Known {
     id: JobId,
     stage: KeyStage,
     is_prepared: bool,
+    /// Whether this node has created the job, and may still withdraw it (`conflicts.rs`).
+    is_tentative: bool,
+}
+
+impl Known {
+    fn new(id: JobId, stage: KeyStage) -> Known {
+        Known { id, stage, is_prepared: false, is_tentative: false }
+    }
+
+    /// Whether the job can be neither rolled back nor withdrawn.
+    fn is_final(self) -> bool {
+        !self.is_prepared && !self.is_tentative
+    }
 }
 
 impl Searches {
@@ -302,11 +317,10 @@ impl Searches {
             return self.answer_known(local, replicator, client, id, &unique, out);
         }
         // Fast path: a plain request needs no search if this node has the job, or if there is no node to ask.
-        let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
         let mut is_free = false;
-        if is_plain && !self.by_key.contains_key(&key) {
+        if is_plain_add(&job, &unique) && !self.by_key.contains_key(&key) {
             match find_key(&local.store, key) {
-                Some(known) if !known.is_prepared => {
+                Some(known) if known.is_final() => {
                     return self.answer_known(local, replicator, client, known.id, &unique, out);
                 }
                 known => is_free = known.is_none() && local.nodes.is_alone() && !unique.is_cause,
@@ -518,6 +532,11 @@ impl Searches {
     }
 }
 
+/// Whether a request only adds a job: it neither prepares it, nor replaces or follows another.
+fn is_plain_add(job: &AddJob<'_>, unique: &Unique) -> bool {
+    !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none()
+}
+
 /// Finds the job that has a key, among this node's jobs and outcomes.
 pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
@@ -525,19 +544,16 @@ pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
         // Replacing a job during its hand-off would discard its successor.
         let is_busy = matches!(job.stage(), Stage::Leased | Stage::HandingOff);
         let stage = if is_busy { KeyStage::Working } else { KeyStage::Waits };
-        (job.ctime, Known { id: job.id, stage, is_prepared: store.jobs.extras(job).get(PREPARED).is_some() })
+        let is_prepared = store.jobs.extras(job).get(PREPARED).is_some();
+        (job.ctime, Known { id: job.id, stage, is_prepared, is_tentative: job.is_tentative() })
     });
-    // Of two jobs, the later one replaces the earlier. Prepared jobs rank last.
-    let alive = alive.max_by_key(|(ctime, known)| (!known.is_prepared, *ctime)).map(|(_, known)| known);
-    let ended = || {
-        store.outcomes.with_key(key, store.now).map(|id| Known {
-            id,
-            stage: KeyStage::Over,
-            is_prepared: false,
-        })
-    };
-    // Prefer a committed job, then an ended job whose window still reserves the key, then a prepared job.
-    alive.filter(|known| !known.is_prepared).or_else(ended).or(alive)
+    // Of two jobs, the later one replaces the earlier. Tentative and then prepared jobs rank last.
+    let alive = alive
+        .max_by_key(|(ctime, known)| (!known.is_prepared, !known.is_tentative, *ctime))
+        .map(|(_, known)| known);
+    let ended = || store.outcomes.with_key(key, store.now).map(|id| Known::new(id, KeyStage::Over));
+    // Prefer a final job, then an ended job whose window still reserves the key, then any other.
+    alive.filter(|known| known.is_final()).or_else(ended).or(alive)
 }
 
 /// Whether a new job must not get this ID, because this node knows the ID or one that is derived from it.

@@ -11,14 +11,14 @@
 //! its key only then. `KeyStage::Over` is an ended job whose *window* still reserves the key.
 
 use super::{
-    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, repeats, show,
+    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, is_plain_add, repeats,
+    show,
 };
 use crate::bus::KeyStage;
-use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::reply::PartialCause;
-use crate::engine::api::{AddJob, ClientId, Effects, Hold, OnceAdded, Refusal, Reply, Unique};
+use crate::engine::api::{AddJob, ClientId, Effects, Hold, OnceAdded, Refusal, Replication, Reply, Unique};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
@@ -27,7 +27,7 @@ use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::key_index::mark_of;
-use crate::engine::store::{Phase, Store};
+use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{PREPARED, REPEATABLE, REPLACES};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
 
@@ -86,6 +86,9 @@ impl Searches {
             if search.stage == SearchStage::Ready && !is_met {
                 return;
             }
+            if known.is_tentative && waiter.operation.takes_key() {
+                return self.wait_for_tentative(local, key, id, out);
+            }
             if replaces && stage == KeyStage::Waits {
                 search.replaced = Some(id);
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
@@ -93,7 +96,6 @@ impl Searches {
                 }
                 return;
             }
-            let is_cancel = matches!(waiter.operation, KeyOperation::Cancel);
             // Whether an earlier attempt of the same request added this job.
             let is_own = search.derived_id == Some(id);
             let (client, operation) = self.pop_front(local, key);
@@ -122,11 +124,8 @@ impl Searches {
                     if stage != KeyStage::Over {
                         replicator.cancel(local, &[id], out);
                     }
-                    answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
+                    return answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
                 }
-            }
-            if is_cancel {
-                return;
             }
         }
     }
@@ -210,7 +209,7 @@ impl Searches {
         // A worker has got the old job meanwhile, so it keeps the key and is not replaced.
         if result == Suspension::Running {
             search.replaced = None;
-            let known = Known { id, stage: KeyStage::Working, is_prepared: false };
+            let known = Known::new(id, KeyStage::Working);
             self.key_is_known(local, replicator, key, known, None, out);
         } else {
             self.key_is_free(local, replicator, key, out);
@@ -259,6 +258,7 @@ impl Searches {
             }
         };
         let is_replacement = addition.is_prepared() && addition.unique.replace;
+        let may_withdraw = is_plain_add(&addition.job, &addition.unique) && !addition.unique.is_cause;
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
         if is_replacement {
             // Until the commit the old job stays as it is.
@@ -269,27 +269,22 @@ impl Searches {
             true => Millis(0),
             false => Millis(addition.deadline.since(now).0.max(1)),
         };
-        let AddJob { replicate, ttl, retry, delay, at, maxlen, replication, .. } = addition.job;
         let queue = search.queue.clone();
+        let request = AddJob { queue: &queue, body, timeout, extras, ..addition.job };
         search.stage = SearchStage::Creating;
         let id = search.derived_id;
         if id.is_some_and(|id| local.store.remembers(&id)) {
             return self.key_refused(local, key, Refusal::NotReplicated, out);
         }
-        let request = AddJob {
-            queue: &queue,
-            body,
-            timeout,
-            replicate,
-            ttl,
-            retry,
-            delay,
-            maxlen,
-            replication,
-            at,
-            extras,
-        };
-        add::add(local, replicator, Spec { id, ..Spec::of(request) }, origin, Requester::KeyLookup(key), out);
+        match admit::admit(local, replicator, Spec { id, ..Spec::of(request) }, origin) {
+            Ok(mut draft) => {
+                if may_withdraw && draft.replicate_min > 1 && draft.replication != Replication::Async {
+                    draft.flags.insert(JobFlags::TENTATIVE);
+                }
+                replicator.create(local, draft, Requester::KeyLookup(key), out);
+            }
+            Err(why) => replicator.notify_not_created(local, Requester::KeyLookup(key), why, out),
+        }
     }
 
     /// Adds a job whose key is free on a node without peers. There is no node to wait for, so no search is
@@ -462,10 +457,10 @@ pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bo
     if is_stale { Err(why) } else { Ok(()) }
 }
 
-/// Whether `known` keeps a prepared job from taking the key at its commit. Another prepared job does not, and
-/// an ended job does not block a successor.
+/// Whether `known` keeps a prepared job from taking the key at its commit. A prepared or tentative job does
+/// not, and an ended job does not block a successor.
 fn blocks_commit(known: Known, is_successor: bool) -> bool {
-    !(known.is_prepared || (is_successor && known.stage == KeyStage::Over))
+    known.is_final() && !(is_successor && known.stage == KeyStage::Over)
 }
 
 /// Whether this node holds the job, and it waits for its commit.

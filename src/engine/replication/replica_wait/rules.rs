@@ -29,9 +29,9 @@ pub(super) struct WaitStatus {
 pub(super) enum NextStep {
     /// It activates the job.
     Activate,
-    /// It reports the timeout to the producers of this key, but activates the job with too few replicas, because other
-    /// producers of the key may already know its ID.
-    ActivateLate(KeyMark),
+    /// It reports the timeout to the producers of this key, but keeps the job, because other producers of the key may
+    /// already know its ID. A tentative job goes on waiting, and any other is activated with too few replicas.
+    Keep(KeyMark),
     /// It replies NOREPL and deletes the job.
     Fail,
     /// It asks one more node, and repeats the unconfirmed requests.
@@ -46,7 +46,7 @@ pub(super) fn next_step(status: WaitStatus) -> NextStep {
         _ if status.has_min_replicas => NextStep::Activate,
         // Nobody is left to receive a refusal, and the producer may have the job's ID.
         Requester::Nobody => NextStep::Activate,
-        Requester::KeyLookup(key) => NextStep::ActivateLate(key),
+        Requester::KeyLookup(key) => NextStep::Keep(key),
         Requester::Client(_) | Requester::Batch(_) => NextStep::Fail,
     }
 }
@@ -106,7 +106,7 @@ mod tests {
             (late, NextStep::Fail),
             (WaitStatus { requester: Requester::Batch(1), ..late }, NextStep::Fail),
             (WaitStatus { requester: Requester::Nobody, ..late }, NextStep::Activate),
-            (WaitStatus { requester: Requester::KeyLookup(key), ..late }, NextStep::ActivateLate(key)),
+            (WaitStatus { requester: Requester::KeyLookup(key), ..late }, NextStep::Keep(key)),
             (WaitStatus { has_min_replicas: true, ..late }, NextStep::Activate),
             (WaitStatus { is_past_deadline: false, has_min_replicas: true, ..late }, NextStep::AskAgain),
             (WaitStatus { is_past_deadline: false, has_enough_replicas: true, ..late }, NextStep::Activate),

@@ -245,6 +245,7 @@ impl Store {
         let flags = &mut self.jobs.job_mut(index).flags;
         flags.set_tries(0);
         flags.remove(JobFlags::ON_DISK);
+        flags.remove(JobFlags::TENTATIVE);
     }
 }
 

@@ -1,0 +1,87 @@
+//! Keeps a keyed job undelivered until another node has stored it.
+//!
+//! A job of a plain ADDJOB … DEDUP is *tentative* from its creation until its first GOTJOB. Its node may have stalled
+//! or be cut off, so that the producer has sent the job to another node. A tentative job therefore keeps waiting after
+//! the producer's timeout, and is withdrawn if a receiver of its replica reports another job with the key
+//! (`admission/unique/conflicts.rs`).
+//!
+//! Its node gives no producer its ID. But a holder whose GOTJOB was lost may have, so its replicas are never deleted.
+
+use super::holders::become_holder;
+use super::pending::{ReplicaWait, Requester};
+use super::{Replicator, ownership, replica_sender};
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Due, JobFlags, Store};
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The bounds of the time between two attempts after the producer's timeout. It grows with the job's age, because
+/// such jobs accumulate while all other nodes are full.
+const MIN_INTERVAL: Millis = Millis(100);
+const MAX_INTERVAL: Millis = Millis(10_000);
+
+impl Replicator {
+    /// Lets a tentative job whose producer has got NOREPL wait for one other holder, without a deadline.
+    pub(super) fn wait_without_producer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        if !local.store.jobs[index].holders().contains(NodeIndex::MYSELF) {
+            become_holder(local, index, out);
+        }
+        let wait = ReplicaWait {
+            requester: Requester::Nobody,
+            deadline: UnixMillis::NEVER,
+            min_replicas: 2,
+            min_suffices_at: local.store.now,
+            ..self.pending.of(index)
+        };
+        self.pending.insert(index, &local.store.jobs[index], wait);
+        self.retry_without_producer(local, index, out);
+    }
+
+    /// Sends the replicas of such a job again, or activates it if no other member is left.
+    pub(super) fn retry_without_producer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        if local.nodes.is_alone() {
+            return self.on_replicated(local, index, out);
+        }
+        replica_sender::add_replicas(local, index, 1, out);
+        let now = local.store.now;
+        let age = now.since(local.store.jobs[index].ctime.millis());
+        local.store.set_due(index, Due::Attempt(now + Millis(age.0 / 4).clamp(MIN_INTERVAL, MAX_INTERVAL)));
+    }
+
+    /// Drops this node's record of a tentative job, and returns who waited for it. A holder that has stored a replica
+    /// takes the job over.
+    pub(crate) fn withdraw_tentative(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        out: &mut Effects,
+    ) -> Requester {
+        let job = &local.store.jobs[index];
+        debug_assert!(job.is_tentative());
+        let (id, others) = (job.id, job.holders().without(NodeSet::only(NodeIndex::MYSELF)));
+        let requester = self.end_wait(local, index);
+        local.store.drop_record(index);
+        for node in others.iter() {
+            ownership::report_no_replica(local, node, id, out);
+        }
+        requester
+    }
+}
+
+/// Brings the next attempt of a tentative job forward, because a request waits for its key.
+pub(crate) fn retry_soon(store: &mut Store, id: &JobId) {
+    let Some(index) = store.jobs.find(id) else { return };
+    let at = store.jobs[index].requeue_at().min(store.now + MIN_INTERVAL);
+    store.set_due(index, Due::Attempt(at));
+}
+
+/// Sends `node` a replica that it stores whichever job has the key there.
+pub(crate) fn resend_unconditionally(local: &mut Local, index: JobIndex, node: NodeIndex, out: &mut Effects) {
+    let is_tentative = local.store.jobs[index].is_tentative();
+    local.store.jobs.marks(index).flags_mut().remove(JobFlags::TENTATIVE);
+    replica_sender::resend_replica(local, index, node, out);
+    if is_tentative {
+        local.store.jobs.marks(index).flags_mut().insert(JobFlags::TENTATIVE);
+    }
+}

@@ -1,0 +1,196 @@
+//! A producer sends a keyed job again, because its node has stalled or is cut off.
+
+use disque::internals::{Control, Message};
+use disque::types::Millis;
+
+use crate::net::{Net, Place, id};
+
+const ADD: &str = "ADDJOB q body 1000 DEDUP k WINDOW 2m";
+
+fn cut_off(net: &mut Net, place: Place) {
+    for other in 0..net.nodes.len() {
+        net.cut(place, other);
+        net.cut(other, place);
+    }
+}
+
+fn reply(net: &mut Net, place: Place, line: &str) -> String {
+    let client = net.tell(place, line);
+    net.await_answer(place, client, Millis(3000)).expect("a reply")
+}
+
+#[track_caller]
+fn assert_norepl(net: &mut Net, place: Place, line: &str) {
+    let answer = reply(net, place, line);
+    assert!(answer.starts_with("-NOREPL"), "{line}: {answer}");
+}
+
+/// Returns a cluster whose first node is cut off, and has answered `line` with NOREPL.
+fn refused_at_a_cut(line: &str) -> Net {
+    let mut net = Net::cluster(3);
+    cut_off(&mut net, 0);
+    assert_norepl(&mut net, 0, line);
+    net
+}
+
+/// Heals the network, then runs all jobs and returns their IDs.
+fn heal_and_run_jobs(net: &mut Net) -> Vec<String> {
+    net.heal();
+    net.run(Millis(20_000));
+    let mut jobs = Vec::new();
+    for place in 0..net.nodes.len() {
+        while let Some(job) = net.take(place, "q") {
+            net.say(place, &format!("ACKJOB {job}"));
+            jobs.push(job);
+        }
+    }
+    net.run(Millis(3000));
+    assert_eq!(net.jobs(), 0);
+    jobs
+}
+
+#[test]
+fn a_job_that_is_under_way_at_a_cut_is_not_doubled() {
+    for (options, cut) in [("", 0), ("", 40_000), (" GROUP g", 0), (" GROUP g", 40_000), (" REPLICATE 2", 0)]
+    {
+        let add = format!("{ADD}{options}");
+        let mut net = refused_at_a_cut(&add);
+        let job = reply(&mut net, 1, &add.replace("1000", "2500"));
+        net.run(Millis(cut));
+        assert_eq!(net.say(0, "QLEN q"), ":0", "{add}");
+        assert_eq!(heal_and_run_jobs(&mut net), [&job[1..]], "{add}, {cut}");
+    }
+}
+
+#[test]
+fn a_job_is_not_doubled_if_the_resent_one_has_finished() {
+    let mut net = refused_at_a_cut(ADD);
+    let job = reply(&mut net, 1, ADD);
+    net.say(1, &format!("ACKJOB {}", &job[1..]));
+    assert_eq!(heal_and_run_jobs(&mut net), [""; 0]);
+    assert_eq!(reply(&mut net, 0, ADD), job);
+}
+
+#[test]
+fn jobs_whose_node_stalls_before_it_sends_their_replicas_are_not_doubled() {
+    // The timeout ends during the stall, or after it.
+    for timeout in [2000, 60_000] {
+        let add = |key| format!("ADDJOB q body {timeout} DEDUP disque-resend:{key} WINDOW 60");
+        let mut net = Net::cluster(3);
+        cut_off(&mut net, 0);
+        let clients = [0, 1, 2].map(|key| net.tell(0, &add(key)));
+        net.stall(0);
+        net.heal();
+        net.run(Millis(4000));
+        let resent = [0, 1].map(|key| net.add_job(1, &add(key)));
+        net.nodes[0].up = true;
+        net.control(0, Control::Stalled(Millis(4000)));
+        net.thaw(0);
+        let jobs = heal_and_run_jobs(&mut net);
+        assert_eq!(jobs.len(), 3, "{timeout}");
+        assert!(resent.iter().all(|job| jobs.contains(job)));
+        if timeout > 4000 {
+            assert_eq!(net.answer(0, clients[0]), Some(format!("+{}", resent[0])));
+        }
+    }
+}
+
+#[test]
+fn a_resend_does_not_confirm_a_job_without_replicas() {
+    for add in [ADD.to_owned(), format!("{ADD} GROUP g")] {
+        let mut net = refused_at_a_cut(&add);
+        for pause in [0, 3000, 30_000] {
+            net.run(Millis(pause));
+            assert_norepl(&mut net, 0, &add);
+        }
+        assert_norepl(&mut net, 0, &add.replace("1000", "0"));
+        assert_eq!(heal_and_run_jobs(&mut net).len(), 1);
+    }
+}
+
+#[test]
+fn a_job_that_its_peers_refused_is_confirmed_once_they_store_it() {
+    for place in [0, 1] {
+        let mut net = Net::cluster(3);
+        (1..3).for_each(|peer| net.set_disk_failing(peer, true));
+        assert_norepl(&mut net, 0, ADD);
+        assert_norepl(&mut net, place, ADD);
+        net.run(Millis(60_000));
+        (1..3).for_each(|peer| net.set_disk_failing(peer, false));
+        let answer = reply(&mut net, place, &format!("{ADD} WITHSTATE"));
+        assert!(answer.ends_with("known"), "{answer}");
+        net.run(Millis(10));
+        assert_eq!(net.jobs(), 3);
+    }
+}
+
+#[test]
+fn a_job_that_another_holder_has_confirmed_survives_its_timeout() {
+    let mut net = Net::cluster(3);
+    (1..3).for_each(|peer| net.cut(peer, 0));
+    assert_norepl(&mut net, 0, ADD);
+    let job = net.add_job(1, ADD);
+    assert_eq!(heal_and_run_jobs(&mut net), [job]);
+}
+
+#[test]
+fn a_confirmed_job_survives_when_its_creator_withdraws_it() {
+    let mut net = Net::cluster(3);
+    cut_off(&mut net, 2);
+    net.cut(1, 0);
+    assert_norepl(&mut net, 0, ADD);
+    let confirmed = [reply(&mut net, 1, ADD), reply(&mut net, 2, &format!("{ADD} REPLICATE 1"))];
+    net.heal();
+    net.cut(1, 0);
+    net.run(Millis(2000));
+    let jobs = heal_and_run_jobs(&mut net);
+    assert!(confirmed.iter().all(|job| jobs.contains(&job[1..].to_owned())), "{confirmed:?}: {jobs:?}");
+}
+
+#[test]
+fn two_jobs_without_replicas_do_not_withdraw_each_other() {
+    let mut net = Net::cluster(2);
+    cut_off(&mut net, 0);
+    let clients = [0, 1].map(|place| (place, net.tell(place, "ADDJOB q body 0 DEDUP k")));
+    net.run(Millis(1000));
+    let jobs = heal_and_run_jobs(&mut net);
+    for (place, client) in clients {
+        assert!(jobs.contains(&net.answer(place, client).expect("a reply")[1..].to_owned()));
+    }
+}
+
+#[test]
+fn a_key_can_be_reused_although_the_peers_have_missed_the_end_of_its_job() {
+    let mut net = Net::cluster(3);
+    let first = net.add_job(0, "ADDJOB q one 1000 DEDUP k");
+    net.lose = Some(Box::new(|_, _, message| matches!(message, Message::End { .. })));
+    net.say(0, &format!("ACKJOB {first}"));
+    let client = net.tell(0, "ADDJOB q two 1000 DEDUP k REPLICATE 3");
+    let second = net.await_answer(0, client, Millis(20)).expect("a reply");
+    assert_eq!(net.states(&first), ["acked", "active", "active"]);
+    assert_eq!(net.states(&second[1..]), ["queued", "active", "active"]);
+}
+
+#[test]
+fn a_job_without_replicas_can_be_cancelled_or_replaced_and_expires() {
+    let mut net = refused_at_a_cut(ADD);
+    assert_eq!(net.say(0, "CANCEL KEY q k"), ":1");
+    assert_eq!(heal_and_run_jobs(&mut net), [""; 0]);
+
+    let mut net = refused_at_a_cut(ADD);
+    net.heal();
+    let newer = reply(&mut net, 0, &format!("{ADD} REPLACE"));
+    assert_eq!(heal_and_run_jobs(&mut net), [&newer[1..]]);
+
+    let mut net = refused_at_a_cut(&format!("{ADD} TTL 5"));
+    net.run(Millis(6000));
+    assert_eq!(net.jobs(), 0);
+}
+
+#[test]
+fn a_job_without_replicas_is_delivered_once_its_node_is_the_only_member() {
+    let mut net = refused_at_a_cut(ADD);
+    (2..4).for_each(|peer| net.forget(0, id(peer)));
+    let job = reply(&mut net, 0, ADD);
+    assert_eq!(net.take(0, "q").as_deref(), Some(&job[1..]));
+}
