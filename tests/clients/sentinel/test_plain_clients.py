@@ -29,7 +29,8 @@ def test_haproxy_moves_a_connected_client(cluster, fault):
     assert client.execute_command("GETJOB", "TIMEOUT", 30_000, "FROM", "emails")
 
 
-def test_the_first_example_of_the_guide_survives_a_kill(cluster):
+@pytest.mark.parametrize("fault", ["kill", "freeze"])
+def test_the_first_example_of_the_guide_fails_over(cluster, fault):
     master = cluster.start()
     for node in cluster.nodes:
         ask(node, "ACL", "SETUSER", "default", "nopass")
@@ -38,7 +39,7 @@ def test_the_first_example_of_the_guide_survives_a_kill(cluster):
     names = {}
     exec(re.search(r"```py\n(.*?)```", guide, re.S)[1], names)
     assert cluster.creator_of(add(names["disque"]).decode()) is master
-    cluster.hit(master, "kill")
-    # A command fails if it comes before the other nodes have seen the connection close.
+    cluster.hit(master, fault)
+    # A command fails if it comes before the other nodes have noticed the fault.
     job = wait_until(lambda: add(names["disque"]), "the library finds another node")
     assert cluster.creator_of(job.decode()) is not master
