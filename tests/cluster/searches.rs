@@ -26,6 +26,17 @@ fn an_error_selects_the_jobs_that_failed_alike_on_all_nodes() {
 }
 
 #[test]
+fn a_number_in_an_example_stands_for_any_number_unless_it_is_named_as_a_code() {
+    let mut net = Net::cluster(3);
+    for reason in ["order=404", "order=503", "order=500", "order=17", "status=503", "status=401"] {
+        fail(&mut net, 1, "x 0", reason);
+    }
+    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR order=503 FIND order=503"), ":1");
+    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR order=404"), ":3");
+    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR status=503"), ":1");
+}
+
+#[test]
 fn contains_and_where_read_the_whole_body_and_find_only_its_start() {
     let mut net = Net::cluster(3);
     let padding = "x".repeat(1000);

@@ -58,6 +58,16 @@ pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     pattern
 }
 
+/// Returns the pattern that the option ERROR selects, with `*` for possible statuses too. Otherwise the example
+/// `order 404 not found` would miss all other orders.
+pub(crate) fn pattern_of_example(line: &[u8]) -> Vec<u8> {
+    let Masker { mut pattern, possible_statuses, .. } = Masker::of(&pattern(line));
+    for at in possible_statuses.into_iter().rev() {
+        pattern.splice(at..at + STATUS_LEN, *b"*");
+    }
+    pattern
+}
+
 /// Returns whether `wanted` is the pattern itself, apart from [`NAME`] for a name and `*` for possible statuses.
 pub(crate) fn covers(wanted: &[u8], pattern: &[u8]) -> bool {
     end_of_match(wanted, pattern, 0) == Some(pattern.len()) || covered_name(wanted, pattern).is_some()
