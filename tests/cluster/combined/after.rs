@@ -310,6 +310,23 @@ fn a_job_that_expired_while_it_waited_waits_again_after_a_redrive() {
 }
 
 #[test]
+fn move_redrives_a_member_on_another_node_before_the_job_that_waits_for_it() {
+    each(pairs(&[1, 3], &[0, 1, 2]), |(replicas, place)| {
+        let mut net = cluster(3);
+        let member = net.add_job(1, &format!("ADDJOB q member 1000 REPLICATE {replicas}"));
+        let job = net.add_job(0, &format!("ADDJOB q job 1000 REPLICATE {replicas} AFTER 1 {member}"));
+        for (owner, id) in [(1, member), (0, job)] {
+            net.must(owner, &format!("NACK {id} DEAD"));
+            net.run(Millis(100));
+        }
+        net.must(place, "MOVE q.dead RATE 10");
+        net.run(Millis(2000));
+        assert_eq!(net.only_job("q").body, "member");
+        assert_eq!(net.work_for(2, "q", "ACKJOB %").len(), 2);
+    });
+}
+
+#[test]
 fn redriven_jobs_that_wait_again_do_not_make_their_queue_overflow() {
     let mut net = cluster(3);
     let jobs = values(&net.must(0, &format!("ADDJOBS q 1000 AFTER 1 {FOREIGN} BODIES a b c d e")));

@@ -6,8 +6,8 @@
 //!
 //! With a filter, each node scans its jobs (`matches.rs`), and the other nodes send only the matching ones.
 //!
-//! Dead letters belong to no group, so nothing enforces their order. Before it moves one whose job had a group, the
-//! node therefore collects the dead letters of all other nodes, and then moves them oldest first.
+//! Dead letters belong to no group, so nothing enforces their order. Before it moves one whose job had a group or
+//! members, the node therefore collects the dead letters of all other nodes, and then moves them oldest first.
 //!
 //! A MOVE is complete only if every other node has confirmed that it sent its jobs. It is partial if a node is
 //! unreachable at the end, or if this node begins to leave, because a leaving node must not fetch jobs. It is also
@@ -299,7 +299,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         let (order, source) = (local.store.jobs[job].order(), local.store.jobs[job].id);
         task.last_job_at = local.store.now;
         if task.collection == Collection::NotNeededYet
-            && is_grouped_dead_letter(local.store.jobs.extras_at(job))
+            && is_ordered_dead_letter(local.store.jobs.extras_at(job))
         {
             task.collection = Collection::Awaits { nodes: local.nodes.members(), ask_at: local.store.now };
             continue;
@@ -330,8 +330,9 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
     task.next_at = local.store.now + Millis(1);
 }
 
-fn is_grouped_dead_letter(extras: &Extras<'_>) -> bool {
-    extras.get(DEAD_LETTER).is_some() && extras.get(GROUP).is_some()
+/// Whether this is a dead letter that must be moved after the older ones of its group or its members.
+fn is_ordered_dead_letter(extras: &Extras<'_>) -> bool {
+    extras.get(DEAD_LETTER).is_some() && (extras.get(GROUP).is_some() || after::list(extras).is_some())
 }
 
 /// Requests the other nodes' dead letters if they are being collected, and returns whether some are outstanding. Nodes
