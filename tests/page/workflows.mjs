@@ -29,9 +29,10 @@ test('a callback shows its arguments, and a filter finds them', async ({ page })
   const members = await addMembers('load', 1500, 'REPLICATE', 1);
   await add('merge', envelope(members.slice(0, 1), { day: 1 }), ...after(members.slice(0, 1)));
   await add('merge', `${envelope(members.slice(0, 9), { day: 2 })} only-if-succeeded`, ...after(members.slice(0, 9)));
-  await add('merge', envelope(members, { day: 3 }), ...after(members));
+  await add('merge', envelope(members, { day: 3 }), ...after(members), 'ATTR', 'disque-after', 'server');
   await open(page, `${url}#queue=merge&state=delayed`);
   await shows(page, '#jobs .mono', '{"day":1} | {"day":2} | {"day":3}');
+  await expect(page.locator('#jobs')).not.toContainText('disque-after');
   await go(page, '#queue=merge&state=delayed&where=BODY(day) > 1');
   await shows(page, '#jobs .mono', '{"day":2} | {"day":3}');
   await click(page, '#jobs .job:last-child .row');
@@ -115,6 +116,23 @@ test('Delete all starts no step of a chain, although it takes several requests',
   await shows(page, '#told', 'Delete: 600 jobs.');
   expect(await run('QLEN chain')).toBe(0);
 });
+
+for (const jobs of [2, 250]) {
+  test(`Redrive all starts none of ${jobs} jobs before its redriven member`, async ({ page }) => {
+    const [first, second] = await startCluster();
+    const members = await second.run('ADDJOBS read 0 BODIES', ...Array(jobs).fill('x'));
+    const ids = await Promise.all(members.map((id) => first.run('ADDJOB combine x 0 AFTER 1', id)));
+    await second.run('NACK', ...members, 'DEAD');
+    await eventually(() => first.run('QLEN combine')).toBe(jobs);
+    await first.run('NACK', ...ids, 'DEAD');
+    await open(page, `${first.url}#state=dead`);
+    await click(page, '#orders [data-order=queue]');
+    await shows(page, '#question p', /original queue.$/);
+    await click(page, '#question .yes');
+    await shows(page, '#told', `Redrive: ${2 * jobs} jobs.`);
+    expect(await first.run('CANCEL IN combine STATE delayed')).toBe(jobs);
+  });
+}
 
 test('a prepared job is counted once, and left to its producer', async ({ page }) => {
   const id = await add('orders', 'x', 'PREPARED', '1h');

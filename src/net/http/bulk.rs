@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, source_queue_of};
-use super::json::{is_snoozed, name, object};
+use super::json::{is_dependent, is_snoozed, name, object};
 use super::request::Request;
 use super::response::Response;
 use super::{App, actions, jobs};
@@ -18,7 +18,7 @@ use crate::types::criteria::MAX_SEARCH_IDS;
 use crate::types::extras::PREPARED;
 use crate::types::pages::{Matches, Page, PageRequest};
 use crate::types::search::Search;
-use crate::types::{FoundJob, JobId, after};
+use crate::types::{FoundJob, JobId};
 
 const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …}, and may have either \
                      \"ids\", or \"find\", \"contains\", \"where\" and \"error\", each once\n";
@@ -28,7 +28,8 @@ const MAX_IDS: usize = 100_000;
 
 /// Lists the IDs of the jobs that match a request's search, up to [`MAX_IDS`], and counts the matches beyond those.
 /// `snoozed` repeats those of snoozed jobs, which are listed as delayed, but are retrying for commands.
-/// `dependent` repeats those that wait for other jobs, the oldest first, and `prepared` the uncommitted ones.
+/// `dependent` repeats those that wait for other jobs or will after a redrive, the oldest first, and `prepared` the
+/// uncommitted ones.
 pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
     caller.check_queue(search.queue.as_deref())?;
@@ -44,8 +45,7 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
         for found in listed.filter(|found| seen.insert(found.job.id)).take(room) {
             ids.push(found.job.id);
             snoozed.extend(is_snoozed(found).then_some(found.job.id));
-            dependent
-                .extend(after::has_members(&found.job.extras).then_some((found.job.ctime, found.job.id)));
+            dependent.extend(is_dependent(found).then_some((found.job.ctime, found.job.id)));
             prepared.extend(found.job.extras.get(PREPARED).map(|_| found.job.id));
         }
         // A full page may have omitted matches, so ask for the rest of it before the next page.

@@ -22,8 +22,8 @@ use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{
-    CALLBACK_DATA, ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR, ORIGINAL_RETRY,
-    Pairs, RUN_TIME,
+    CALLBACK_DATA, DEAD_LETTER, ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR,
+    ORIGINAL_RETRY, Pairs, RUN_TIME,
 };
 use crate::types::failure::{self, LastFailure};
 use crate::types::{
@@ -180,6 +180,12 @@ pub(super) fn is_snoozed(found: &FoundJob<'_>) -> bool {
     attempts::is_snoozed(found.job.nacks.into(), &found.job.extras)
 }
 
+/// Whether a job waits for other jobs, or is a dead letter that will after its redrive.
+pub(super) fn is_dependent(found: &FoundJob<'_>) -> bool {
+    let extras = &found.job.extras;
+    after::has_members(extras) || (extras.get(DEAD_LETTER).is_some() && after::list(extras).is_some())
+}
+
 fn job(found: &FoundJob<'_>) -> Value {
     let job = &found.job;
     let extras = job.extras.known().map(|(row, value)| json!([row.name, extra(row, value)]));
@@ -217,6 +223,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
         "failure": failure,
         "is_waiting_for_jobs": after::has_members(&job.extras),
+        "is_dependent": is_dependent(found),
         "has_members": batches::has_members(found),
         "callback_data": callback_data.map(bytes),
         "run_time": job.extras.number(RUN_TIME),

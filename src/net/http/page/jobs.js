@@ -55,7 +55,7 @@ const stateOf = (job) => (letterOf(job) === undefined ? job.state : 'dead');
 /** Names a job for an action. The queue is included, because a tenant may not search all of them. */
 const addressed = (job, state) => ({
   queue: state === 'dead' ? letterOf(job).from : job.queue,
-  id: job.id, snoozed: job.snoozed, dependent: job.is_waiting_for_jobs, created: job.created, prepared: isPrepared(job),
+  id: job.id, snoozed: job.snoozed, dependent: job.is_dependent, created: job.created, prepared: isPrepared(job),
 });
 
 const isSelectable = (job) => job.state !== 'done' && !isPrepared(job) && (job.may.queue || job.may.end);
@@ -156,7 +156,7 @@ function row(job, now) {
   const key = extra(job, 'key');
   if (key !== undefined && !shown(key).startsWith('disque-resend:')) about.push(make('span', { class: 'soft' }, `key ${shown(key)}`));
   // Traces are for machines; the job itself shows them.
-  const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => name !== 'traceparent' && name !== 'tracestate');
+  const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => !['traceparent', 'tracestate', 'disque-after'].includes(name));
   for (const [name, value] of attributes) about.push(make('span', { class: 'soft' }, `${shown(name)}=${shown(value)}`));
   const [headline, ...more] = job.state === 'done' ? outcomeTexts(job) : [bodyText(job) || '(empty body)'];
   about.push(...more.map((text) => make('span', { class: 'soft' }, text.slice(0, 200))));

@@ -74,11 +74,11 @@ export async function post(path, wish) {
 /** The target of an action on jobs that are on the page. Each of `jobs` is an ID with its queue. */
 export const knownJobs = (jobs, suffix, subject) => ({ suffix, list: async () => ({ jobs, suffix, subject }) });
 
-/** Returns what an action on all of `jobs` applies to. It leaves prepared jobs to their producers, and runs no job before
- * those that it waits for. `more` counts the matches beyond `jobs`, and `describe` words a number of jobs. */
-function allOf(order, jobs, more, describe) {
+/** Returns what an action on all of `jobs` applies to. It leaves prepared jobs to their producers, and dependent jobs too if
+ * it `skipsWaits`. `more` counts the matches beyond `jobs`, and `describe` words a number of jobs. */
+function allOf(skipsWaits, jobs, more, describe) {
   const prepared = jobs.filter((job) => job.prepared).length;
-  const taken = jobs.filter((job) => !job.prepared && !(job.dependent && order === 'queue'));
+  const taken = jobs.filter((job) => !job.prepared && !(job.dependent && skipsWaits));
   const dependent = jobs.length - taken.length - prepared;
   const left = [dependent > 0 && `${counted(dependent, 'job')} waiting for other jobs`, prepared > 0 && counted(prepared, 'prepared job')].filter(Boolean);
   const note = left.length > 0 ? `Left alone: ${left.join(' and ')}.` : undefined;
@@ -87,18 +87,18 @@ function allOf(order, jobs, more, describe) {
 }
 
 /** The target of an action on all matches of a search, if they are all on the page. */
-export const listedJobs = (jobs, suffix, describe) => ({ suffix, list: async (order) => allOf(order, jobs, 0, describe) });
+export const listedJobs = (jobs, suffix, describe) => ({ suffix, list: async (skipsWaits) => allOf(skipsWaits, jobs, 0, describe) });
 
 /** The target of an action on all matches of a search, which has the parameters `query`. Their IDs are listed before the
  * question is asked, so that it describes exactly the jobs that are affected. */
 export function matchingJobs(queue, query, suffix, describe) {
-  const list = async (order) => {
+  const list = async (skipsWaits) => {
     const answer = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
     const [snoozed, prepared] = [new Set(answer.snoozed), new Set(answer.prepared)];
     // Only the order of creation matters.
     const created = new Map(answer.dependent.map((id, position) => [id, position]));
     const jobs = answer.ids.map((id) => ({ queue, id, snoozed: snoozed.has(id), dependent: created.has(id), created: created.get(id), prepared: prepared.has(id) }));
-    return allOf(order, jobs, answer.more, describe);
+    return allOf(skipsWaits, jobs, answer.more, describe);
   };
   return { suffix, list };
 }
@@ -110,15 +110,15 @@ function dependencyWarning(jobs) {
 }
 
 /** Splits jobs into the parts that one request can name. Jobs that wait for others come first, the newest first, because
- * deleting their members in an earlier request would start them. */
+ * deleting their members in an earlier request would start them. Their dead letters come last, the oldest first, because a
+ * redriven job waits only for the members that are already redriven. */
 function requestsFor(jobs, shownState) {
   // A snoozed job is shown as delayed, but commands know it as retrying.
   const stateOf = (job) => (job.snoozed && shownState === 'delayed' ? 'retrying' : shownState);
   const keyed = jobs.map((job) => ({ ...job, key: JSON.stringify([job.queue, stateOf(job)]) }));
-  const ordered = [
-    ...keyed.filter((job) => job.dependent).sort((a, b) => a.created - b.created).reverse(),
-    ...keyed.filter((job) => !job.dependent).sort((a, b) => a.key.localeCompare(b.key)),
-  ];
+  const dependent = keyed.filter((job) => job.dependent).sort((a, b) => a.created - b.created);
+  const others = keyed.filter((job) => !job.dependent).sort((a, b) => a.key.localeCompare(b.key));
+  const ordered = shownState === 'dead' ? [...others, ...dependent] : [...dependent.reverse(), ...others];
   const requests = [];
   for (const [at, job] of ordered.entries()) {
     if (ordered[at - 1]?.key !== job.key || requests.at(-1).ids.length === IDS_PER_REQUEST) requests.push({ queue: job.queue, state: stateOf(job), ids: [] });
@@ -152,19 +152,20 @@ let isListing = false;
 export function orderButtons(state, target, after, may) {
   const buttons = (DEEDS[state] ?? []).filter(([order]) => may[order]).map(([order, verb, consequence]) => {
     const destroys = order === 'end';
+    const skipsWaits = !destroys && state === 'delayed';
     const button = make('button', { type: 'button', 'data-order': order, class: destroys ? 'danger' : '' }, `${verb} ${target.suffix}`);
     const confirm = ({ jobs, suffix, subject, note }) => {
       if (jobs.length === 0) return tell(note ?? 'No such job is left.');
       const typed = destroys && jobs.length > MOST_DELETED_BY_CLICK ? jobs.length : null;
       const act = (showProgress) => apply(order, verb, state, jobs, showProgress).finally(after);
-      const sentences = [`${verb} ${subject}?`, consequence, !destroys && dependencyWarning(jobs), note];
+      const sentences = [`${verb} ${subject}?`, consequence, skipsWaits && dependencyWarning(jobs), note];
       return question(sentences.filter(Boolean).join(' '), `${verb} ${suffix}`, act, { destroys, typed });
     };
     button.onclick = async () => {
       if (isListing) return;
       isListing = true;
       document.body.classList.add('busy');
-      const listed = await target.list(order).catch((error) => tell(error.message));
+      const listed = await target.list(skipsWaits).catch((error) => tell(error.message));
       isListing = false;
       document.body.classList.remove('busy');
       // A question that was opened meanwhile must not be replaced under the pointer.
