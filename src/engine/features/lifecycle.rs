@@ -94,6 +94,7 @@ impl FeatureSet {
             self.missed_bindings.next_deadline(),
             self.end_waits.next_deadline(),
             self.waiting_jobs.next_deadline(),
+            self.renewal.next_deadline(&local.store),
             self.schedules.next_deadline(),
             self.shipments.next_deadline(),
             self.readings.next_deadline(),
@@ -123,6 +124,7 @@ impl FeatureSet {
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
         self.end_waits.poll_for_due_ends(local, out);
         self.waiting_jobs.continue_waits(local, replicator, &self.bulk, out);
+        self.renewal.continue_renewing(local, out);
         self.schedules.run_schedules(local, replicator, searches, out);
         self.moves.continue_moves(local, replicator, out);
         self.shipments.continue_shipping(local, out);

@@ -53,6 +53,7 @@ pub(crate) struct FeatureSet {
     pub(crate) end_waits: EndWaits,
     /// ADDJOB … AFTER.
     pub(crate) waiting_jobs: WaitingJobs,
+    renewal: after::Renewal,
     pub(crate) schedules: Schedules,
     /// Bound queues with `idle-delete`.
     pub(crate) subscriptions: Subscriptions,

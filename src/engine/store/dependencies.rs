@@ -9,8 +9,8 @@ use super::job::Job;
 use super::{Change, JobTable, Phase, Store, Usage};
 use crate::engine::runtime::event::Dependency;
 use crate::engine::runtime::{Event, JobIndex, QueueId};
-use crate::types::extras::{ENDED, ORIGINAL_DELAY};
-use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, after};
+use crate::types::extras::{AFTER, ENDED, MEMBERS, ORIGINAL_DELAY};
+use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
 
 /// What this node knows about a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub(crate) struct Dependencies {
     /// The queue capacity that redriven jobs hold while they wait, so that their release makes no queue overflow.
     reserved: BTreeMap<QueueId, Usage>,
     watched: BTreeMap<JobId, Watchers>,
+    /// When the outcomes of members are next renewed. `None` if no job here has members.
+    pub(crate) renewal_at: Option<UnixMillis>,
 }
 
 impl Dependencies {
@@ -138,6 +140,14 @@ impl Store {
             None if self.membership.is_alone || self.member_state(id) != MemberState::Unknown => Millis(0),
             // The minutes are rounded down, and their lowest bit has another meaning.
             None => Millis::from_secs(60 * (u64::from(id.ttl_minutes() | 1) + 1)),
+        }
+    }
+
+    /// Has the outcomes of an inserted job's members renewed, if it has any.
+    #[inline(never)]
+    pub(super) fn note_members(&mut self, index: JobIndex) {
+        if self.jobs.extras_at(index).iter().any(|(tag, _)| tag == AFTER || tag == MEMBERS) {
+            self.schedule_renewal();
         }
     }
 

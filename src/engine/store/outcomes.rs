@@ -11,6 +11,7 @@
 mod eviction;
 mod expiry;
 mod purge;
+mod renewal;
 mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,7 @@
 mod admission;
 mod after;
 mod after_graphs;
+mod after_outcomes;
 mod at_most_once;
 mod attempts;
 mod barriers;

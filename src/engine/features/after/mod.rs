@@ -13,16 +13,18 @@
 //!
 //! | Message | Meaning |
 //! | --- | --- |
-//! | ASKJOBS | asks which of these jobs are unfinished, and subscribes to those |
+//! | ASKJOBS | asks which of these jobs are unfinished, and subscribes to those; with round 1, renews their outcomes (`renewal.rs`) |
 //! | JOBSTATES | answers ASKJOBS; with round 0, reports the end of a subscribed job |
 //! | JOBLEFT | reports that the sender no longer holds a subscribed job, which may live elsewhere or was cancelled or purged |
 
 mod deferred;
 mod inquiries;
+mod renewal;
 mod waiters;
 
 use deferred::Deferred;
 use inquiries::Inquiries;
+pub(super) use renewal::Renewal;
 use waiters::Waiters;
 
 use super::bulk::by_state::BulkOperations;
@@ -126,6 +128,9 @@ impl WaitingJobs {
         out: &mut Effects,
     ) {
         match message {
+            Message::AskJobs { round: renewal::ROUND, jobs } => {
+                jobs.into_iter().for_each(|id| local.store.renew_member(id))
+            }
             Message::AskJobs { round, jobs } => answer(local, sender, round, jobs, out),
             Message::JobStates { round: UNASKED, ended, .. } => {
                 ended.into_iter().for_each(|id| self.member_has_ended(id))

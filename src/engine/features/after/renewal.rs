@@ -1,0 +1,82 @@
+//! Keeps the outcomes of members beyond their KEEP, while the job that names them or its dead letter exists.
+//!
+//! A callback reads these outcomes when it runs, which after a failure can be days later. Each holder of such a job
+//! periodically *renews* them, and the owner has the nodes without a replica do the same. When the job is gone, the
+//! renewals stop and the outcomes expire.
+
+use std::collections::VecDeque;
+
+use crate::bus::internal::Message;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::store::{Phase, Store};
+use crate::types::{JobId, Millis, NodeSet, UnixMillis, after};
+
+/// The round of an ASKJOBS that asks for a renewal. Version 0.7.0 answers it as usual, which matches no round.
+pub(super) const ROUND: u64 = 1;
+/// How many job slots one step scans, and how many members it renews.
+const SLOTS: usize = 4096;
+const BATCH: usize = 128;
+/// The time between two steps.
+const PAUSE: Millis = Millis(2);
+
+/// The scan for jobs that have members.
+#[derive(Debug, Default)]
+pub(crate) struct Renewal {
+    /// The next slot, while the scan has some left.
+    cursor: Option<u64>,
+    /// The members that are found but not yet renewed, and the nodes that must be sent each.
+    members: VecDeque<(JobId, NodeSet)>,
+    continue_at: UnixMillis,
+}
+
+impl Renewal {
+    pub(crate) fn next_deadline(&self, store: &Store) -> Option<UnixMillis> {
+        if self.is_running() { Some(self.continue_at) } else { store.outcomes.dependencies.renewal_at }
+    }
+
+    fn is_running(&self) -> bool {
+        self.cursor.is_some() || !self.members.is_empty()
+    }
+
+    /// Runs one bounded batch of the due work.
+    pub(crate) fn continue_renewing(&mut self, local: &mut Local, out: &mut Effects) {
+        if self.next_deadline(&local.store).is_none_or(|at| at > local.store.now) {
+            return;
+        }
+        if !self.is_running() {
+            (self.cursor, local.store.outcomes.dependencies.renewal_at) = (Some(0), None);
+        }
+        if self.members.is_empty() {
+            self.find_members(local);
+        }
+        let (mut jobs, mut nodes) = (Vec::new(), NodeSet::EMPTY);
+        for (member, others) in self.members.drain(..self.members.len().min(BATCH)) {
+            local.store.renew_member(member);
+            jobs.extend((!others.is_empty()).then_some(member));
+            nodes = nodes.union(others);
+        }
+        let nodes = nodes.intersection(local.nodes.responsive());
+        if !nodes.is_empty() {
+            local.nodes.send_if_supported(nodes, &Message::AskJobs { round: ROUND, jobs }, out);
+        }
+        self.continue_at = local.store.now + PAUSE;
+    }
+
+    /// Scans the next slots for a batch of members, and schedules another scan if it finds any.
+    fn find_members(&mut self, local: &mut Local) {
+        let Some(cursor) = self.cursor else { return };
+        let (jobs, all) = (&local.store.jobs, local.nodes.members());
+        let next = jobs.scan(cursor, SLOTS, |_, job| {
+            if job.has_extras() && job.phase != Phase::Ended {
+                let others = if job.is_owned() { all.without(job.holders()) } else { NodeSet::EMPTY };
+                self.members.extend(after::members(jobs.extras(job), 0).map(|member| (member, others)));
+            }
+            self.members.len() < BATCH
+        });
+        self.cursor = (next != 0).then_some(next);
+        if !self.members.is_empty() {
+            local.store.schedule_renewal();
+        }
+    }
+}
