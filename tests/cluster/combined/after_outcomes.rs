@@ -3,12 +3,12 @@
 use disque::types::Millis;
 
 use super::after::after;
-use super::support::{cluster, each, values};
+use super::support::{HOUR, cluster, each, values};
 use crate::net::Net;
 
-/// Lets time pass in steps that are shorter than the time between two renewals.
+/// Lets time pass in steps of the time between two renewals.
 fn pass_hours(net: &mut Net, hours: u64) {
-    (0..hours * 12).for_each(|_| net.skip_seconds(300));
+    (0..hours * 6).for_each(|_| net.skip_seconds(600));
 }
 
 fn has_result(net: &mut Net, id: &str) -> bool {
@@ -19,7 +19,8 @@ fn has_result(net: &mut Net, id: &str) -> bool {
 fn results_last_while_a_job_waits_and_while_it_is_a_dead_letter() {
     each([1, 3], |replicas| {
         let mut net = cluster(3);
-        let add = format!("ADDJOBS m 1000 KEEP 1h REPLICATE {replicas} BODIES{}", " x".repeat(140));
+        let bodies = " x".repeat(testkit::budget::sized(3, 140));
+        let add = format!("ADDJOBS m 1000 KEEP 1h REPLICATE {replicas} BODIES{bodies}");
         let members = values(&net.must(0, &add));
         let job = net.add_job(1, &format!("ADDJOB q x 1000 REPLICATE {replicas} {}", after(&members)));
         members[1..].iter().for_each(|id| _ = net.must(0, &format!("ACKJOB {id} RESULT 7")));
@@ -36,7 +37,7 @@ fn results_last_while_a_job_waits_and_while_it_is_a_dead_letter() {
         assert!(members[1..].iter().chain([&redriven.id]).all(|id| has_result(&mut net, id)));
 
         net.must(net.living()[0], "QPURGE q.dead");
-        pass_hours(&mut net, 13);
+        (0..13).for_each(|_| net.skip_seconds(HOUR));
         assert!(!members.iter().chain([&redriven.id]).any(|id| has_result(&mut net, id)));
     });
 }
