@@ -9,13 +9,12 @@ use std::collections::VecDeque;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::store::{Phase, Store};
+use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeSet, UnixMillis, after};
 
 /// The round of an ASKJOBS that asks for a renewal. Version 0.7.0 answers it as usual, which matches no round.
 pub(super) const ROUND: u64 = 1;
-/// How many job slots one step scans, and how many members it renews.
-const SLOTS: usize = 4096;
+/// How many members one step renews.
 const BATCH: usize = 128;
 /// The time between two steps.
 const PAUSE: Millis = Millis(2);
@@ -23,8 +22,7 @@ const PAUSE: Millis = Millis(2);
 /// The scan for jobs that have members.
 #[derive(Debug, Default)]
 pub(crate) struct Renewal {
-    /// The next slot, while the scan has some left.
-    cursor: Option<u64>,
+    scan: JobScan,
     /// The members that are found but not yet renewed, and the nodes that must be sent each.
     members: VecDeque<(JobId, NodeSet)>,
     continue_at: UnixMillis,
@@ -36,7 +34,7 @@ impl Renewal {
     }
 
     fn is_running(&self) -> bool {
-        self.cursor.is_some() || !self.members.is_empty()
+        self.scan.is_running() || !self.members.is_empty()
     }
 
     /// Runs one bounded batch of the due work.
@@ -45,7 +43,7 @@ impl Renewal {
             return;
         }
         if !self.is_running() {
-            (self.cursor, local.store.outcomes.dependencies.renewal_at) = (Some(0), None);
+            (self.scan, local.store.outcomes.dependencies.renewal_at) = (JobScan::START, None);
         }
         if self.members.is_empty() {
             self.find_members(local);
@@ -65,16 +63,15 @@ impl Renewal {
 
     /// Scans the next slots for a batch of members, and schedules another scan if it finds any.
     fn find_members(&mut self, local: &mut Local) {
-        let Some(cursor) = self.cursor else { return };
+        let slots = local.store.agenda.scan_slots.take();
         let (jobs, all) = (&local.store.jobs, local.nodes.members());
-        let next = jobs.scan(cursor, SLOTS, |_, job| {
+        self.scan.visit(jobs, slots, |_, job| {
             if job.has_extras() && job.phase != Phase::Ended {
                 let others = if job.is_owned() { all.without(job.holders()) } else { NodeSet::EMPTY };
                 self.members.extend(after::members(jobs.extras(job), 0).map(|member| (member, others)));
             }
             self.members.len() < BATCH
         });
-        self.cursor = (next != 0).then_some(next);
         if !self.members.is_empty() {
             local.store.schedule_renewal();
         }
