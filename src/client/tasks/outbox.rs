@@ -17,7 +17,8 @@ use crate::client::{AddOptions, Client, Error, JobId};
 
 /// How many threads send the jobs of one kind. The others stay free for other calls.
 const SENDERS_MAX: usize = 4;
-/// A node that freezes before it has replicated a pipeline adds those jobs beside their resends, so pipelines are short.
+/// Pipelines are short, because a node that freezes before it has replicated one can add its jobs beside their resends
+/// (docs/guides/unique-jobs.md).
 const PIPELINE_JOBS_MAX: usize = 32;
 /// The bodies of a pipeline fit into the socket's buffers, because a blocked write cannot leave a frozen node.
 const PIPELINE_BYTES_MAX: usize = 64 * 1024;
