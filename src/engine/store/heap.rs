@@ -1,7 +1,7 @@
 //! Estimates the heap usage of data structures, for accounting against `maxmemory`.
 //!
 //! The estimates depend only on lengths and types, so they are deterministic. They model glibc's allocator and the
-//! B-trees of the standard library. `tests/server/memory.rs` compares them with the resident size of a real server.
+//! B-trees of the standard library. `tests/server/limits/resident_memory.rs` compares them with the resident size of a real server.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,0 +1,105 @@
+//! `disque --cluster` on clusters that were split, have lost nodes, or have a sick one.
+
+use crate::cli::cluster::{address, cluster, created, members, start};
+use crate::support::Server;
+use crate::tools::{text, wait_until};
+
+#[test]
+fn a_node_that_was_split_off_can_be_added_again() {
+    let servers: [Server; 3] = start();
+    created(&servers);
+    let (code, output) = cluster(&["split", &address(&servers[2])]);
+    assert_eq!(code, Some(0), "{output}");
+    let (code, output) = cluster(&["add", &address(&servers[2]), &address(&servers[0])]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(servers.each_ref().map(members), [3, 3, 3]);
+}
+
+#[test]
+fn two_lost_nodes_can_be_removed_one_after_the_other() {
+    let servers: [Server; 4] = start();
+    created(&servers);
+    let [first, second, lost @ ..] = servers;
+    let ids = lost.map(|server| text(&server.connect().run("CLUSTER MYID")));
+    first.connect().run("CONFIG SET cluster-node-timeout 2000");
+    wait_until("the nodes are seen to be down", || {
+        let nodes = text(&first.connect().run("CLUSTER NODES"));
+        ids.iter().all(|id| nodes.lines().any(|line| line.starts_with(id) && line.contains("fail")))
+    });
+    for id in &ids {
+        let (code, output) = cluster(&["remove", "-p", &first.port.to_string(), id]);
+        assert_eq!(code, Some(0), "{output}");
+    }
+    assert_eq!([&first, &second].map(members), [2, 2]);
+}
+
+#[test]
+fn wait_does_not_approve_a_step_beside_a_node_that_takes_no_jobs() {
+    let servers: [Server; 3] = start();
+    created(&servers);
+    let mut client = servers[2].connect();
+    client.run(&format!("ADDJOB q {} 0 REPLICATE 1", "x".repeat(1 << 20)));
+    client.run("CONFIG SET maxmemory 1mb");
+    wait_until("it knows that it is full", || text(&client.run("INFO health")).contains("memory_full"));
+    let (code, output) = cluster(&["wait", "--wait", "1", &address(&servers[0])]);
+    assert!(code != Some(0) && output.contains(&address(&servers[2])), "{output}");
+}
+
+#[test]
+fn wait_and_check_warn_of_nodes_that_went_down_together_until_they_are_removed() {
+    let servers: [Server; 5] = std::array::from_fn(|_| Server::start(&["--cluster-node-timeout", "2000"]));
+    created(&servers);
+    let [first, _second, _third, lost @ ..] = servers;
+    let wait = |seconds| cluster(&["wait", "--wait", seconds, &address(&first)]);
+    assert_eq!(wait("60").0, Some(0));
+    let ids = lost.each_ref().map(|server| text(&server.connect().run("CLUSTER MYID")));
+    drop(lost);
+    let warning = "jobs may exist only on the nodes that are down";
+    wait_until("wait names the risk", || {
+        let (code, output) = wait("1.5");
+        assert_eq!(code, Some(1), "{output}");
+        output.contains(warning)
+    });
+    assert!(cluster(&["check", &address(&first)]).1.contains(warning));
+    let removals = ids.map(|id| cluster(&["remove", "-p", &first.port.to_string(), &id]));
+    assert!(removals[0].1.contains(warning), "{removals:?}");
+    assert_eq!(wait("60").0, Some(0), "{removals:?}");
+}
+
+#[test]
+fn remove_refuses_a_running_node_that_it_cannot_drain() {
+    let unreachable = format!("cluster-announce-port {}", crate::support::free_port());
+    for setting in ["requirepass other", &unreachable] {
+        let servers: [Server; 2] = start();
+        created(&servers);
+        let mut client = servers[1].connect();
+        let id = text(&client.run("CLUSTER MYID"));
+        client.run(&format!("CONFIG SET cluster-announce-bus-port {} {setting}", servers[1].port + 10_000));
+        wait_until("it is out of reach", || {
+            cluster(&["check", &address(&servers[0])]).1.contains("cannot be reached")
+        });
+        let (code, output) = cluster(&["remove", "-p", &servers[0].port.to_string(), &id]);
+        assert!(code == Some(1) && output.contains("is running, but cannot be drained"), "{output}");
+        assert_eq!(members(&servers[0]), 2);
+    }
+}
+
+#[test]
+fn check_fails_on_a_lone_node_that_cannot_join() {
+    let server = Server::start(&["--cluster-node-timeout", "600000"]);
+    server.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", crate::support::free_port()));
+    let (code, output) = cluster(&["check", &address(&server)]);
+    assert!(code == Some(1) && output.contains("unfinished handshake"), "{output}");
+}
+
+#[test]
+fn check_only_notes_a_retired_seed() {
+    let servers: [Server; 2] = start();
+    created(&servers);
+    let seeds = format!("{},127.0.0.1:{}", address(&servers[0]), crate::support::free_port());
+    let third = Server::start(&["--cluster-seeds", &seeds]);
+    wait_until("check passes during a handshake", || {
+        let (code, output) = cluster(&["check", &address(&third)]);
+        code == Some(0) && output.contains("unfinished handshake") && output.contains("3 nodes")
+    });
+}

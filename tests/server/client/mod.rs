@@ -1,0 +1,8 @@
+//! The Rust client and its worker.
+
+pub mod basics;
+pub mod connection_limit;
+pub mod deployments;
+pub mod methods;
+pub mod tls;
+pub mod worker;

@@ -1,0 +1,8 @@
+//! Several servers: the bus, membership, rollouts and Sentinel mode.
+
+pub mod basics;
+pub mod bus;
+pub mod guide;
+pub mod rolling_changes;
+pub mod rollout_readiness;
+pub mod sentinel;

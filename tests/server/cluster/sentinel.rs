@@ -1,0 +1,154 @@
+//! The events and permissions of libraries in Sentinel mode, and the limits on subscribers.
+
+use std::io::Read as _;
+
+use disque::resp::Value;
+
+use crate::cli::stuck_and_failed::disque;
+use crate::security::acl::{all_text, is_denied, log_in};
+use crate::support::{Connection, Server, request};
+use crate::tools::{client_line, freeze, text, wait_until};
+
+const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME disque";
+
+fn address(server: &Server) -> String {
+    format!("localhost {}", server.port)
+}
+
+/// A cluster that announces host names, with its master first. A busy machine causes no failover.
+fn cluster<const SIZE: usize>() -> [Server; SIZE] {
+    let options = ["--cluster-announce-hostname", "localhost", "--cluster-takeover-timeout", "15000"];
+    let mut nodes: [Server; SIZE] = std::array::from_fn(|_| Server::start(&options));
+    for other in &nodes[1..] {
+        nodes[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+    }
+    for mut node in nodes.iter().map(Server::connect) {
+        wait_until("the nodes have met", || {
+            all_text(&node.run("SENTINEL SENTINELS disque")).matches("ip localhost").count() == SIZE - 1
+        });
+    }
+    let master = all_text(&nodes[0].connect().run(ADDRESS));
+    nodes.sort_by_key(|node| address(node) != master);
+    nodes
+}
+
+fn subscriber(server: &Server, command: &str) -> Connection {
+    let mut connection = server.connect();
+    assert!(matches!(connection.run(command), Value::Array(_)));
+    connection
+}
+
+/// Reads raw bytes up to and including `end`.
+fn read_through(connection: &mut Connection, end: &str) -> String {
+    let (mut bytes, mut byte) = (Vec::new(), [0]);
+    while !bytes.ends_with(end.as_bytes()) {
+        connection.stream.read_exact(&mut byte).expect("the server sends more");
+        bytes.extend(byte);
+    }
+    String::from_utf8(bytes).expect("it is text")
+}
+
+/// Jedis and go-redis subscribe to the channel, Lettuce to all, and node-redis to the last pattern.
+#[test]
+fn subscribers_get_the_old_and_the_new_address() {
+    let [master, other] = cluster();
+    let (old, new) = (address(&master), address(&other));
+    let [mut channel, mut all, mut pattern] =
+        ["SUBSCRIBE +switch-master", "PSUBSCRIBE *", "PSUBSCRIBE [-+]sdown"]
+            .map(|line| subscriber(&other, line));
+    drop(master);
+    assert_eq!(all_text(&channel.reply()), format!("message +switch-master disque {old} {new}"));
+    assert_eq!(all_text(&all.reply()), format!("pmessage * +sdown master disque {old}"));
+    assert_eq!(all_text(&all.reply()), format!("pmessage * +switch-master disque {old} {new}"));
+    assert_eq!(all_text(&pattern.reply()), format!("pmessage [-+]sdown +sdown master disque {old}"));
+    assert_eq!(all_text(&pattern.run("PING x")), "pong x");
+    assert_eq!(all_text(&other.connect().run(ADDRESS)), new);
+}
+
+#[test]
+fn a_node_that_is_cut_off_names_no_master_and_still_serves() {
+    let [master, second, third] = cluster();
+    let (mut events, mut client) = (subscriber(&master, "PSUBSCRIBE *"), master.connect());
+    let _frozen = [freeze(&second), freeze(&third)];
+    assert_eq!(client.run("CONFIG SET cluster-takeover-timeout 1000"), Value::ok());
+    assert_eq!(all_text(&events.reply()), format!("pmessage * +sdown master disque {}", address(&master)));
+    assert_eq!(all_text(&events.run("PING x")), "pong x");
+    for request in [ADDRESS, "SENTINEL MASTER disque"] {
+        assert!(text(&client.run(request)).starts_with("IDONTKNOW "), "{request}");
+    }
+    assert!(all_text(&client.run("SENTINEL MASTERS")).contains("flags s_down,master"));
+    assert!(text(&client.run("ADDJOB q x 0 REPLICATE 1")).starts_with("D-"));
+}
+
+#[test]
+fn a_resp3_push_waits_for_the_end_of_a_transaction() {
+    let [master, other] = cluster();
+    let (mut client, mut witness) = (master.connect(), subscriber(&master, "SUBSCRIBE +sdown"));
+    client.run("HELLO 3");
+    client.send(&["SUBSCRIBE", "+sdown"]);
+    assert_eq!(read_through(&mut client, ":1\r\n"), ">3\r\n$9\r\nsubscribe\r\n$6\r\n+sdown\r\n:1\r\n");
+    let frozen = freeze(&other);
+    client.send_raw(b"MULTI\r\nADDJOB q x 0 REPLICATE 2\r\nPING\r\nEXEC\r\n");
+    read_through(&mut client, "*2\r\n");
+    master.connect().run("CLUSTER LEAVING yes");
+    witness.reply();
+    drop(frozen);
+    let replies = read_through(&mut client, ">3\r\n$7\r\nmessage");
+    assert!(replies.starts_with("+D-") && replies.contains("+PONG"), "{replies}");
+}
+
+#[test]
+fn events_count_towards_the_output_limit_of_a_subscriber_that_does_not_read() {
+    let [master, other] = cluster();
+    let [mut deaf, mut reading] = [(); 2].map(|()| subscriber(&other, "SUBSCRIBE +sdown"));
+    let mut operator = other.connect();
+    // This reply fills the socket's buffers.
+    deaf.send_raw(&request(&["PING", &"x".repeat(32 << 20)]));
+    wait_until("the reply waits", || {
+        client_line(&mut operator, &deaf).is_some_and(|line| line.contains("events=rw"))
+    });
+    operator.send(&["CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0"]);
+    assert_eq!(operator.reply(), Value::ok());
+    drop(master);
+    assert!(all_text(&reading.reply()).starts_with("message +sdown"));
+    wait_until("it is closed", || client_line(&mut operator, &deaf).is_none());
+}
+
+#[test]
+fn a_subscriber_is_never_idle() {
+    let server = Server::start(&[]);
+    let (mut events, mut idle) = (subscriber(&server, "SUBSCRIBE x"), server.connect());
+    assert_eq!(idle.run("CONFIG SET timeout 1"), Value::ok());
+    assert_eq!(idle.rest(), b"");
+    assert_eq!(all_text(&events.run("PING x")), "pong x");
+}
+
+#[test]
+fn sentinel_mode_needs_the_permission_for_hello() {
+    let server = Server::start(&[]);
+    let mut operator = server.connect();
+    // Earlier releases accept the last two rules, which must not take HELLO away.
+    assert_eq!(operator.run("ACL SETUSER ann on >secret +hello -subscribe -role"), Value::ok());
+    assert!(all_text(&operator.run("ACL LIST")).contains("-@all +hello"));
+    assert!(text(&operator.run("ACL SETUSER ann +sentinel|masters")).contains("follows the rule for hello"));
+    let (mut ann, requests) = (log_in(&server, "ann"), ["HELLO", ADDRESS, "ROLE", "SUBSCRIBE x"]);
+    requests.iter().for_each(|request| assert!(matches!(ann.run(request), Value::Array(_)), "{request}"));
+    operator.run("ACL SETUSER ann -hello");
+    wait_until("the subscriber is closed", || client_line(&mut operator, &ann).is_none());
+    requests.iter().for_each(|request| assert!(is_denied(&log_in(&server, "ann").run(request)), "{request}"));
+}
+
+#[test]
+fn only_the_user_named_sentinel_gets_that_role() {
+    let server = Server::start(&[]);
+    for (user, role) in [("sentinel", "sentinel disque"), ("ann", "master Int(0) ")] {
+        server.connect().run(&format!("ACL SETUSER {user} on >secret +@connection"));
+        assert_eq!(all_text(&log_in(&server, user).run("ROLE")), role);
+    }
+}
+
+#[test]
+fn the_command_line_client_refuses_to_subscribe() {
+    let (code, said) = disque(&["SUBSCRIBE", "+sdown"], &Server::start(&[]));
+    assert!(code == Some(1) && said.contains("use redis-cli"), "{said}");
+}

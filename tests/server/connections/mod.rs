@@ -1,0 +1,9 @@
+//! Client connections: the protocol, blocking, limits and disconnects.
+
+pub mod commands;
+pub mod disconnects;
+pub mod isolation;
+pub mod large_requests;
+pub mod many_clients;
+pub mod protocol;
+pub mod transactions;

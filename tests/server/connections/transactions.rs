@@ -1,0 +1,85 @@
+//! Transactions that are refused, or whose replies do not arrive. The rest is in tests/script/cases/transactions.txt.
+
+use std::io::Read as _;
+
+use disque::resp::Value;
+
+use crate::http::endpoints::Http;
+use crate::security::acl::{is_denied, log_in};
+use crate::support::Server;
+use crate::tools::{text, wait_until};
+
+const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+#[test]
+fn a_transaction_with_a_forbidden_queue_or_job_runs_nothing() {
+    let server = Server::start(&[]);
+    let mut operator = server.connect();
+    operator.run("ACL SETUSER tenant on >secret ~mine.* +@all");
+    let [own, theirs] = ["mine.a", "theirs"].map(|queue| text(&operator.run(&format!("ADDJOB {queue} x 0"))));
+    let mut tenant = log_in(&server, "tenant");
+    for (forbidden, error) in [
+        ("ADDJOB theirs x 0".to_owned(), "NOPERM "),
+        (format!("ADDJOB theirs {} 0", "x".repeat(200_000)), "NOPERM "),
+        (format!("ACKJOB {theirs}"), "NOPERM "),
+        (format!("ACKJOB {own} THEN ADDJOB theirs x 0"), "NOPERM "),
+        ("GETJOB FROM mine.a theirs".to_owned(), "NOPERM "),
+        (format!("ADDJOB mine.{} x 0", "n".repeat(4000)), "ERR This user can write"),
+    ] {
+        tenant.run("MULTI");
+        assert_eq!(tenant.run(&format!("ACKJOB {own}")), Value::status("QUEUED"));
+        assert!(text(&tenant.run(&forbidden)).starts_with(error), "{forbidden:.60}");
+        assert_eq!(text(&tenant.run("EXEC")), ABORTED);
+        assert_eq!(operator.run("QLEN mine.a"), Value::Int(1));
+    }
+    let body = "x".repeat(200_000);
+    let lines = ["MULTI", &format!("ADDJOB mine.b {body} 0"), "EXEC"];
+    assert!(!lines.iter().any(|line| is_denied(&tenant.run(line))));
+    assert_eq!(crate::tools::bodies(&tenant.run("GETJOB FROM mine.b")), [body]);
+}
+
+#[test]
+fn a_command_that_has_become_forbidden_since_it_was_queued_aborts_the_transaction() {
+    let server = Server::start(&[]);
+    let mut operator = server.connect();
+    operator.run("ACL SETUSER tenant on >secret ~mine.* +@all");
+    let mut tenant = log_in(&server, "tenant");
+    tenant.run("MULTI");
+    tenant.run("ADDJOB mine.a x 0");
+    assert_eq!(tenant.run("MOVE mine.morgue"), Value::status("QUEUED"));
+    operator.run("QCONF SET theirs dead-queue mine.morgue");
+    let reply = tenant.run("EXEC");
+    assert!(matches!(&reply, Value::Error(text) if text.starts_with(b"EXECABORT ")), "{reply:?}");
+    assert_eq!(operator.run("QLEN mine.a"), Value::Int(0));
+}
+
+#[test]
+fn a_transaction_over_http_with_a_forbidden_queue_runs_nothing() {
+    let http = Http::start(&["--http-commands", "yes"]);
+    let mut operator = http.server.connect();
+    operator.run("ACL SETUSER tenant on >secret ~mine.* +@all");
+    let headers = "Content-Type: application/json\r\nAuthorization: Bearer tenant:secret\r\n";
+    let answer =
+        http.post("/multi-exec", headers, r#"[["ADDJOB","mine.a","x",0],["ADDJOB","theirs","x",0]]"#);
+    assert_eq!(
+        (answer.code, answer.body.as_str()),
+        (400, r#"{"error":"NOPERM No permissions to access a key"}"#)
+    );
+    assert_eq!(operator.run("QLEN mine.a"), Value::Int(0));
+}
+
+#[test]
+fn jobs_that_a_transaction_fetched_return_if_its_reply_is_not_sent() {
+    let server = Server::start(&[]);
+    let mut operator = server.connect();
+    // More than socket buffers hold.
+    operator.send(&["ADDJOB", "q", &"x".repeat(16 << 20), "0", "RETRY", "0"]);
+    operator.reply();
+    let mut worker = server.connect();
+    worker.run("MULTI");
+    worker.run("GETJOB FROM q");
+    worker.send(&["EXEC"]);
+    worker.stream.read_exact(&mut [0]).expect("the reply begins");
+    drop(worker);
+    wait_until("the job is back", || operator.run("QLEN q") == Value::Int(1));
+}

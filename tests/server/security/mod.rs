@@ -1,0 +1,17 @@
+//! Users, permissions, TLS, secrets and protected mode.
+
+pub mod acl;
+pub mod acl_categories;
+pub mod acl_cluster;
+pub mod acl_http;
+pub mod attacks;
+pub mod certificates;
+pub mod escaping;
+pub mod hardened;
+pub mod indirect_access;
+pub mod password_leaks;
+pub mod protected_bus;
+pub mod secrets;
+pub mod tenant_permissions;
+pub mod tls;
+pub mod unauthenticated;

@@ -1,0 +1,138 @@
+//! Files of the append-only file as operators handle them: backups, files of earlier runs, and linked configuration files.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use disque::resp::Value;
+
+use crate::storage::aof::{files, kill, start};
+use crate::support::Scratch;
+use crate::tools::{bodies, info, launch, signal, wait_until, words};
+
+const CHECK_AOF: &str = env!("CARGO_BIN_EXE_disque-check-aof");
+
+fn back_up(dir: &Path, to: &Path) {
+    let output = Command::new(CHECK_AOF).arg("--backup").arg(to).arg(dir.join("disque.aof")).output();
+    let output = output.expect("the program runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[test]
+fn a_backup_of_a_running_server_can_be_restored_at_any_age_of_its_files() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    let mut client = server.connect();
+    let mut jobs = 0;
+    let restores = |name: &str, jobs: i64| {
+        let copy = dir.path().join(name);
+        back_up(dir.path(), &copy);
+        fs::copy(dir.path().join("nodes.conf"), copy.join("nodes.conf")).expect("it is there");
+        let restored = start(&copy, "");
+        assert_eq!(restored.connect().run("QLEN q"), Value::Int(jobs), "{name}");
+    };
+    for age in ["young", "rewritten", "rewritten-again"] {
+        for _ in 0..100 {
+            client.run("ADDJOB q x 0");
+            jobs += 1;
+        }
+        restores(age, jobs);
+        let number = info(&mut client, "aof_base_size");
+        client.run("BGREWRITEAOF");
+        wait_until("it is rewritten", || info(&mut client, "aof_base_size") != number);
+    }
+    // Each rewrite removes the files of the one before, whatever is being copied.
+    let mut writer = server.connect();
+    for number in 0..20 {
+        writer.run("BGREWRITEAOF");
+        restores(&format!("busy-{number}"), jobs);
+    }
+    // Without its identity the node takes its former self for another holder, and waits a moment for it.
+    let copy = dir.path().join("anonymous");
+    back_up(dir.path(), &copy);
+    let restored = start(&copy, "");
+    wait_until("nobody else has the jobs", || restored.connect().run("QLEN q") == Value::Int(jobs));
+}
+
+#[test]
+fn jobs_of_an_earlier_run_are_told_of_and_never_overwritten() {
+    let dir = Scratch::new();
+    let mut server = start(dir.path(), "");
+    server.connect().run("ADDJOB q old 0");
+    signal(&server, "TERM");
+    server.wait();
+    // Somebody forgets to turn the file on, and does so later.
+    let options = "--bind 127.0.0.1 --logfile my.log";
+    let log = || fs::read_to_string(dir.path().join("my.log")).expect("it is text");
+    let server = launch(dir.path(), |port| words(&format!("--port {port} {options}")));
+    assert!(log().contains("jobs are NOT loaded, since appendonly is no"), "{}", log());
+    let mut client = server.connect();
+    client.run("ADDJOB q new 0");
+    for _ in 0..2 {
+        assert_eq!(client.run("CONFIG SET appendonly yes"), Value::ok());
+        wait_until("all is written", || info(&mut client, "aof_state") == "on");
+        client.run("CONFIG SET appendonly no");
+    }
+    kill(server);
+    let server = start(dir.path(), "");
+    assert_eq!(bodies(&server.connect().run("GETJOB COUNT 9 FROM q")), ["new"]);
+    kill(server);
+    let kept: Vec<String> = files(dir.path()).into_iter().filter(|name| name.contains(".kept-")).collect();
+    let [kept] = kept.as_slice() else {
+        panic!("what this process wrote itself is not kept twice: {kept:?}")
+    };
+    let name = kept.strip_suffix(".1.log").expect("the files keep their numbers");
+    assert!(log().contains(&format!("start a server with appendfilename {name}")), "{}", log());
+    let server = start(dir.path(), &format!("--appendfilename {name}"));
+    assert_eq!(bodies(&server.connect().run("GETJOB COUNT 9 FROM q")), ["old"]);
+}
+
+#[test]
+fn a_changed_file_name_is_told_of() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    server.connect().run("ADDJOB q x 0");
+    kill(server);
+    let _server = start(dir.path(), "--appendfilename other.aof --logfile my.log");
+    let log = fs::read_to_string(dir.path().join("my.log")).expect("it is text");
+    assert!(
+        log.contains("append-only file disque.aof, which is NOT loaded, since appendfilename is other.aof"),
+        "{log}"
+    );
+}
+
+#[test]
+fn a_file_that_has_grown_is_rewritten_once() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "--auto-aof-rewrite-min-size 1mb --logfile my.log");
+    let mut client = server.connect();
+    let body = "x".repeat(900);
+    for _ in 0..1800 {
+        client.run(&format!("ADDJOB q {body} 0"));
+    }
+    wait_until("it is rewritten", || info(&mut client, "aof_last_rewrite_time_sec") != "-1");
+    // A second one would have begun in the turn in which the first one ended.
+    assert_eq!(info(&mut client, "aof_rewrite_scheduled"), "0");
+    assert_eq!(info(&mut client, "aof_rewrite_in_progress"), "0");
+    let log = fs::read_to_string(dir.path().join("my.log")).expect("it is text");
+    assert_eq!(log.matches("append-only file rewritten: ").count(), 1, "{log}");
+}
+
+#[test]
+fn enqueueing_once_turns_itself_off_in_a_linked_file_that_cannot_be_replaced() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    server.connect().run("ADDJOB q x 0");
+    kill(server);
+    fs::write(dir.path().join("real.conf"), "aof-enqueue-jobs-once yes\ntimeout 7\n")
+        .expect("it can be written");
+    std::os::unix::fs::symlink("real.conf", dir.path().join("my.conf")).expect("a link can be made");
+    // Nothing can be written beside the file.
+    fs::create_dir(dir.path().join("real.conf.new")).expect("it can be made");
+    let server =
+        launch(dir.path(), |port| words(&format!("my.conf --port {port} --bind 127.0.0.1 --appendonly yes")));
+    assert_eq!(server.connect().run("QLEN q"), Value::Int(1));
+    let text = fs::read_to_string(dir.path().join("real.conf")).expect("it is text");
+    assert_eq!(text, "aof-enqueue-jobs-once no\ntimeout 7\n");
+    assert!(dir.path().join("my.conf").is_symlink());
+}

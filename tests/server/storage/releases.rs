@@ -1,0 +1,282 @@
+//! Data directories that released versions wrote (`tests/releases/record` and `record-cluster`) open whole.
+
+use std::path::Path;
+use std::process::Command;
+
+use disque::resp::Value;
+
+use crate::security::acl::{all_text, is_denied, log_in};
+use crate::storage::aof::kill;
+use crate::storage::spill;
+use crate::storage::spill_faults::tool;
+use crate::support::{Connection, Scratch, Server, free_port};
+use crate::tools::{bodies, info_number, launch, launch_at, text, wait_until, words};
+
+fn copy_of(commit: &str) -> Scratch {
+    let dir = Scratch::new();
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(commit);
+    assert!(
+        Command::new("cp")
+            .arg("-R")
+            .arg(recorded.join("."))
+            .arg(dir.path())
+            .status()
+            .expect("cp runs")
+            .success()
+    );
+    dir
+}
+
+/// Checks a copy of the directory as it was recorded, and again after this version has rewritten it.
+fn open(commit: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
+    let dir = copy_of(commit);
+    let table = std::fs::read_to_string(dir.path().join("nodes.conf")).expect("there is a node table");
+    for _ in 0..2 {
+        let mut server =
+            launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 {options}")));
+        let mut operator = server.connect();
+        wait_until("the file is loaded", || info_number(&mut operator, "loading") == 0);
+        assert!(table.contains(&text(&operator.run("CLUSTER MYID"))));
+        assert_eq!(info_number(&mut operator, "registered_jobs"), jobs);
+        for part in ["base", "log"] {
+            assert_eq!(
+                bodies(&operator.run(&format!("QPEEK {part}.waiting 9"))),
+                ["first", "zweiter Auftrag ✓"]
+            );
+            shows(
+                &mut operator,
+                &format!("JSCAN BUSYLOOP QUEUE {part}.delayed STATE delayed REPLY all"),
+                "later",
+            );
+            shows(
+                &mut operator,
+                &format!("JSCAN BUSYLOOP QUEUE {part}.leased STATE active REPLY all"),
+                "running",
+            );
+            shows(&mut operator, &format!("PAUSE {part}.paused state"), "out");
+            check(&server, &mut operator, part);
+        }
+        operator.send(&["SHUTDOWN", "REWRITE-AOF"]);
+        assert_eq!(server.wait(), Some(0));
+    }
+    dir
+}
+
+fn shows(connection: &mut Connection, request: &str, expected: &str) {
+    let reply = all_text(&connection.run(request));
+    assert!(reply.contains(expected), "{request}: {reply}");
+}
+
+#[test]
+fn data_of_27c2d30_opens_whole() {
+    open("27c2d30", "--appendonly yes", 8, |_, _, _| {});
+}
+
+#[test]
+fn data_of_3518359_opens_whole() {
+    open("3518359", "--appendonly yes", 16, has_extensions);
+}
+
+fn has_extensions(server: &Server, operator: &mut Connection, part: &str) {
+    for (request, expected) in [
+        ("QPEEK $.extras 1", "high"),
+        ("SHOW KEY $.extras key", "region eu"),
+        ("JSCAN BUSYLOOP QUEUE $.extras REPLY all", "group g"),
+        ("QREAD $.kept", "retained"),
+        ("JSCAN BUSYLOOP STATE done REPLY all", "outcome"),
+        ("JSCAN BUSYLOOP QUEUE $.failing.dead REPLY all", "smtp"),
+        ("QPEEK $.purged 9", "spared"),
+        ("QCONF GET $.any ttl", "18250d"),
+        ("QBINDINGS $.topic", "region = eu"),
+        ("CRON GET $", "Europe/Berlin"),
+        ("CRON GET $", "paused"),
+    ] {
+        shows(operator, &request.replace('$', part), expected);
+    }
+    let mut worker = log_in(server, "worker");
+    assert_eq!(worker.run("CLIENT SETNAME w"), Value::ok());
+    assert_eq!(is_denied(&worker.run(&format!("GETJOB NOHANG FROM {part}.empty"))), part == "base");
+    assert!(is_denied(&worker.run("ACL LIST")));
+}
+
+fn has_spilled_bodies(operator: &mut Connection, part: &str) {
+    let body = |name: &str| format!("{part}-{name}-{:0300}", 0);
+    assert_eq!(bodies(&operator.run(&format!("QPEEK {part}.spilled 9"))), ["1", "2", "3"].map(body));
+    assert_eq!(bodies(&operator.run(&format!("QPEEK {part}.bounced.dead 9"))), [body("dead")]);
+    assert_eq!(bodies(&operator.run(&format!("QREAD {part}.archive"))), [body("retained")]);
+}
+
+#[test]
+fn data_of_b9bbd65_opens_whole_with_its_segments() {
+    open_with_segments("b9bbd65");
+}
+
+#[test]
+fn data_of_fe59a12_opens_whole_with_its_segments() {
+    open_with_segments("fe59a12");
+}
+
+fn open_with_segments(commit: &str) {
+    assert_eq!(tool(copy_of(commit).path(), "disque.aof", "").code, Some(0));
+    open(commit, "--appendonly yes", 24, |server, operator, part| {
+        assert_eq!(info_number(operator, "spill_bodies"), 10);
+        has_extensions(server, operator, part);
+        has_spilled_bodies(operator, part);
+    });
+}
+
+#[test]
+fn data_of_b4779a2d_opens_whole_with_its_shared_bodies() {
+    open_with_shared_bodies("b4779a2d", 40, |_, _| {});
+}
+
+#[test]
+fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
+    open_with_shared_bodies("2d50b9f3", 42, |operator, part| {
+        let request = format!("JSCAN BUSYLOOP QUEUE {part}.attempts REPLY all");
+        shows(operator, &request, "last-error timeout max-deliveries Int(7) backoff 0..0");
+        // The failure followed a snooze.
+        let Value::Array(scan) = operator.run(&format!("JSCAN BUSYLOOP QUEUE {part}.attempts")) else {
+            panic!("no scan")
+        };
+        shows(operator, &format!("SHOW {} HISTORY", all_text(&scan[1]).trim()), "attempt Int(2)");
+    });
+}
+
+#[test]
+fn data_of_6414dd58_opens_whole_with_its_dependencies() {
+    let dir = open_with_shared_bodies("6414dd58", 46, |operator, part| {
+        assert_eq!(operator.run(&format!("QLEN {part}.callback")), Value::Int(0));
+    });
+    let server =
+        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
+    let mut operator = server.connect();
+    wait_until("the file is loaded", || info_number(&mut operator, "loading") == 0);
+    for part in ["base", "log"] {
+        assert_eq!(operator.run(&format!("CANCEL IN {part}.members STATE waiting")), Value::Int(1));
+        assert_eq!(bodies(&operator.run(&format!("GETJOB FROM {part}.callback"))), ["waits"]);
+    }
+}
+
+fn open_with_shared_bodies(commit: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) -> Scratch {
+    let recorded = copy_of(commit);
+    assert_eq!(spill::major_version(recorded.path()), 4);
+    assert_eq!(tool(recorded.path(), "disque.aof", "").code, Some(0));
+    open(commit, "--appendonly yes", jobs, |server, operator, part| {
+        check(operator, part);
+        assert_eq!(info_number(operator, "spill_bodies"), 18);
+        has_extensions(server, operator, part);
+        has_spilled_bodies(operator, part);
+        for reader in 1..=8 {
+            let waiting = bodies(&operator.run(&format!("QPEEK {part}.reader{reader} 9")));
+            assert_eq!(waiting, [format!("{part}-shared-{:060}", 0)]);
+        }
+    })
+}
+
+/// Starts the recorded nodes on free ports, which replace `old_ports` in their node tables.
+fn start_pair(dirs: &[Scratch; 2], old_ports: [u16; 2]) -> [Server; 2] {
+    let ports = [free_port(), free_port()];
+    [0, 1].map(|node| {
+        let path = dirs[node].path().join("nodes.conf");
+        let mut table = std::fs::read_to_string(&path).expect("there is a node table");
+        for (old, new) in old_ports.into_iter().zip(ports) {
+            table = table.replace(&format!("127.0.0.1:{old}"), &format!("127.0.0.1:{new}"));
+        }
+        std::fs::write(&path, table).expect("it is writable");
+        let options = format!("--port {} --bind 127.0.0.1 --appendonly yes --logfile log", ports[node]);
+        launch_at(ports[node], dirs[node].path(), &words(&options), b"").expect("the node starts")
+    })
+}
+
+#[test]
+fn a_cluster_of_b4779a2d_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("b4779a2d");
+}
+
+#[test]
+fn a_cluster_of_2d50b9f3_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("2d50b9f3");
+}
+
+#[test]
+fn a_cluster_of_6414dd58_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("6414dd58");
+}
+
+fn open_cluster(commit: &str) {
+    let dirs = ["first", "second"].map(|node| copy_of(&format!("{commit}/cluster/{node}")));
+    let mut ports = [7711, 7712];
+    // The second round loads what this version has written.
+    for _ in 0..2 {
+        let servers = start_pair(&dirs, ports);
+        ports = servers.each_ref().map(|server| server.port);
+        let mut operators = servers.each_ref().map(Server::connect);
+        for operator in &mut operators {
+            wait_until("the file is loaded", || info_number(operator, "loading") == 0);
+            wait_until("the nodes are one cluster", || info_number(operator, "cluster_reachable_nodes") == 1);
+        }
+        for (operator, owned) in operators.iter_mut().zip(["stayed", "moved"]) {
+            wait_until("only the unfinished jobs are left", || info_number(operator, "registered_jobs") == 6);
+            for (part, job) in ["base", "log"]
+                .into_iter()
+                .flat_map(|part| ["stayed", "moved", "leased"].map(|job| (part, job)))
+            {
+                shows(
+                    operator,
+                    &format!("JSCAN BUSYLOOP QUEUE {part}.{job} REPLY all"),
+                    &format!("body {job}"),
+                );
+                let length = Value::Int((job == owned).into());
+                wait_until(&format!("{part}.{job} has the length {length:?} beside {owned}"), || {
+                    operator.run(&format!("QLEN {part}.{job}")) == length
+                });
+            }
+            spill::rewrite(operator);
+        }
+        servers.into_iter().for_each(kill);
+    }
+}
+
+#[test]
+fn new_segments_join_those_of_b9bbd65_in_a_format_that_it_refuses() {
+    let dir = copy_of("b9bbd65");
+    let (server, mut client) = spill::start(dir.path(), "");
+    spill::push_out(&mut client, "filler");
+    assert_eq!(spill::major_version(dir.path()), 3);
+    kill(server);
+    assert_eq!(tool(dir.path(), "disque.aof", "").code, Some(0));
+    let (_server, mut client) = spill::start(dir.path(), "");
+    assert_eq!(spill::take(&mut client, "filler", 3000), Vec::from_iter(0..3000));
+    ["base", "log"].into_iter().for_each(|part| has_spilled_bodies(&mut client, part));
+}
+
+/// That release left such a file when it freed a full disk, so the node must start.
+#[test]
+fn a_segment_of_b9bbd65_with_only_its_header_is_reported() {
+    let dir = copy_of("b9bbd65");
+    let path = dir.path().join("disque.aof.1.bodies");
+    std::fs::write(&path, &std::fs::read(&path).expect("it exists")[..16]).expect("it is writable");
+    let checked = tool(dir.path(), "disque.aof", "");
+    assert!(checked.code == Some(1) && checked.stdout.contains("cut off"), "{checked:?}");
+    let (_server, mut client) = spill::start(dir.path(), "");
+    has_spilled_bodies(&mut client, "log");
+    let log = std::fs::read_to_string(dir.path().join("log")).expect("there is a log");
+    assert!(log.contains("a segment has lost its bodies"), "{log}");
+}
+
+#[test]
+fn readers_of_an_acl_file_lose_administration_and_later_changes_stay() {
+    let options = "--appendonly yes --aclfile users.acl --logfile server.log";
+    let dir = open("3518359", options, 16, |server, operator, _| {
+        shows(operator, "ACL USERS", "default reader rotated viewer worker");
+        shows(&mut server.connect(), "AUTH rotated secret", "WRONGPASS");
+        for user in ["reader", "rotated"] {
+            shows(operator, &format!("ACL DRYRUN {user} SHUTDOWN"), "no permissions");
+            shows(operator, &format!("ACL DRYRUN {user} QCONF GET q"), "OK");
+        }
+    });
+    let log = std::fs::read_to_string(dir.path().join("server.log")).expect("there is a log");
+    let warnings: Vec<&str> = log.lines().filter(|line| line.contains("+@read")).collect();
+    assert!(warnings.len() == 2 && warnings.iter().all(|line| line.contains("viewer")), "{log}");
+}

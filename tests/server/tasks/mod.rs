@@ -1,0 +1,7 @@
+//! Typed tasks in Rust.
+
+pub mod callbacks;
+pub mod failover;
+pub mod isolation;
+pub mod producer;
+pub mod worker;
