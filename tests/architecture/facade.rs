@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use crate::tidy::sources;
+use crate::modules::sources;
 
 const WITHOUT_UNIT_TESTS: &str = "#[cfg(not(test))]";
 const DECLARATION: [&str; 2] = ["#[cfg(all(feature = \"server\", not(test)))]", "mod compat;"];

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::tidy::{code, sources};
+use crate::modules::{code, sources};
 
 /// From the bottom up. A layer may use only itself and the layers before it.
 const LAYERS: [&str; 9] =

@@ -3,4 +3,4 @@
 
 mod facade;
 mod layers;
-mod tidy;
+mod modules;

@@ -4,8 +4,8 @@ use disque::bus::Notice;
 use disque::internals::Message;
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::Net;
-use crate::talk::job_in;
 
 #[test]
 fn an_acknowledged_job_is_forgotten_everywhere_by_six_messages() {

@@ -8,8 +8,8 @@ use disque::internals::Message;
 use disque::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
 use crate::budget::sized;
+use crate::clients::job_in;
 use crate::net::{Net, id};
-use crate::talk::job_in;
 
 #[test]
 fn a_node_may_be_forgotten_while_a_producer_waits_for_its_copy() {

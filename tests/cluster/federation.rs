@@ -4,8 +4,8 @@ use disque::bus::{Counts, Features, Header, Notice};
 use disque::internals::Message;
 use disque::types::{JobId, Millis};
 
+use crate::clients::job_in;
 use crate::net::{Net, ip};
-use crate::talk::job_in;
 
 #[test]
 fn a_blocked_consumer_is_served_from_another_node_within_some_round_trips() {

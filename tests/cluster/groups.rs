@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use disque::engine::ClientId;
 use disque::types::{Millis, UnixMillis};
 
+use crate::clients::job_in;
 use crate::net::{Net, Place};
-use crate::talk::job_in;
 
 /// Adds the jobs of some groups in turn, each at another node, while workers at all nodes take them. Checks the order, and how
 /// many jobs of a group are in flight.

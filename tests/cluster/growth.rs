@@ -69,7 +69,7 @@ fn jobs_of_every_origin_get_their_replicas_also_after_a_restart() {
 fn a_job_that_has_moved_to_the_second_node_gets_a_third_replica() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q x 1000");
-    assert_eq!(crate::talk::job_in(&net.say(1, "GETJOB TIMEOUT 1000 FROM q")), Some(job.clone()));
+    assert_eq!(crate::clients::job_in(&net.say(1, "GETJOB TIMEOUT 1000 FROM q")), Some(job.clone()));
     grow(&mut net, 0);
     net.run(Millis(10_000));
     assert_eq!(net.holders(&job), 3);

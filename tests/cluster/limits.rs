@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use disque::engine::ClientId;
 use disque::types::{Millis, UnixMillis};
 
+use crate::clients::job_in;
 use crate::net::{Net, Place};
-use crate::talk::job_in;
 
 /// Workers that always want a job of one queue, and take some time for each.
 struct Crew {

@@ -3,8 +3,8 @@
 use disque::types::Millis;
 
 use crate::budget::{sample, sized};
+use crate::clients::job_in;
 use crate::net::{LEGACY, Net, Place};
-use crate::talk::job_in;
 
 /// Messages by which jobs found their workers, and jobs that came from other nodes, over all nodes.
 fn matching(net: &Net) -> (u64, u64) {

@@ -19,7 +19,7 @@ use disque::internals::{
 use disque::types::{JobId, Millis, NodeId, UnixMillis};
 
 use crate::budget::is_full;
-use crate::talk;
+use crate::clients;
 
 pub const START: UnixMillis = UnixMillis(1_800_000_000_000);
 /// The features of version 0.3 that this one knows.
@@ -434,7 +434,7 @@ impl Net {
         for effect in effects.iter() {
             match effect {
                 Effect::Reply { client, reply } => {
-                    let text = talk::text_of(reply, effects);
+                    let text = clients::text_of(reply, effects);
                     let node = &mut self.nodes[place];
                     node.last_reply = effects.hold();
                     if waits {

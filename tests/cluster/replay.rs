@@ -32,7 +32,7 @@ fn work(net: &mut Net, place: Place, queue: &str) -> Vec<usize> {
     let mut bodies = Vec::new();
     loop {
         let answer = net.say(place, &format!("GETJOB NOHANG FROM {queue}"));
-        let Some(job) = crate::talk::job_in(&answer) else { return bodies };
+        let Some(job) = crate::clients::job_in(&answer) else { return bodies };
         bodies.push(answer.split(' ').next_back().expect("a body").parse().expect("a number"));
         net.say(place, &format!("ACKJOB {job}"));
     }

@@ -13,10 +13,10 @@ use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::budget::tries;
+use crate::clients::job_in;
 use crate::combined::support::{cluster, each};
 use crate::net::{Net, Place, id, ip};
 use crate::rng::Rng;
-use crate::talk::job_in;
 
 const POLL_INTERVAL: Millis = Millis(50);
 /// Four node timeouts.

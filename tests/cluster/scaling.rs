@@ -3,8 +3,8 @@
 use disque::engine::ClientId;
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::{Net, Place};
-use crate::talk::job_in;
 
 /// Adds jobs with one replica, and returns their IDs.
 fn add(net: &mut Net, place: Place, queue: &str, count: usize, options: &str, body: &str) -> Vec<String> {

@@ -54,7 +54,7 @@ fn each_bound_queue_gets_each_job_once_and_the_body_travels_once_to_each_node() 
         "two copies of each parent, and nothing else"
     );
     let job = net.say(0, "QPEEK a 1");
-    let job = crate::talk::job_in(&job).expect("a job");
+    let job = crate::clients::job_in(&job).expect("a job");
     assert_eq!(net.holders(&job), 3);
     assert_eq!(work(&mut net, 1, Millis(5000)), [(10, 10); 5]);
     net.run(Millis(10_000));

@@ -4,15 +4,16 @@
 //! finds nothing, and the engine asks to be woken no later than something happens. Each sequence is run again with
 //! an engine that is woken far more often than it asks for, which must make no difference.
 
+mod actions;
+mod eviction;
 mod model;
-mod pressure;
-mod turn;
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use crate::budget::tries;
 use crate::spilling::Spilling;
+use actions::{Ask, Draft, ListCommand, Turn};
 use disque::engine::{
     AddJob, ClientId, ClusterRequest, Effect, Effects, Engine, EngineSettings, Failure, GetJob, Input, JScan,
     JScanReply, JobDetails, JobState, JobStates, QScan, Reply, Request, ScanBudget, Seed, With,
@@ -20,7 +21,6 @@ use disque::engine::{
 use disque::types::{ArgList, Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
 use model::{Answer, Answers, Model, REPLICATIONS, Row};
 use proptest::prelude::*;
-use turn::{Ask, Draft, ListCommand, Turn};
 
 const START: u64 = 1_800_000_000_000;
 /// How long after the last job and request an engine may still have something to do, in milliseconds.
@@ -493,7 +493,7 @@ proptest! {
     })]
     #[test]
     fn the_engine_behaves_like_the_model_however_often_it_is_woken(
-        turns in prop::collection::vec(turn::turn(), 1..120),
+        turns in prop::collection::vec(actions::turn(), 1..120),
     ) {
         let asked = run(&turns, Wakes::WhenAskedFor)?;
         let again = run(&turns, Wakes::WhenAskedFor)?;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use disque::engine::{ClientId, JobState, PauseState, Refusal, Replication, Wait};
 use disque::types::JobId;
 
-use super::turn::{Add, Ask, Get, ListCommand};
+use super::actions::{Add, Ask, Get, ListCommand};
 
 /// How long a queue stays after its last use.
 const IDLE_TIME: u64 = 300_000;

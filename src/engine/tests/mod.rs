@@ -1,4 +1,4 @@
 //! Tests of the whole engine that need access to its private state.
 
-mod many_queues_tests;
-mod restore_tests;
+mod many_queues;
+mod restore;

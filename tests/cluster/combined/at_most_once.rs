@@ -3,7 +3,7 @@
 use disque::types::Millis;
 
 use super::support::{cluster, each, pairs};
-use crate::talk::job_in;
+use crate::clients::job_in;
 
 const ADD: &str = "ADDJOB q x 0 RETRY 0 REPLICATE 1";
 

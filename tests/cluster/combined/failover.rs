@@ -5,8 +5,8 @@ use disque::internals::Control;
 use disque::types::Millis;
 
 use super::support::{each, values};
+use crate::clients::job_in;
 use crate::net::Net;
-use crate::talk::job_in;
 
 #[derive(Clone, Copy, Debug)]
 enum Loss {

@@ -4,7 +4,7 @@ use disque::internals::Control;
 use disque::types::Millis;
 
 use super::support::{DAY, assert_error, cluster, each, pairs, values};
-use crate::talk::job_in;
+use crate::clients::job_in;
 
 #[test]
 fn a_job_that_is_committed_at_two_nodes_at_once_runs_once() {

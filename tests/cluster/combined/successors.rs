@@ -9,8 +9,8 @@ use disque::types::Millis;
 
 use super::support::{cluster, each, pairs};
 use crate::budget::sample;
+use crate::clients::job_in;
 use crate::net::{Net, Place};
-use crate::talk::job_in;
 
 /// The node that owns the source job, and the holder that may be sick.
 const OWNER: Place = 0;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::clients::Connection;
 use super::network::{self, Namespace};
-use super::people::Connection;
 use crate::support::{PATIENCE, Scratch, free_port};
 
 const SERVER: &str = env!("CARGO_BIN_EXE_disque-server");

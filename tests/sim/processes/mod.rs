@@ -6,22 +6,22 @@
 //! DISQUE_PROCESSES_SECONDS=600 DISQUE_PROCESSES_SEED=7 cargo test --release --test sim processes -- --nocapture
 //! ```
 
+mod clients;
 mod cluster;
 mod network;
-mod people;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::simulator::checker::Ledger;
 use crate::simulator::history::Scope;
-use crate::simulator::ledger::Ledger;
 use crate::simulator::plan::Kind;
 use crate::simulator::rng::Rng;
 use crate::support::{run_again, runs_again, skip_without};
+use clients::World;
 use cluster::Cluster;
 use nix::sys::signal::Signal;
-use people::World;
 
 const NODES: usize = 5;
 const PRODUCERS: u64 = 3;
@@ -56,8 +56,8 @@ fn what_real_servers_promise_survives_their_faults() {
     let mut faults = Vec::new();
     std::thread::scope(|scope| {
         let world = &world;
-        (0..PRODUCERS).for_each(|number| drop(scope.spawn(move || people::produce(world, number))));
-        (0..WORKERS).for_each(|number| drop(scope.spawn(move || people::work(world, 100 + number))));
+        (0..PRODUCERS).for_each(|number| drop(scope.spawn(move || clients::produce(world, number))));
+        (0..WORKERS).for_each(|number| drop(scope.spawn(move || clients::work(world, 100 + number))));
         faults = storm(&mut cluster, world, inside);
         world.produce.store(false, Ordering::Relaxed);
         let until = Instant::now() + REST;

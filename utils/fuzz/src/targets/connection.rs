@@ -20,8 +20,8 @@ use disque::internals::{
 use disque::resp::{Next, Output, Protocol, RequestReader, Value, write};
 use disque::types::{Args, JobId, Millis, NodeId, UnixMillis};
 
+use super::chunks::{Cuts, FEW, expand};
 use super::command_table::{Layout, with_args};
-use super::pieces::{Cuts, FEW, expand};
 use super::replies::{assert_one_reply, drain};
 
 /// Most requests of one connection.

@@ -24,7 +24,7 @@ use disque::internals::{
 use disque::resp::{Output, Protocol};
 use disque::types::{Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
 
-use super::ledger::{Ledger, Look};
+use super::checker::{Ledger, Look};
 use super::replies::{assert_one_reply, drain};
 
 /// Most things that happen in one history.

@@ -5,6 +5,8 @@
 mod acl_rules;
 mod aof_reader;
 mod bus_frames;
+mod checker;
+mod chunks;
 mod command_table;
 mod config_file;
 mod connection;
@@ -12,16 +14,14 @@ mod definitions;
 mod engine;
 mod filter;
 mod job_image;
-mod ledger;
-mod meddling;
 mod member;
 mod mutate;
 mod nodes_conf;
-mod pieces;
 mod replies;
 mod request_reader;
 mod sealed_frames;
 mod server_url;
+mod tampering;
 mod time_text;
 mod tls_records;
 

@@ -13,7 +13,7 @@ use disque::resp::{LARGE_FROM, LargeArg, Next, ProtocolError, RequestReader};
 use redis_protocol::resp2;
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::pieces::{Cuts, FEW, MANY, expand};
+use super::chunks::{Cuts, FEW, MANY, expand};
 
 type Request = Vec<Vec<u8>>;
 

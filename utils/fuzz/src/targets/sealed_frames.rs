@@ -4,7 +4,7 @@ use disque::bus::{ClusterSecrets, FrameReader, FrameWriter, Header, MAX_FRAME_LE
 use disque::internals::{Message, decode};
 use disque::types::{NodeId, UnixMillis};
 
-use super::meddling::{meddle, plan_and_texts, untouched};
+use super::tampering::{meddle, plan_and_texts, untouched};
 
 const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
 

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 
-use super::meddling::{meddle, plan_and_texts};
+use super::tampering::{meddle, plan_and_texts};
 
 /// A server, and a client for each version of TLS.
 static ENDS: LazyLock<(Arc<ServerConfig>, Vec<Arc<ClientConfig>>)> = LazyLock::new(ends);

@@ -1,27 +1,27 @@
 //! Simulated producers and workers. Like real clients, they send one request at a time per connection, time out, and then
 //! reconnect, possibly to another node.
 //!
-//! A client does no I/O. `people.rs` calls `next` for its next action, and then `replied` or `failed`. The client
+//! A client does no I/O. `client_driver.rs` calls `next` for its next action, and then `replied` or `failed`. The client
 //! reports each request and reply to the *ledger*, the invariant checker. The *plan* holds the settings that the
 //! seed has drawn. Times are simulated microseconds. RC1 is Disque 1.0 RC1, whose protocol some nodes are limited
 //! to.
 
 use std::collections::VecDeque;
 
-use super::ledger::{self, Id, Ledger, Wish};
-use super::names::{self, Wish as Name};
+use super::checker::{self, Id, Ledger, Wish};
 use super::plan::{MS, Plan, SECOND};
-use super::plays::{self, About, Delivery, Move, Play};
 use super::resp::{self, Value};
 use super::rng::Rng;
+use super::unique_keys::{self, Wish as Name};
+use super::workloads::{self, About, Delivery, Move, Play};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Producer,
     Worker,
-    /// Uses keys and schedules; see `names.rs`.
+    /// Uses keys and schedules; see `unique_keys.rs`.
     Namer,
-    /// Uses one more feature; see `plays/`.
+    /// Uses one more feature; see `workloads/`.
     Player,
     /// A worker of the recovery phase. It takes all jobs, and acknowledges them at once.
     Drainer,
@@ -144,7 +144,7 @@ impl Client {
     /// Runs the feature workload: produces and consumes in turn, at each node in turn. It sends a few hundred requests, however
     /// long the fault phase is.
     fn play(&mut self, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
-        let play = plays::of(plan).expect("only seeds with a play have players");
+        let play = workloads::of(plan).expect("only seeds with a play have players");
         if now < self.next_think {
             return Act::Sleep(self.next_think - now);
         }
@@ -172,7 +172,7 @@ impl Client {
     fn make_move(&mut self, next: Move, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
         ledger.play.sent(&next.about, now);
         self.asked = Asked::Played(next.about);
-        let words = plays::words(&next.line);
+        let words = workloads::words(&next.line);
         Act::Send(
             resp::request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             plan.patience.max(3 * SECOND),
@@ -192,7 +192,7 @@ impl Client {
             self.node = self.rng.below(plan.nodes as u64) as usize;
             return Act::HangUp(0);
         }
-        let (wish, request) = names::request(&mut self.rng, now, plan);
+        let (wish, request) = unique_keys::request(&mut self.rng, now, plan);
         self.asked = Asked::Named(wish);
         Act::Send(request, plan.patience.max(3 * SECOND))
     }
@@ -204,17 +204,17 @@ impl Client {
         self.next_think = now + self.rng.between(plan.think.0, plan.think.1);
         let (wish, mut args) = self.wish(plan);
         let number = ledger.add(wish.clone(), now);
-        if ledger::has_attribute(number, plan) {
+        if checker::has_attribute(number, plan) {
             args.extend(["ATTR".to_owned(), "number".to_owned(), number.to_string()]);
         }
-        if let Some(priority) = ledger::priority(number, plan) {
+        if let Some(priority) = checker::priority(number, plan) {
             args.extend(["PRIORITY".to_owned(), priority.to_string()]);
         }
         self.asked = Asked::Add(number);
-        if ledger::retains_outcome(number, plan) {
+        if checker::retains_outcome(number, plan) {
             args.extend(["KEEP".to_owned(), "7d".to_owned()]);
         }
-        let (queue, body) = (ledger::queue_name(wish.queue), ledger::body(number, wish.body_len));
+        let (queue, body) = (checker::queue_name(wish.queue), checker::body(number, wish.body_len));
         let timeout = format!("{}", plan.patience / MS / 2);
         let mut all: Vec<&[u8]> = vec![b"ADDJOB", &queue, &body, timeout.as_bytes()];
         all.extend(args.iter().map(String::as_bytes));
@@ -294,7 +294,7 @@ impl Client {
         }
         if self.role == Role::Drainer && !self.ended_schedule {
             self.ended_schedule = true;
-            return Act::Send(names::end(), plan.patience.max(3 * SECOND));
+            return Act::Send(unique_keys::end(), plan.patience.max(3 * SECOND));
         }
         if self.role == Role::Worker && self.rng.permille(plan.manners.meddle) {
             return self.meddle(plan, ledger, now);
@@ -331,14 +331,14 @@ impl Client {
         let all = drains || self.rng.permille(700);
         let first = self.rng.below(plan.queues) as u8;
         let many = if all { plan.queues } else { 1 };
-        args.extend((0..many as u8).map(|n| ledger::queue_name((first + n) % plan.queues as u8)));
+        args.extend((0..many as u8).map(|n| checker::queue_name((first + n) % plan.queues as u8)));
         if drains || self.rng.permille(100) {
-            args.extend((0..plan.queues as u8).map(ledger::dead_queue_name));
+            args.extend((0..plan.queues as u8).map(checker::dead_queue_name));
         }
         if drains {
-            args.extend(names::QUEUES.map(<[u8]>::to_vec));
+            args.extend(unique_keys::QUEUES.map(<[u8]>::to_vec));
             args.extend(
-                plays::of(plan)
+                workloads::of(plan)
                     .into_iter()
                     .flat_map(|play| play.queues())
                     .map(|queue| queue.as_bytes().to_vec()),
@@ -423,7 +423,7 @@ impl Client {
         let known = (recent > 0).then(|| ledger.jobs.len() - 1 - self.rng.below(recent) as usize);
         let id = known.and_then(|number| ledger.jobs[number].id);
         id.inspect(|id| ledger.touched_by_other_client(id));
-        let queue = ledger::queue_name(self.rng.below(plan.queues) as u8);
+        let queue = checker::queue_name(self.rng.below(plan.queues) as u8);
         let request = match (self.rng.below(14), id) {
             (0, Some(id)) => {
                 ledger.asked_for_again(&id, now);
@@ -489,9 +489,10 @@ impl Client {
             }
             (Asked::Played(about), _) => {
                 ledger.play.answered(&about, value, now);
-                if let (About::Add(numbers), Value::Status(id), Some(play)) = (about, value, plays::of(plan))
+                if let (About::Add(numbers), Value::Status(id), Some(play)) =
+                    (about, value, workloads::of(plan))
                 {
-                    self.moves.extend(play.added(numbers.start, &ledger::text(id)));
+                    self.moves.extend(play.added(numbers.start, &checker::text(id)));
                 }
             }
             (Asked::Ack(id), Value::Int(_)) => ledger.ack_confirmed(&id, sent),
@@ -510,11 +511,11 @@ impl Client {
         let [queue, id, body, ..] = job.items() else { panic!("a job has three parts") };
         let part = |value: &Value<'_>| -> Vec<u8> { value.bytes().expect("parts are strings").to_vec() };
         let (queue, id, body) = (part(queue), part(id), part(body));
-        if names::QUEUES.contains(&queue.as_slice()) {
+        if unique_keys::QUEUES.contains(&queue.as_slice()) {
             return self.take_named(job, &queue, &id, now, plan, ledger);
         }
         if let Some(play) =
-            plays::of(plan).filter(|play| play.queues().iter().any(|name| name.as_bytes() == queue))
+            workloads::of(plan).filter(|play| play.queues().iter().any(|name| name.as_bytes() == queue))
         {
             let delivery = Delivery::read(job, sent);
             ledger.check_workload(plan, now, |cx| play.check(cx, &delivery));

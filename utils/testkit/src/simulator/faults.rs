@@ -15,9 +15,9 @@ use disque::internals::{Control, Effect, Effects, Input, Query, Reply, Request};
 use disque::types::{Millis, NodeId};
 
 use super::addresses::Addresses;
-use super::gate::End;
+use super::aof_scheduler::End;
+use super::checker;
 use super::history::Scope;
-use super::ledger;
 use super::node::StartError;
 use super::plan::{Fault, Kind, MS, SECOND};
 use super::process::OPERATOR;
@@ -673,7 +673,7 @@ impl World {
     fn pause_queue(&mut self, fault: &Fault, on: bool) {
         let queue = (fault.amount % self.plan.queues.max(1)) as u8;
         let broadcast = fault.amount & 4 != 0;
-        let name = ledger::queue_name(queue);
+        let name = checker::queue_name(queue);
         let (word, input, output): (&[u8], bool, bool) = match (on, fault.amount % 3) {
             (false, _) => (b"none", false, false),
             (true, 0) => (b"in", true, false),

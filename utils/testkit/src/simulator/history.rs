@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::ledger::Id;
+use super::checker::Id;
 use super::plan::{Fault, Kind, SECOND};
 
 /// A set of nodes, one bit each.

@@ -1,5 +1,5 @@
 //! A node's append-only file (AOF), with the server's own journal, writer and rewriter, but without threads. This file repeats
-//! what the event loop, the writer thread and the helper thread do in `src/net/storage/aof` and `src/disk`. `gate.rs` schedules
+//! what the event loop, the writer thread and the helper thread do in `src/net/storage/aof` and `src/disk`. `aof_scheduler.rs` schedules
 //! when each of them runs.
 //!
 //! The *journal* encodes records, and a `Seq` is a byte position in its output. A *hold* (`OutputHold`) names the
@@ -16,7 +16,7 @@ use disque::engine::{SendTo, Walk};
 use disque::internals::{AofProgress, Effects, Engine, Message, OutputHold, WRITE_TIMEOUT, Watchdog};
 use disque::types::{Millis, NodeId, UnixMillis};
 
-use super::ledger::Id;
+use super::checker::Id;
 use super::rng::Rng;
 use super::sim_disk::SimDisk;
 

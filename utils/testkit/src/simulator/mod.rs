@@ -13,16 +13,16 @@
 //! | `world.rs` | the queue of events |
 //! | `wire.rs`, `streams.rs` | connections, and how bytes travel |
 //! | `node.rs`, `process.rs` | a machine, its disk, and what the server does with its engine |
-//! | `log.rs`, `gate.rs` | the append-only file of a node, and what waits for it |
+//! | `log.rs`, `aof_scheduler.rs` | the append-only file of a node, and what waits for it |
 //! | `spill.rs` | its segments, in the strict mode |
-//! | `client.rs`, `people.rs`, `resp.rs` | producers and workers |
+//! | `client.rs`, `client_driver.rs`, `resp.rs` | producers and workers |
 //! | `faults.rs` | fault injection |
-//! | `calm.rs`, `quiet.rs` | the recovery phase: the cluster must become idle, and then send few messages |
-//! | `ledger.rs`, `history.rs` | the invariant checker, and the faults that exempt a job from a check |
-//! | `names.rs` | one job for each key, and for each tick of a schedule |
+//! | `recovery.rs`, `idle_traffic.rs` | the recovery phase: the cluster must become idle, and then send few messages |
+//! | `checker.rs`, `history.rs` | the invariant checker, and the faults that exempt a job from a check |
+//! | `unique_keys.rs` | one job for each key, and for each tick of a schedule |
 //! | `rate.rs` | no more deliveries than a limit allows |
-//! | `plays/` | groups, topics, batches, prepared jobs, purges and replays, each with its checker |
-//! | `views.rs` | what nodes know of jobs, compared with what they knew and with each other |
+//! | `workloads/` | groups, topics, batches, prepared jobs, purges and replays, each with its checker |
+//! | `node_checks.rs` | what nodes know of jobs, compared with what they knew and with each other |
 //! | `coverage.rs`, `trace.rs`, `report.rs` | coverage, event traces and statistics |
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
@@ -35,24 +35,23 @@
 )]
 
 mod addresses;
-mod calm;
+mod aof_scheduler;
+pub mod checker;
 mod client;
+mod client_driver;
 mod clock;
 pub mod coverage;
 mod faults;
-mod gate;
 pub mod history;
-pub mod ledger;
+mod idle_traffic;
 mod log;
-mod meeting;
-mod names;
+mod matching;
 mod node;
-mod people;
+mod node_checks;
 pub mod plan;
-pub mod plays;
 mod process;
-mod quiet;
 mod rate;
+mod recovery;
 pub mod report;
 mod resp;
 pub mod shrink;
@@ -60,8 +59,9 @@ mod spill;
 mod streams;
 pub mod strict;
 mod trace;
-mod views;
+mod unique_keys;
 mod wire;
+pub mod workloads;
 mod world;
 
 pub use crate::{rng, sim_disk};

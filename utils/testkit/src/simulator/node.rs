@@ -15,10 +15,10 @@ use hashbrown::HashMap;
 
 use super::clock::NodeClock;
 use super::log::{self, Log};
+use super::node_checks::{Known, Seen};
 use super::rng::Rng;
 use super::sim_disk::{EIO, SimDisk};
 use super::spill::{self, Segments};
-use super::views::{Known, Seen};
 use super::world::Event;
 
 /// A node's disk. The server replaces `nodes.conf` atomically, so after any crash one of the two versions is complete, and a

@@ -2,7 +2,7 @@
 //! through the codecs.
 //!
 //! A *step* is one input to the engine, and its *effects* are the replies, messages and writes that it asks for. A
-//! *hold* makes output wait for the AOF (`gate.rs`). `way` 0 leads from the end that opened a connection to the end
+//! *hold* makes output wait for the AOF (`aof_scheduler.rs`). `way` 0 leads from the end that opened a connection to the end
 //! that accepted it, and 1 leads back. To *exempt* a job tells the checker (the *ledger*) that, if it is an
 //! at-most-once job, its loss is allowed. RC1 is Disque 1.0 RC1, whose protocol some nodes are limited to.
 
@@ -19,8 +19,8 @@ use disque::internals::{
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
 use disque::types::{Args, JobId, UnixMillis};
 
+use super::checker::Id;
 use super::coverage::message_bit;
-use super::ledger::Id;
 use super::log::HeldMessage;
 use super::wire::{Piece, Purpose};
 use super::world::{AUDIT_EVERY, Event, Part, World};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use super::checker::{Counts, Violation};
 use super::coverage::Coverage;
-use super::ledger::{Counts, Violation};
 use super::plan::{Plan, SECOND};
 use super::world::World;
 

@@ -8,7 +8,7 @@ use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN};
 use disque::engine::{LinkId, PeerLinkId};
 use disque::internals::Input;
 
-use super::ledger::Id;
+use super::checker::Id;
 use super::plan::{MS, OLDEST_BYTES, SECOND};
 use super::wire::{Conn, Piece, Purpose};
 use super::world::{Event, World};

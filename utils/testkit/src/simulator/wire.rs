@@ -17,7 +17,7 @@ use disque::engine::{ClientId, LinkId, PeerLinkId};
 use disque::internals::{OutputHold, TransitClock};
 use disque::resp::RequestReader;
 
-use super::ledger::Id;
+use super::checker::Id;
 
 /// A segment of a stream that is in transit.
 #[derive(Debug)]

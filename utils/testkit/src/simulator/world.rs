@@ -12,19 +12,19 @@ use disque::types::{Millis, UnixMillis};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::checker::Ledger;
 use super::client::{Client, Role};
 use super::clock::NodeClock;
 use super::coverage::Coverage;
 use super::history::Scope;
-use super::ledger::Ledger;
-use super::meeting::Meeting;
+use super::idle_traffic::Said;
+use super::matching::Meeting;
 use super::node::Node;
 use super::plan::{Kind, MS, Plan, SECOND};
-use super::quiet::Said;
 use super::rng::Rng;
 use super::trace::{Talk, Trace};
 use super::wire::{Conn, Net};
-use super::{names, plays};
+use super::{unique_keys, workloads};
 
 /// A scheduled event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -238,12 +238,12 @@ impl World {
                 self.add_client(role, home, 5 * SECOND + rng.below(SECOND));
             }
         }
-        if names::is_played(&self.plan) {
+        if unique_keys::is_played(&self.plan) {
             for home in [0, self.plan.nodes - 1] {
                 self.add_client(Role::Namer, home, 6 * SECOND);
             }
         }
-        if plays::of(&self.plan).is_some() {
+        if workloads::of(&self.plan).is_some() {
             for home in [0, self.plan.nodes - 1] {
                 self.add_client(Role::Player, home, 15 * SECOND);
             }

@@ -4,8 +4,8 @@ use disque::engine::ClusterRequest;
 use disque::internals::{Control, Message};
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::Net;
-use crate::talk::job_in;
 
 #[test]
 fn a_producer_is_answered_when_the_copies_are_confirmed_and_not_before() {

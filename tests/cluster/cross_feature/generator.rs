@@ -1,4 +1,4 @@
-//! What a medley is made of. `stage.rs` says what the steps mean.
+//! What a medley is made of. `runner.rs` says what the steps mean.
 
 use crate::rng::Rng;
 

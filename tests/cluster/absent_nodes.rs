@@ -4,8 +4,8 @@ use disque::engine::Persistence;
 use disque::internals::Control;
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::Net;
-use crate::talk::job_in;
 
 const FEW: &str = "-NOREPL Not enough reachable nodes for the requested replication level";
 

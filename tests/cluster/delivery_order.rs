@@ -2,8 +2,8 @@
 
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::{Net, Place};
-use crate::talk::job_in;
 
 /// Three nodes, the first with a file, and jobs of different priorities that wait there.
 fn with_urgent_jobs() -> (Net, Vec<String>) {

@@ -12,8 +12,8 @@ use disque::bus::Notice;
 use disque::internals::Message;
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::{Net, Place};
-use crate::talk::job_in;
 
 const NODES: usize = 4;
 const BOUND: [&str; 3] = ["a", "b", "c"];

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 
-use crate::simulator::ledger::{self, Id, Ledger, Wish};
+use crate::simulator::checker::{self, Id, Ledger, Wish};
 use crate::simulator::plan::{MS, SECOND};
 use crate::simulator::rng::Rng;
 use crate::support::{decode, request};
@@ -112,7 +112,7 @@ pub fn produce(world: &World, number: u64) {
         std::thread::sleep(Duration::from_millis(person.rng.between(2, 20)));
         let wish = wish(&mut person.rng);
         let job = world.ledger().add(wish.clone(), world.now());
-        let (queue, body) = (ledger::queue_name(wish.queue), ledger::body(job, wish.body_len));
+        let (queue, body) = (checker::queue_name(wish.queue), checker::body(job, wish.body_len));
         let copies = wish.replicate.unwrap_or(1).to_string();
         let retry = (wish.retry.unwrap_or(0) / SECOND).to_string();
         let mut args: Vec<&[u8]> = vec![b"ADDJOB", &queue, &body, b"1000"];
@@ -153,7 +153,7 @@ fn wish(rng: &mut Rng) -> Wish {
 /// Takes and acknowledges jobs until everything is done. Some it takes and forgets.
 pub fn work(world: &World, number: u64) {
     let mut person = Person::new(world, number);
-    let queues: Vec<Vec<u8>> = (0..QUEUES as u8).map(ledger::queue_name).collect();
+    let queues: Vec<Vec<u8>> = (0..QUEUES as u8).map(checker::queue_name).collect();
     let mut args: Vec<&[u8]> = vec![b"GETJOB", b"TIMEOUT", b"200", b"COUNT", b"5", b"FROM"];
     args.extend(queues.iter().map(Vec::as_slice));
     while world.work.load(Ordering::Relaxed) {

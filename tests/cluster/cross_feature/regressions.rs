@@ -1,6 +1,6 @@
 //! The shortest scripts of faults that medleys have found. Other phrases make other medleys of the same seeds; these scripts stay.
 
-use super::stage::play;
+use super::runner::play;
 
 #[test]
 fn a_limited_queue_survives_forget_and_reset() {

@@ -3,8 +3,8 @@
 
 use disque::types::Millis;
 
+use crate::clients::job_in;
 use crate::net::{Net, id};
-use crate::talk::job_in;
 
 #[test]
 fn maxlen_counts_what_waits_here_and_a_refused_job_leaves_no_copies() {

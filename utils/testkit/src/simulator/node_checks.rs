@@ -13,7 +13,7 @@ use hashbrown::{HashMap, HashSet};
 
 use disque::types::{NodeId, UnixMillis};
 
-use super::ledger::{Id, text};
+use super::checker::{Id, text};
 use super::plan::{Kind, SECOND};
 use super::world::World;
 

@@ -11,16 +11,16 @@
 //! `DISQUE_MEDLEYS=5000..9000 cargo test --test cluster random_medleys` tries other seeds. A failure prints its shortest script.
 //! `DISQUE_MEDLEY` plays one script or seed, and prints all answers.
 
-mod found;
-mod phrases;
-mod stage;
+mod generator;
+mod regressions;
+mod runner;
 
 use std::ops::Range;
 use std::panic::catch_unwind;
 
 /// What went wrong in a script, if anything did.
 fn failure(script: &[String]) -> Option<String> {
-    let panic = catch_unwind(|| stage::play(&script.join("; "))).err()?;
+    let panic = catch_unwind(|| runner::play(&script.join("; "))).err()?;
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     Some(text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default())
 }
@@ -47,10 +47,10 @@ fn seeds() -> Range<u64> {
 #[test]
 fn random_medleys_break_nothing() {
     if let Ok(script) = std::env::var("DISQUE_MEDLEY") {
-        return stage::play(&script.parse().map_or(script, |seed| phrases::script(seed).join("; ")));
+        return runner::play(&script.parse().map_or(script, |seed| generator::script(seed).join("; ")));
     }
     let reports = seeds().filter_map(|seed| {
-        let script = phrases::script(seed);
+        let script = generator::script(seed);
         failure(&script)?;
         let script = shrink(script);
         Some(format!("medley {seed}: {}\n    {}", failure(&script)?, script.join("; ")))

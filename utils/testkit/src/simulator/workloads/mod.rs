@@ -19,8 +19,8 @@ use std::cell::RefCell;
 use disque::aof::SyncPolicy;
 use disque::engine::JobDetails;
 
+use super::checker::Id;
 use super::history::{ALL_NODES, Exemptions, History, Nodes};
-use super::ledger::Id;
 use super::plan::{Kind, Plan};
 use super::resp::Value;
 use super::rng::Rng;
@@ -151,7 +151,7 @@ pub struct Delivery {
 impl Delivery {
     /// Reads a row of GETJOB WITHTOKEN WITHATTRS.
     pub fn read(row: &Value<'_>, sent: u64) -> Delivery {
-        let text = |value: &Value<'_>| super::ledger::text(value.bytes().unwrap_or_default());
+        let text = |value: &Value<'_>| super::checker::text(value.bytes().unwrap_or_default());
         let [queue, id, body, .., Value::Int(token), _, attributes] = row.items() else {
             panic!("{row:?} is no job")
         };

@@ -4,8 +4,8 @@ use disque::engine::ClientId;
 use disque::types::Millis;
 
 use crate::budget::is_full;
+use crate::clients::job_in;
 use crate::net::Net;
-use crate::talk::job_in;
 
 /// Jobs that each node gets per second, and for how long.
 const PER_SECOND: u64 = 20;

@@ -3,7 +3,7 @@
 //!
 //! `begin_recovery` runs once, and sets `calm`. The *operator* is a simulated administrator, whose `operate` runs
 //! periodically in both phases. The *ledger* is the invariant checker. A *play* is the workload of one feature
-//! (`plays/`), and the *meeting* is the check in `meeting.rs`. The cluster is *at rest* when no job or client has
+//! (`workloads/`), and the *meeting* is the check in `matching.rs`. The cluster is *at rest* when no job or client has
 //! work left.
 
 use std::collections::BTreeSet;
@@ -12,12 +12,12 @@ use disque::engine::JobState;
 use disque::internals::Engine;
 use disque::types::NodeId;
 
+use super::checker::{self, queue_name};
 use super::client::Role;
-use super::ledger::{self, queue_name};
-use super::meeting::Meeting;
+use super::matching::Meeting;
 use super::plan::{Kind, MS, SECOND};
 use super::world::{Event, World};
-use super::{plays, rate};
+use super::{rate, workloads};
 
 const OPERATE_EVERY: u64 = 5 * SECOND;
 /// How long the operator waits in the recovery phase before repairing the membership.
@@ -210,7 +210,7 @@ impl World {
                 drop(self.ask(node, &[b"QCONF", b"SET", &queue_name(0), b"rate", rate::RATE]));
             }
         }
-        if let Some(play) = plays::of(&self.plan).filter(|_| change == 1) {
+        if let Some(play) = workloads::of(&self.plan).filter(|_| change == 1) {
             for node in 0..self.nodes.len() {
                 play.setup().iter().for_each(|line| self.say(node, line));
             }
@@ -227,13 +227,13 @@ impl World {
 
     /// Sends the operator's command `line` to a node, and ignores the reply.
     fn say(&mut self, node: usize, line: &str) {
-        drop(self.ask(node, &plays::words(line).iter().map(Vec::as_slice).collect::<Vec<_>>()));
+        drop(self.ask(node, &workloads::words(line).iter().map(Vec::as_slice).collect::<Vec<_>>()));
     }
 
     /// Sends the commands that end the feature workload, once. Returns true if it has just done so, which gives the nodes work
     /// again.
     fn finish_workload(&mut self) -> bool {
-        let Some(play) = plays::of(&self.plan) else { return false };
+        let Some(play) = workloads::of(&self.plan) else { return false };
         if std::mem::replace(&mut self.ledger.play.is_wound_up, true) {
             return false;
         }
@@ -285,7 +285,7 @@ impl World {
                 let (delivered, confirmed) = (job.nodes_delivered.len(), job.nodes_confirmed.len());
                 left.push(format!(
                     "{} (job {number:?}) {state} at node {node}: {delivered} holders, {confirmed} confirmed, retry {} ms, next requeue {:?}, next awake {:?}",
-                    ledger::text(&id),
+                    checker::text(&id),
                     job.retry.0,
                     job.next_requeue.map(|at| at.0),
                     job.next_awake.map(|at| at.0),
@@ -318,7 +318,7 @@ impl World {
         self.ledger.check_final_state(now);
         self.ledger.counts.keys = self.ledger.names.key_counts();
         self.ledger.counts.exemptions.add(&self.ledger.names.exemptions);
-        if let Some(play) = plays::of(&self.plan) {
+        if let Some(play) = workloads::of(&self.plan) {
             self.ledger.counts.plays.insert(play.queues()[0].to_owned(), 1);
             let mut numbers = 0..self.ledger.play.jobs.len();
             self.ledger.check_workload(&self.plan, now, |cx| {

@@ -11,11 +11,11 @@ use disque::bus::NodesConf;
 use disque::internals::{Control, Input, OutputHold};
 use disque::types::Millis;
 
-use super::ledger::Id;
+use super::checker::Id;
 use super::log::{HeldMessage, RewriteEvent};
 use super::node::Node;
+use super::node_checks::{IdSet, Known, Seen};
 use super::plan::{MS, SECOND};
-use super::views::{IdSet, Known, Seen};
 use super::wire::{Piece, Purpose};
 use super::world::{Event, Part, World};
 
@@ -271,7 +271,7 @@ impl World {
                 End::Power => log.policy == SyncPolicy::Always && !state.disk.untrusted,
             };
         if let Some(engine) = state.engine.as_ref().filter(|_| !known.keeps || log.failure.is_some()) {
-            known.holders = super::views::holder_counts(engine);
+            known.holders = super::node_checks::holder_counts(engine);
         }
         state.remembers = Some(known);
         for held in log.into_held() {
@@ -309,7 +309,7 @@ impl World {
         let state = &mut self.nodes[node];
         let axis = state.clock.tick(now);
         let Some(engine) = &state.engine else { return IdSet::default() };
-        let lives = super::views::lives(engine).into_iter();
+        let lives = super::node_checks::lives(engine).into_iter();
         let early = lives.filter(|(id, end)| {
             self.ledger.life_left(id, now).is_some_and(|left| end.since(axis).0 * MS + SECOND < left)
         });
@@ -347,7 +347,7 @@ impl World {
             let early = self.jobs_that_end_early(node);
             self.memory_is_lost(node, &early, &IdSet::default(), true);
         }
-        for (id, holders) in self.nodes[node].engine.iter().flat_map(super::views::holder_counts) {
+        for (id, holders) in self.nodes[node].engine.iter().flat_map(super::node_checks::holder_counts) {
             if before.holders.get(&id).is_some_and(|before| *before > holders) {
                 self.ledger.holder_forgotten(&id);
             }
@@ -358,7 +358,7 @@ impl World {
         let missing: IdSet = before.active.iter().filter(is_missing).copied().collect();
         let now = self.now;
         self.trace.note(now, || {
-            let ids: Vec<String> = missing.iter().map(|id| super::ledger::text(id)).collect();
+            let ids: Vec<String> = missing.iter().map(|id| super::checker::text(id)).collect();
             format!("n{node} is back, all was kept: {}, missing: {}", before.keeps, ids.join(" "))
         });
         let here = self.id_of(node).map(|id| id.text());
@@ -389,7 +389,7 @@ impl World {
         self.memory_is_lost(node, &missing, &forgotten, !before.keeps_synced);
         forgotten.iter().for_each(|id| self.ledger.ack_disk_lost(id));
         // The disk may have kept the replica of an at-most-once job, but lost the record that made this node its owner.
-        let parked = self.nodes[node].engine.iter().flat_map(super::views::parked);
+        let parked = self.nodes[node].engine.iter().flat_map(super::node_checks::parked);
         parked.for_each(|id| self.ledger.exempt(&id));
         for id in &after.active {
             self.ledger.is_stale(id);
@@ -414,7 +414,7 @@ impl World {
             lives && !is_known && self.ledger.is_remembered(id, now)
         });
         if let Some(id) = lost {
-            let text = format!("{} at node {node}", super::ledger::text(id));
+            let text = format!("{} at node {node}", super::checker::text(id));
             self.violate("acknowledgement lost by a restart", text);
         }
     }

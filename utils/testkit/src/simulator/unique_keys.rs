@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use super::checker::{Id, text};
 use super::history::{Exemptions, History};
-use super::ledger::{Id, text};
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::resp;
 use super::rng::Rng;

@@ -1,6 +1,6 @@
 //! Checks that an idle cluster sends few messages. Each run ends with an idle interval, whose messages are counted.
 //!
-//! The operator (`calm.rs`) calls `has_rested` in each round of the recovery phase. The check estimates the usual
+//! The operator (`recovery.rs`) calls `has_rested` in each round of the recovery phase. The check estimates the usual
 //! traffic, and reports more than twice that. A queue's *coordinator* is the node that matches the *demand* of
 //! waiting workers with the *offers* of nodes that have jobs.
 
@@ -35,9 +35,9 @@ impl World {
         let pings_for_pairs = others * span / (2 * (125 * nodes).max(1000) * MS);
         // A node reports each worker's demand for each of its queues, and repeats that while the worker waits.
         let queues =
-            self.plan.queues + super::plays::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
+            self.plan.queues + super::workloads::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
         // The workers of the recovery phase also wait for dead letters, and for keyed and scheduled jobs.
-        let further_queues = self.plan.queues + super::names::QUEUES.len() as u64;
+        let further_queues = self.plan.queues + super::unique_keys::QUEUES.len() as u64;
         // An offer that was repeated to another node than the coordinator causes one needless CALL.
         let stale_offers = nodes * others.saturating_sub(1);
         let usual_others = nodes * pings

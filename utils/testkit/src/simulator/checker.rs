@@ -22,7 +22,7 @@
 //! * A job that a worker rejected with NACK DEAD either returns as one dead letter with one ID, or is delivered again.
 //! * An acknowledgement overrides a rejection: without a fault, the job's dead letter is not delivered afterwards.
 //! * While the nodes can communicate, a key has one job. Each tick of a schedule has one, even if nodes are killed or
-//!   frozen (`names.rs`).
+//!   frozen (`unique_keys.rs`).
 //! * Workers get no more jobs of a limited queue than its rate allows.
 //! * A paused queue accepts or delivers no jobs, according to its pause state.
 //!
@@ -37,11 +37,11 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::history::{Exemptions, History, Nodes};
-use super::names::Names;
 use super::plan::{Kind, MS, OLDEST_BYTES, Plan, SECOND};
-use super::plays::{Book, CheckContext, Verdict};
 use super::rate::Meter;
 use super::rng::mix;
+use super::unique_keys::Names;
+use super::workloads::{Book, CheckContext, Verdict};
 
 pub type Id = [u8; 40];
 
@@ -464,7 +464,7 @@ impl Ledger {
 
     /// Checks that at least one node has the outcome of each acknowledged job with KEEP, unless a crash, a disk or an operator
     /// removed it.
-    pub fn check_outcomes(&mut self, with_outcome: &super::views::IdSet, now: u64, plan: &Plan) {
+    pub fn check_outcomes(&mut self, with_outcome: &super::node_checks::IdSet, now: u64, plan: &Plan) {
         // A node without an AOF loses its outcomes when it stops, and outcomes are not repaired.
         let takes_traces = [
             Kind::Crash,

@@ -5,7 +5,7 @@
 
 use disque::engine::ClientId;
 
-use super::ledger::text;
+use super::checker::text;
 use super::plan::{Kind, SECOND};
 use super::world::World;
 

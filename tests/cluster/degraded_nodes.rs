@@ -43,7 +43,7 @@ fn timed(net: &mut Net, place: Place, line: &str) -> (String, Millis) {
 
 /// The first job ID in an answer.
 fn job_in(answer: &str) -> Option<String> {
-    crate::talk::job_in(answer.trim_start_matches('+'))
+    crate::clients::job_in(answer.trim_start_matches('+'))
 }
 
 #[test]

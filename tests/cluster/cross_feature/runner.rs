@@ -9,7 +9,7 @@ use disque::engine::{ClientId, Persistence, Walk};
 use disque::internals::{Control, Engine, Input, Request};
 use disque::types::{JobId, Millis, UnixMillis};
 
-use super::phrases::{QUEUES, is_fault, may_destroy};
+use super::generator::{QUEUES, is_fault, may_destroy};
 use crate::net::{Net, Place, id};
 
 /// How long workers look for jobs after the last step: some of the default retry times.
