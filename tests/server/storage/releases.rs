@@ -12,9 +12,9 @@ use crate::storage::spill_faults::tool;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{bodies, info_number, launch, launch_at, text, wait_until, words};
 
-fn copy_of(commit: &str) -> Scratch {
+fn copy_of(version: &str) -> Scratch {
     let dir = Scratch::new();
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(commit);
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(version);
     assert!(
         Command::new("cp")
             .arg("-R")
@@ -28,8 +28,8 @@ fn copy_of(commit: &str) -> Scratch {
 }
 
 /// Checks a copy of the directory as it was recorded, and again after this version has rewritten it.
-fn open(commit: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
-    let dir = copy_of(commit);
+fn open(version: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
+    let dir = copy_of(version);
     let table = std::fs::read_to_string(dir.path().join("nodes.conf")).expect("there is a node table");
     for _ in 0..2 {
         let mut server =
@@ -69,7 +69,7 @@ fn shows(connection: &mut Connection, request: &str, expected: &str) {
 
 #[test]
 fn data_of_27c2d30_opens_whole() {
-    open("27c2d30", "--appendonly yes", 8, |_, _, _| {});
+    open("0.1.0", "--appendonly yes", 8, |_, _, _| {});
 }
 
 #[test]
@@ -108,17 +108,17 @@ fn has_spilled_bodies(operator: &mut Connection, part: &str) {
 
 #[test]
 fn data_of_b9bbd65_opens_whole_with_its_segments() {
-    open_with_segments("b9bbd65");
+    open_with_segments("0.2.0");
 }
 
 #[test]
 fn data_of_fe59a12_opens_whole_with_its_segments() {
-    open_with_segments("fe59a12");
+    open_with_segments("0.4.0");
 }
 
-fn open_with_segments(commit: &str) {
-    assert_eq!(tool(copy_of(commit).path(), "disque.aof", "").code, Some(0));
-    open(commit, "--appendonly yes", 24, |server, operator, part| {
+fn open_with_segments(version: &str) {
+    assert_eq!(tool(copy_of(version).path(), "disque.aof", "").code, Some(0));
+    open(version, "--appendonly yes", 24, |server, operator, part| {
         assert_eq!(info_number(operator, "spill_bodies"), 10);
         has_extensions(server, operator, part);
         has_spilled_bodies(operator, part);
@@ -127,12 +127,12 @@ fn open_with_segments(commit: &str) {
 
 #[test]
 fn data_of_b4779a2d_opens_whole_with_its_shared_bodies() {
-    open_with_shared_bodies("b4779a2d", 40, |_, _| {});
+    open_with_shared_bodies("0.5.8", 40, |_, _| {});
 }
 
 #[test]
 fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
-    open_with_shared_bodies("2d50b9f3", 42, |operator, part| {
+    open_with_shared_bodies("0.6.0", 42, |operator, part| {
         let request = format!("JSCAN BUSYLOOP QUEUE {part}.attempts REPLY all");
         shows(operator, &request, "last-error timeout max-deliveries Int(7) backoff 0..0");
         // The failure followed a snooze.
@@ -145,7 +145,7 @@ fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
 
 #[test]
 fn data_of_6414dd58_opens_whole_with_its_dependencies() {
-    let dir = open_with_shared_bodies("6414dd58", 46, |operator, part| {
+    let dir = open_with_shared_bodies("0.7.0", 46, |operator, part| {
         assert_eq!(operator.run(&format!("QLEN {part}.callback")), Value::Int(0));
     });
     let server =
@@ -158,11 +158,11 @@ fn data_of_6414dd58_opens_whole_with_its_dependencies() {
     }
 }
 
-fn open_with_shared_bodies(commit: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) -> Scratch {
-    let recorded = copy_of(commit);
+fn open_with_shared_bodies(version: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) -> Scratch {
+    let recorded = copy_of(version);
     assert_eq!(spill::major_version(recorded.path()), 4);
     assert_eq!(tool(recorded.path(), "disque.aof", "").code, Some(0));
-    open(commit, "--appendonly yes", jobs, |server, operator, part| {
+    open(version, "--appendonly yes", jobs, |server, operator, part| {
         check(operator, part);
         assert_eq!(info_number(operator, "spill_bodies"), 18);
         has_extensions(server, operator, part);
@@ -191,21 +191,21 @@ fn start_pair(dirs: &[Scratch; 2], old_ports: [u16; 2]) -> [Server; 2] {
 
 #[test]
 fn a_cluster_of_b4779a2d_opens_whole_and_each_job_keeps_its_owner() {
-    open_cluster("b4779a2d");
+    open_cluster("0.5.8");
 }
 
 #[test]
 fn a_cluster_of_2d50b9f3_opens_whole_and_each_job_keeps_its_owner() {
-    open_cluster("2d50b9f3");
+    open_cluster("0.6.0");
 }
 
 #[test]
 fn a_cluster_of_6414dd58_opens_whole_and_each_job_keeps_its_owner() {
-    open_cluster("6414dd58");
+    open_cluster("0.7.0");
 }
 
-fn open_cluster(commit: &str) {
-    let dirs = ["first", "second"].map(|node| copy_of(&format!("{commit}/cluster/{node}")));
+fn open_cluster(version: &str) {
+    let dirs = ["first", "second"].map(|node| copy_of(&format!("{version}/cluster/{node}")));
     let mut ports = [7711, 7712];
     // The second round loads what this version has written.
     for _ in 0..2 {
@@ -240,7 +240,7 @@ fn open_cluster(commit: &str) {
 
 #[test]
 fn new_segments_join_those_of_b9bbd65_in_a_format_that_it_refuses() {
-    let dir = copy_of("b9bbd65");
+    let dir = copy_of("0.2.0");
     let (server, mut client) = spill::start(dir.path(), "");
     spill::push_out(&mut client, "filler");
     assert_eq!(spill::major_version(dir.path()), 3);
@@ -254,7 +254,7 @@ fn new_segments_join_those_of_b9bbd65_in_a_format_that_it_refuses() {
 /// That release left such a file when it freed a full disk, so the node must start.
 #[test]
 fn a_segment_of_b9bbd65_with_only_its_header_is_reported() {
-    let dir = copy_of("b9bbd65");
+    let dir = copy_of("0.2.0");
     let path = dir.path().join("disque.aof.1.bodies");
     std::fs::write(&path, &std::fs::read(&path).expect("it exists")[..16]).expect("it is writable");
     let checked = tool(dir.path(), "disque.aof", "");
