@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_total_has_a_name_of_its_own() {
+    fn totals_have_distinct_names_and_can_be_reset() {
         let mut traffic = BusTraffic::default();
         Dropped::ALL.into_iter().for_each(|why| traffic.count_dropped(why));
         Cut::ALL.into_iter().for_each(|why| traffic.count_cut(why));

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_tell_bound_and_count_of_full_buckets_only() {
+    fn only_non_empty_buckets_are_rendered() {
         let mut histogram = Histogram::new();
         for micros in [3, 3, 16, 17, 1000] {
             histogram.record(micros);
@@ -163,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn quantiles_are_those_of_the_sorted_values_within_an_eighth(
+        fn quantiles_are_accurate_to_an_eighth(
             mut values in prop::collection::vec((0u32..36, any::<u64>()), 1..200),
             per_mille in 0u32..=1000,
         ) {

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_value_of_a_second_counts_also_for_the_maximum() {
+    fn each_second_keeps_its_largest_sample() {
         let mut latency = Latency::new(1);
         for (secs, ms) in [(10, 5), (10, 50), (10, 7), (11, 9)] {
             latency.record(LatencyEvent::AofWrite, secs, ms);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_and_counts_are_refused() {
+    fn bad_subcommands_and_argument_counts_are_refused() {
         let mut latency = Latency::new(1);
         for line in
             ["latency help", "latency latest x", "latency history", "latency graph", "latency doctor x"]

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_sample_lies_on_the_ground() {
+    fn a_single_sample_is_drawn_on_the_baseline() {
         let graph = text(recorded(&[(5, 7)]).graph(b"command", 5));
         let line = "-".repeat(80);
         let head = format!("command - high 7 ms, low 7 ms (all time high 7 ms)\n{line}\n");
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_doctor_has_three_forms() {
+    fn the_doctor_reports_monitoring_off_no_spikes_or_advice() {
         let off = text(Latency::new(0).doctor(9));
         assert!(off.starts_with("Latency monitoring is off"), "{off}");
         let healthy = text(Latency::new(50).doctor(9));

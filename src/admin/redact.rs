@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_parse_is_hidden_from_there_on() {
+    fn arguments_after_a_syntax_error_are_hidden() {
         for (command, sent, expected) in [
             ("hello", "HELLO AUTH u pw", "HELLO * * *"),
             ("hello", "HELLO 3 SETNAME AUTH u pw", "HELLO 3 SETNAME AUTH * *"),

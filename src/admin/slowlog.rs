@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_and_counts_are_refused() {
+    fn bad_subcommands_and_argument_counts_are_refused() {
         let mut log = Slowlog::new(0, 128);
         for line in ["slowlog help", "slowlog get 1 2", "slowlog len 1", "slowlog reset 1", "slowlog"] {
             assert_eq!(answer(&mut log, line), Value::Error(UNKNOWN_SUBCOMMAND.into()), "{line}");
@@ -246,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_log_keeps_what_a_list_cut_to_length_keeps(
+        fn the_log_behaves_like_a_bounded_list(
             steps in prop::collection::vec(prop_oneof![
                 6 => Just(None),
                 1 => (0usize..6).prop_map(Some),

@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_rate_counts_what_fell_into_the_sixteen_slices_before(
+        fn the_rate_covers_the_last_sixteen_slices(
             steps in prop::collection::vec((0u64..600, 0u64..50), 1..60),
         ) {
             let mut traffic = Traffic::new(START);

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_base_that_was_not_finished_is_left_over() {
+    fn an_unfinished_base_is_listed_as_a_leftover() {
         let found = chain(&["d.aof.1.log", "d.aof.2.log", "d.aof.2.base.tmp"]).expect("a chain");
         assert_eq!((found.base, found.logs), (None, vec![1, 2]));
         assert_eq!(found.leftovers, ["d.aof.2.base.tmp"]);

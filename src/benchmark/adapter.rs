@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn each_peer_acknowledges_in_its_way() {
+    fn each_peer_gets_its_own_ack_command() {
         let ack = |peer| written(|out| adapter(peer, 1).write_ack(out, 0, &[b"ID"]));
         assert_eq!(ack(Peer::Disque), "*2\r\n$6\r\nACKJOB\r\n$2\r\nID\r\n");
         assert_eq!(ack(Peer::RedisLists), "*4\r\n$4\r\nLREM\r\n$7\r\nq:taken\r\n$2\r\n-1\r\n$2\r\nxx\r\n");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn several_jobs_go_into_one_request_where_there_is_one() {
+    fn jobs_are_batched_if_the_peer_supports_it() {
         let mut batched = adapter(Peer::Disque, 1);
         (batched.get_batch, batched.ack_batch) = (4, 4);
         assert_eq!(
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_remove_the_body_that_was_got_only_if_bodies_differ() {
+    fn redis_lists_need_ids_only_for_stamped_bodies() {
         let mut lists = adapter(Peer::RedisLists, 1);
         assert!(!lists.needs_ids());
         lists.stamped = true;

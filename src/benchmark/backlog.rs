@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histogram_rows_become_words() {
+    fn a_histogram_is_printed_as_bound_and_count_pairs() {
         let row =
             |bound, count| OwnedFrame::Array(vec![OwnedFrame::Integer(bound), OwnedFrame::Integer(count)]);
         let rows = OwnedFrame::Array(vec![row(8, 3), row(64, 1)]);

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_are_one_a_range_or_a_choice() {
+    fn lengths_parse_as_fixed_uniform_or_weighted() {
         assert_eq!("100".parse(), Ok(Lengths::Fixed(100)));
         assert_eq!("5-9".parse(), Ok(Lengths::Uniform(5, 9)));
         assert_eq!("100:9,4096:1".parse(), Ok(Lengths::Weighted(vec![(100, 9), (4096, 1)])));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_are_kept_and_weight_zero_never_comes() {
+    fn lengths_are_drawn_by_weight() {
         let lengths = Lengths::Weighted(vec![(1, 9), (7, 0), (2, 1)]);
         let count = |wanted| (0..10_000).filter(|number| lengths.of(*number) == wanted).count();
         assert_eq!((count(7), count(1) + count(2)), (0, 10_000));

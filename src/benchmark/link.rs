@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn short_batches_are_counted_as_jobs_that_did_not_come() {
+    fn jobs_missing_from_a_batch_count_as_no_ops() {
         let one = b"*1\r\n*3\r\n$1\r\nq\r\n$1\r\nA\r\n$1\r\nx\r\n";
         let (received, left, held) = taken(Peer::Disque, 4, Step::Get, 6, one);
         assert_eq!((received.jobs, received.no_ops, left, held.len()), (4, 3, 1, 1));
@@ -330,13 +330,13 @@ mod tests {
     }
 
     #[test]
-    fn job_of_a_stream_is_done_when_it_is_deleted_too() {
+    fn a_stream_job_is_done_after_both_xack_and_xdel() {
         let (received, left, _) = taken(Peer::RedisStreams, 1, Step::Ack, 2, b":1\r\n:1\r\n:1\r\n");
         assert_eq!((received.jobs, received.no_ops, left), (1, 0, 1));
     }
 
     #[test]
-    fn status_of_nats_ends_a_fetch_and_one_pong_ends_all_acknowledgements() {
+    fn a_nats_status_ends_a_fetch_and_a_pong_confirms_all_acks() {
         let job = b"MSG q 1 $JS.ACK.q.c.1 1\r\nx\r\n".as_slice();
         let none = b"HMSG i 1 28 28\r\nNATS/1.0 404 No Messages\r\n\r\n\r\n";
         let (received, left, held) = taken(Peer::Nats, 1, Step::Get, 3, &[job, none].concat());

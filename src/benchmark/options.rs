@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn definition_is_consistent() {
+    fn the_clap_definition_is_valid() {
         Options::command().debug_assert();
     }
 

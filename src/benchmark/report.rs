@@ -329,14 +329,14 @@ mod tests {
     }
 
     #[test]
-    fn too_few_ticks_are_warned_of_and_enough_are_not() {
+    fn too_few_cpu_ticks_cause_a_warning() {
         assert_eq!(findings(Some(ENOUGH_TICKS), 0).warnings, Vec::<String>::new());
         assert_eq!(findings(Some(ENOUGH_TICKS - 1), 0).warnings.len(), 1);
         assert_eq!(findings(None, 0).warnings, ["the server process is not known; see --pid"]);
     }
 
     #[test]
-    fn answers_that_nothing_was_done_are_warned_of() {
+    fn no_op_replies_cause_a_warning() {
         assert_eq!(findings(Some(ENOUGH_TICKS), 1).warnings.len(), 1);
     }
 

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn latencies_are_shown_of_open_loads_only() {
+    fn only_the_latency_workload_shows_percentiles() {
         let open = |metric: &&Metric| metric.fits("latency") && !metric.fits("cycle");
         let fields: Vec<&str> = METRICS.iter().filter(open).map(|metric| metric.field).collect();
         assert_eq!(fields, ["latency_p50_usec", "latency_p99_usec", "latency_p999_usec"]);

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_done_in_no_time_is_no_rate() {
+    fn the_rate_is_zero_without_operations() {
         let cost = Cost { operations: 0, jobs: 0, elapsed: Duration::ZERO, ticks: Some(0) };
         assert_eq!((cost.operations_per_second(), cost.cpu_per_operation()), (0.0, Some(0.0)));
     }

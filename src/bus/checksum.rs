@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_bytes_of_other_servers_are_no_checksum() {
+    fn filler_in_the_reserved_bytes_is_not_read_as_a_checksum() {
         for filling in [0, 0xff, 0xee] {
             assert_eq!(verify(&[filling; HEADER_LEN], b"body"), Ok(()), "{filling:#x}");
         }

@@ -127,7 +127,7 @@ fn yourjobs_brings_as_many_jobs_as_it_announces() {
 }
 
 #[test]
-fn a_length_inside_that_disagrees_with_the_frame_is_a_wrong_length() {
+fn a_wrong_inner_length_is_refused() {
     let repljob = frame(&Message::ReplJob { job: image(), no_reply: false });
     let needjobs = frame(&Message::NeedJobs { queue: Cow::Borrowed(b"queue"), count: 1 });
     for (good, message_type) in [(repljob, 4), (needjobs, 12)] {
@@ -154,7 +154,7 @@ fn a_delay_that_would_overflow_in_rc1_is_clamped() {
 }
 
 #[test]
-fn numbers_and_flags_that_mean_nothing_are_ignored() {
+fn unused_fields_and_flags_are_ignored() {
     let mut bytes = frame(&notice(Notice::GotAck { known: false }));
     put(&mut bytes, 184, 0x0100_0000);
     assert_eq!(message(&bytes), notice(Notice::GotAck { known: true }), "anything but 0 is yes");
@@ -243,7 +243,7 @@ fn a_node_announces_itself_in_bytes_that_rc1_does_not_read() {
 }
 
 #[test]
-fn only_heartbeats_and_batches_announce() {
+fn only_heartbeats_and_batches_announce_features() {
     let announced = Header { features: Some(Features::OURS), bus_port: Some(1), ..header() };
     for (sent, announces) in [
         (Message::Ping { gossip: Vec::new() }, true),

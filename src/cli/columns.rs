@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_terminal_everything_is_there() {
+    fn nothing_is_truncated_without_a_terminal() {
         let name = "a".repeat(100);
         let lines = table(&name, None);
         assert_eq!(lines[0], format!("queue{}state   jobs  rate", " ".repeat(97)));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_shortened_then_columns_go() {
+    fn a_narrow_table_shortens_names_before_it_drops_columns() {
         let name = "transactional-mail-to-customers-eu-west-1";
         assert_eq!(table(name, Some(50))[1], "transactional-m…mers-eu-west-1  ok     12345   1.5");
         assert_eq!(table(name, Some(40))[0], format!("queue{}state   jobs", " ".repeat(23)));

@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn definition_is_consistent() {
+    fn the_clap_definition_is_valid() {
         Options::command().debug_assert();
     }
 
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn negative_repeat_is_without_end() {
+    fn a_negative_count_repeats_forever() {
         let repeat = |line: &str| parsed(line).repeat();
         assert_eq!(repeat("disque PING").times, Some(1));
         assert_eq!(repeat("disque -r 3 PING").times, Some(3));
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_take_no_command_and_have_a_rhythm_of_their_own() {
+    fn live_modes_parse_their_options_and_refuse_a_command() {
         assert_eq!(parsed("disque --stat -i 2 -r 3").mode(), Some(Mode::Stat));
         let reports = parsed("disque --watch q -i 0 --json").report_options();
         assert_eq!((reports.times, reports.interval, reports.json), (None, Some(SHORTEST_LOOK), true));
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn delimiter_means_raw_and_forms_exclude_each_other() {
+    fn a_delimiter_implies_raw_and_formats_are_exclusive() {
         assert_eq!(parsed("disque -d ; PING").format(), Some(Format::Raw { delimiter: b";".to_vec() }));
         assert_eq!(parsed("disque PING").format(), None);
         assert!(refused("disque --csv --json PING"));

@@ -455,7 +455,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_job_is_an_empty_list_and_nonsense_is_none() {
+    fn nil_parses_as_no_jobs_and_malformed_replies_fail() {
         assert_eq!(jobs(&Reply::NilArray), Some(Vec::new()));
         assert_eq!(jobs(&Reply::Integer(1)), None);
         assert_eq!(jobs(&Reply::Array(vec![Reply::Integer(1)])), None);

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn other_greetings_describe_no_cluster() {
+    fn a_malformed_hello_reply_is_refused() {
         assert_eq!(HelloReply::from_reply(&Reply::Status(b"OK".to_vec())), None);
         assert_eq!(HelloReply::from_reply(&Reply::Array(vec![text("x")])), None);
     }

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn an_s_behind_the_scheme_encrypts() {
+    fn disques_and_rediss_urls_use_tls() {
         assert!(["disques://h", "rediss://h:1", "Disques://:p@h"].iter().all(|url| parsed(url).is_encrypted));
     }
 
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_named() {
+    fn each_invalid_url_has_its_error() {
         let fault = |url: &str| url.parse::<ServerUrl>().expect_err(url);
         assert_eq!(fault("http://h"), UrlError::Scheme);
         assert_eq!(fault("h:7711"), UrlError::Scheme);

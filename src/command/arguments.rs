@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_are_not_negative_and_huge_ones_are_none() {
+    fn negative_timeouts_are_refused_and_huge_ones_mean_no_timeout() {
         for (text, result) in [
             ("0", Ok(Millis(0))),
             ("", Ok(Millis(0))),
@@ -223,7 +223,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_integer_that_rust_reads_is_read_alike(text in "[+-]?[0-9]{1,21}") {
+        fn integers_parse_as_in_the_standard_library(text in "[+-]?[0-9]{1,21}") {
             proptest::prop_assert_eq!(integer(text.as_bytes()).ok(), text.parse::<i64>().ok());
         }
     }

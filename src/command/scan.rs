@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn jscan_adds_states_up_and_takes_the_last_of_all_else() {
+    fn jscan_combines_states_and_keeps_the_last_of_other_options() {
         let jscan = |queue: &str, states: &str, reply: &str| {
             format!(
                 "JScan {{ cursor: 0, budget: Count(100), queue: {queue}, states: JobStates({states}), reply: {reply} }}"

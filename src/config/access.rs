@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_password_is_told_to_those_who_name_it() {
+    fn the_password_is_shown_only_for_its_exact_name() {
         let mut config = Configuration::default();
         assert_eq!(set(&mut config, "requirepass", "sekret"), Ok(Setting::RequirePass));
         assert_eq!(get(&config, "RequirePass"), owned(&[("requirepass", "sekret")]));
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn every_parameter_that_may_change_can_be_set_to_what_it_shows() {
+    fn every_mutable_parameter_accepts_its_shown_value() {
         let mut config = Configuration::default();
         for parameter in Setting::ALL {
             let value = config.show(*parameter);

@@ -108,7 +108,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back(
+        fn values_round_trip_through_text(
             addresses in prop::collection::vec(any::<(IpAddr, bool)>(), 0..=MAX_BIND_ADDRESSES)
         ) {
             let address = |(ip, optional)| BindAddress { ip, optional };

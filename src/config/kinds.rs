@@ -520,7 +520,7 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back(
+        fn values_round_trip_through_text(
             seconds: u64, micros: Option<u64>, hertz in 1..=500u16, mode in 0..=0o777u32,
             hard in 0..1u64 << 63, soft in 0..1u64 << 63,
         ) {

@@ -70,7 +70,7 @@ mod tests {
 
     /// With UPDATE_GOLDEN set, this regenerates the file. The other tests use the generated text, not the file.
     #[test]
-    fn sample_file_is_what_the_table_says() {
+    fn the_sample_file_is_up_to_date() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("disque.conf");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
             std::fs::write(&path, sample()).expect("the repository can be written");

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_long_and_there_are_two_at_most() {
+    fn secrets_are_limited_in_length_and_number() {
         let parse = |text: &str| ClusterSecret::parse(&[text.as_bytes()]).map(|s| s.secrets().count());
         let long = "x".repeat(512);
         assert_eq!(parse(""), Ok(0));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_end_its_lines_and_must_hold_a_secret() {
+    fn a_secret_file_may_have_line_endings_but_not_be_empty() {
         let of_file = |text: &str| ClusterSecret::of_file(text.as_bytes()).map(|secret| secret.show());
         assert_eq!(of_file("0123456789abcdef\n"), Ok(b"0123456789abcdef".to_vec()));
         let two = b"0123456789abcdef,fedcba9876543210".to_vec();

@@ -72,7 +72,7 @@ mod lines {
     }
 
     #[test]
-    fn the_engine_is_told_its_part() {
+    fn engine_settings_follow_the_configuration() {
         assert_eq!(Configuration::default().engine(), EngineSettings::default());
         let text = "port 7712\nmaxmemory 2gb\nmaxmemory-policy noeviction\ncluster-node-timeout 3000\n\
                     default-replicate-min 1";
@@ -212,7 +212,7 @@ mod lines {
     }
 
     #[test]
-    fn what_this_version_lacks_is_refused_with_the_remedy() {
+    fn unsupported_directives_are_refused_with_a_remedy() {
         for (line, remedy) in [("daemonize yes", "setsid disque-server"), ("syslog-enabled yes", "journald")]
         {
             assert!(complaint(line).contains(remedy), "{line}");
@@ -220,7 +220,7 @@ mod lines {
     }
 
     #[test]
-    fn complaints_say_what_would_be_right() {
+    fn errors_name_the_valid_values() {
         for (line, text) in [
             ("timeout abc", "timeout must be a whole number from 0 to 2147483647"),
             ("port 55536", "port must be a whole number from 0 to 55535"),
@@ -329,7 +329,7 @@ mod includes {
     }
 
     #[test]
-    fn files_that_include_each_other_twice_end_at_the_thousandth() {
+    fn exponentially_growing_includes_are_refused() {
         let file = |n: usize| (PathBuf::from(format!("/{n}")), format!("include /{0}\ninclude /{0}", n + 1));
         let mut files: Files = (0..15).map(file).map(|(path, text)| (path, text.into_bytes())).collect();
         files.insert("/15".into(), Vec::new());
@@ -381,7 +381,7 @@ mod command_line {
     }
 
     #[test]
-    fn options_are_counted_from_the_first() {
+    fn errors_give_the_position_of_a_command_line_option() {
         let line = |args: &[&str], files: &Files| match run(args, files).unwrap_err() {
             ConfigError::BadLine { place, .. } => (place.source, place.line),
             error => panic!("{error}"),
@@ -480,7 +480,7 @@ mod rewriting {
     }
 
     #[test]
-    fn only_what_was_changed_is_written_against_an_included_file() {
+    fn a_rewrite_overrides_only_changed_values_of_an_included_file() {
         let main = "dir /\ntimeout 4\ninclude /inc\n";
         let mut files =
             files(&[("/start/main", main), ("/inc", "requirepass secret\ntimeout 5\nmaxclients 9")]);

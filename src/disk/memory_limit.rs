@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_limit_of_machine_and_groups_holds() {
+    fn the_lowest_of_machine_and_cgroup_limits_applies() {
         let root = std::env::temp_dir().join(format!("disque-memory-limit-{}", std::process::id()));
         let write = |path: &str, text: &str| {
             let path = root.join(path);

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_queue_has_no_facts() {
+    fn an_unknown_queue_has_no_statistics() {
         let engine = engine_with_queues(1);
         assert!(engine.queue_facts(b"q0").is_some_and(|queue| queue.pause.input && queue.oldest.is_none()));
         assert!(engine.queue_facts(b"other").is_none());

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_stays_and_mode_and_owner_too() {
+    fn an_update_keeps_symlink_mode_and_owner() {
         let dir = scratch("link");
         let (target, link) = (dir.join("real"), dir.join("link"));
         fs::write(&target, "old").expect("it can be written");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_replaced_is_written_in_place_and_leaves_nothing_beside_it() {
+    fn a_file_that_cannot_be_replaced_is_written_in_place() {
         let dir = scratch("place");
         let path = dir.join("conf");
         fs::write(&path, "a longer text").expect("it can be written");

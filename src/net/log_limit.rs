@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_written_once_in_ten_seconds_and_tells_how_often_it_was_not() {
+    fn repeats_are_suppressed_for_ten_seconds_and_counted() {
         let mut limit = LogLimit::default();
         let mut due = |ms| limit.due(LogTopic::Garbage, UnixMillis(ms));
         assert_eq!(

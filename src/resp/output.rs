@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn reader_that_never_catches_up_does_not_make_the_tail_grow() {
+    fn a_lagging_reader_does_not_grow_the_buffer() {
         let mut output = Output::new();
         output.bytes_mut().extend_from_slice(&[0; 100]);
         for _ in 0..10_000 {

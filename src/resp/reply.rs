@@ -320,7 +320,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(wire in "[-+:$*%~>|_#,(=!0-9tfx\r\n]{0,40}") {
+        fn arbitrary_input_causes_no_panic(wire in "[-+:$*%~>|_#,(=!0-9tfx\r\n]{0,40}") {
             let _ = decode_reply(wire.as_bytes());
         }
     }

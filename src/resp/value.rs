@@ -317,7 +317,7 @@ mod tests {
         }
 
         #[test]
-        fn what_the_crate_can_express_decodes_as_its_frame(value in value()) {
+        fn encoded_values_decode_with_the_redis_protocol_crate(value in value()) {
             if let Some(frame) = value.frame2() {
                 let bytes = encoded(&value, Protocol::Resp2);
                 prop_assert_eq!(resp2::decode::decode(&bytes).expect("valid"), Some((frame, bytes.len())));

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_the_protocol() {
+    fn each_type_is_encoded_as_resp_specifies() {
         assert_eq!(written(|out| status(out, b"OK")), b"+OK\r\n");
         assert_eq!(written(|out| error(out, b"ERR a\r\nb")), b"-ERR a  b\r\n");
         assert_eq!(written(|out| int(out, i64::MIN)), b":-9223372036854775808\r\n");

@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_whose_lengths_do_not_add_up_is_none() {
+    fn a_list_with_wrong_lengths_is_refused() {
         for bytes in [&b"\x01"[..], b"\x01\0\x01\0\0\0", b"\x01\0\0\0\0\0\x01", b"\x01\0\xff\xff\xff\xff"] {
             assert_eq!(Extras::parse(bytes), None, "{bytes:?}");
         }

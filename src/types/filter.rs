@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_hold_as_they_are_read() {
+    fn comparisons_and_boolean_operators_are_evaluated() {
         let order = job(&[("region", "eu"), ("total", "120"), ("day", "2026-12-18"), ("note", "a b")]);
         for (filter, passes) in [
             ("region = eu", true),

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn inclusion_is_about_members_not_sizes() {
+    fn contains_all_compares_members_not_sizes() {
         let (a, b) = (NodeSet::only(NodeIndex(0)), NodeSet::only(NodeIndex(63)));
         assert_eq!(a.len(), b.len());
         assert!(!a.contains_all(b) && a.union(b).contains_all(b) && a.contains_all(NodeSet::EMPTY));

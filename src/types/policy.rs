@@ -174,7 +174,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_row_is_a_word_that_people_can_read() {
+    fn a_row_is_printed_as_one_escaped_word() {
         let node = NodeId::from_bytes([0xab; 20]);
         let row = PolicyRow {
             queue: (*b"mail.*").into(),

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_with_its_reason() {
+    fn invalid_durations_are_refused_with_a_reason() {
         for (text, why) in [
             ("soon", DurationError::NotADuration),
             ("1.5", DurationError::NotADuration),

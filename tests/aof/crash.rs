@@ -39,7 +39,7 @@ fn start(disk: &SimDisk, policy: SyncPolicy) -> Node {
 const POLICIES: [SyncPolicy; 3] = [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::No];
 
 #[test]
-fn stopped_at_any_call_it_knows_what_was_confirmed() {
+fn confirmed_records_survive_a_crash_at_any_call() {
     let (mut points, mut images) = (0_u64, 0_u64);
     for (seed, policy) in (0..u64::from(tries(6))).flat_map(|seed| POLICIES.map(|policy| (seed, policy))) {
         let whole = SimDisk::new();
@@ -84,7 +84,7 @@ fn check(node: &Node, confirmed: Seq, after: &SimDisk, what: &str) {
 }
 
 #[test]
-fn a_start_that_is_stopped_at_any_call_changes_nothing_that_was_known() {
+fn a_crash_during_startup_loses_nothing() {
     for seed in 0..20 {
         let disk = SimDisk::new();
         let mut node = start(&disk, SyncPolicy::Always);
@@ -115,7 +115,7 @@ fn copy(disk: &SimDisk) -> SimDisk {
 }
 
 #[test]
-fn many_lives_end_where_one_would() {
+fn synced_jobs_survive_repeated_power_cuts() {
     for seed in 0..30 {
         let mut rng = Rng(seed);
         let mut disk = SimDisk::new();
@@ -136,7 +136,7 @@ fn many_lives_end_where_one_would() {
 }
 
 #[test]
-fn the_disk_holds_no_more_than_two_bases_and_the_logs_since() {
+fn a_rewrite_leaves_one_base_and_one_log() {
     let disk = SimDisk::new();
     let mut node = start(&disk, SyncPolicy::EverySecond);
     for round in 0..20 {
@@ -159,7 +159,7 @@ fn the_disk_holds_no_more_than_two_bases_and_the_logs_since() {
 /// What a killed process has written is in the system's memory. The next process reads it from there and tells others
 /// of it, so it must not be lost after that.
 #[test]
-fn what_a_start_has_read_survives_a_power_cut() {
+fn records_loaded_at_startup_survive_a_power_cut() {
     let disk = SimDisk::new();
     let mut node = start(&disk, SyncPolicy::EverySecond);
     node.put(1);

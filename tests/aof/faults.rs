@@ -124,7 +124,7 @@ fn any_call_may_be_interrupted_or_write_less_than_asked() {
 }
 
 #[test]
-fn a_disk_that_is_full_for_a_while_is_waited_for() {
+fn writing_resumes_after_a_full_disk() {
     for policy in [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::No] {
         let disk = SimDisk::new();
         let (mut node, _) = Node::start(&disk, policy).expect("it can be started");
@@ -149,7 +149,7 @@ fn a_disk_that_is_full_for_a_while_is_waited_for() {
 }
 
 #[test]
-fn a_failed_sync_is_never_believed_again() {
+fn a_failed_sync_stops_confirmations_until_a_rewrite() {
     let disk = SimDisk::new();
     let (mut node, _) = Node::start(&disk, SyncPolicy::Always).expect("it can be started");
     node.put(1);
@@ -177,7 +177,7 @@ fn a_failed_sync_is_never_believed_again() {
 
 /// Found by the simulated cluster: the disk had failed when the log was made, and a power cut left other bytes in it.
 #[test]
-fn a_log_that_does_not_begin_like_one_is_reported_and_does_not_stop_the_start() {
+fn a_bad_log_header_is_reported_and_startup_continues() {
     for (first, other) in [(b'x', 0), (b'*', b'*'), (0, 7), (b'D', b'Q')] {
         let disk = SimDisk::new();
         let (mut node, _) = Node::start(&disk, SyncPolicy::Always).expect("it can be started");

@@ -182,7 +182,7 @@ impl Loop {
 }
 
 #[test]
-fn what_is_handed_over_becomes_durable_and_the_loop_is_woken() {
+fn submitted_records_become_durable_and_wake_the_loop() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::Always);
@@ -198,7 +198,7 @@ fn what_is_handed_over_becomes_durable_and_the_loop_is_woken() {
 }
 
 #[test]
-fn once_a_second_comes_without_anything_else_happening() {
+fn everysec_syncs_without_further_writes() {
     let dir = Dir::new();
     let mut node = Loop::start(&Gated::new(dir.files()), SyncPolicy::EverySecond);
     let seq = node.add(1);
@@ -207,7 +207,7 @@ fn once_a_second_comes_without_anything_else_happening() {
 }
 
 #[test]
-fn a_sync_that_is_asked_for_comes_whatever_the_policy() {
+fn a_requested_sync_overrides_the_policy() {
     let dir = Dir::new();
     let mut node = Loop::start(&Gated::new(dir.files()), SyncPolicy::No);
     let seq = node.add(1);
@@ -220,7 +220,7 @@ fn a_sync_that_is_asked_for_comes_whatever_the_policy() {
 }
 
 #[test]
-fn a_disk_that_hangs_holds_up_nobody_who_hands_something_over() {
+fn a_hung_disk_does_not_block_submissions() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::Always);
@@ -235,7 +235,7 @@ fn a_disk_that_hangs_holds_up_nobody_who_hands_something_over() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_so_is_its_end() {
+fn a_full_disk_and_its_recovery_are_reported() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::EverySecond);
@@ -250,7 +250,7 @@ fn a_full_disk_is_told_and_so_is_its_end() {
 }
 
 #[test]
-fn a_rewrite_goes_on_beside_the_writing() {
+fn writes_continue_during_a_rewrite() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::Always);
@@ -292,7 +292,7 @@ fn a_rewrite_goes_on_beside_the_writing() {
 
 /// The system reports an error once: the last sync of the process succeeded, and clients were told that they were safe.
 #[test]
-fn a_sync_that_fails_while_the_writer_ends_is_not_believed() {
+fn a_failed_sync_during_shutdown_confirms_nothing() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::No);
@@ -319,7 +319,7 @@ fn a_sync_that_fails_while_the_writer_ends_is_not_believed() {
 /// While the writer stood in a call, a rewrite could begin and end, and the next one made the server stop: there was a
 /// log that waited already.
 #[test]
-fn a_log_waits_to_be_switched_to_from_the_moment_that_it_is_handed_over() {
+fn a_log_switch_is_pending_as_soon_as_it_is_requested() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::Always);
@@ -344,7 +344,7 @@ fn a_log_waits_to_be_switched_to_from_the_moment_that_it_is_handed_over() {
 
 /// The last sync of a large base takes long, and so may the end of the base before it: the log is synced meanwhile.
 #[test]
-fn the_log_is_synced_while_a_base_is() {
+fn a_stalled_rewrite_does_not_delay_log_syncs() {
     let dir = Dir::new();
     let layer = Gated::new(dir.files());
     let mut node = Loop::start(&layer, SyncPolicy::EverySecond);

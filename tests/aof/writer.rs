@@ -24,7 +24,7 @@ fn is_due(task: &Option<SyncTask<usize>>) -> bool {
 }
 
 #[test]
-fn what_came_together_is_written_and_synced_together() {
+fn a_batch_of_records_takes_one_write_and_one_sync() {
     let disk = SimDisk::new();
     let mut writer = writer(&disk, SyncPolicy::Always);
     let before = disk.calls();
@@ -39,7 +39,7 @@ fn what_came_together_is_written_and_synced_together() {
 }
 
 #[test]
-fn once_a_second_means_a_second_after_the_last_time_even_if_nothing_more_comes() {
+fn everysec_syncs_one_second_after_the_last_sync() {
     let disk = SimDisk::new();
     let mut writer = writer(&disk, SyncPolicy::EverySecond);
     feed(&mut writer, b"one");
@@ -58,7 +58,7 @@ fn once_a_second_means_a_second_after_the_last_time_even_if_nothing_more_comes()
 }
 
 #[test]
-fn a_wish_for_a_sync_counts_whatever_the_policy() {
+fn a_requested_sync_overrides_the_policy() {
     let disk = SimDisk::new();
     let mut writer = writer(&disk, SyncPolicy::No);
     feed(&mut writer, b"one");
@@ -71,7 +71,7 @@ fn a_wish_for_a_sync_counts_whatever_the_policy() {
 }
 
 #[test]
-fn pauses_between_tries_grow_to_a_second_and_are_short_again_after_a_success() {
+fn retry_backoff_grows_to_a_second_and_resets_on_success() {
     let disk = SimDisk::new();
     let mut writer = writer(&disk, SyncPolicy::No);
     feed(&mut writer, b"one");
@@ -100,7 +100,7 @@ fn pauses_between_tries_grow_to_a_second_and_are_short_again_after_a_success() {
 }
 
 #[test]
-fn a_next_log_is_begun_when_the_one_before_is_synced() {
+fn the_next_log_starts_after_the_previous_one_is_synced() {
     for policy in [SyncPolicy::EverySecond, SyncPolicy::No] {
         switch(policy);
     }
@@ -125,7 +125,7 @@ fn switch(policy: SyncPolicy) {
 }
 
 #[test]
-fn a_finished_base_stands_for_a_log_that_cannot_be_written() {
+fn a_finished_base_replaces_an_unwritable_log() {
     let disk = SimDisk::new();
     let mut writer = writer(&disk, SyncPolicy::Always);
     let next = log(&disk, 2);
@@ -147,7 +147,7 @@ fn a_finished_base_stands_for_a_log_that_cannot_be_written() {
 /// Nobody was told that the sync had failed, since another log was at hand at once. When its base failed, too, no other
 /// rewrite was asked for, and whoever waited for the disk waited for ever.
 #[test]
-fn a_log_that_is_lost_while_the_next_one_waits_says_so_until_there_is_a_base() {
+fn a_sync_failure_during_a_switch_lasts_until_the_base_is_finished() {
     let disk = SimDisk::new();
     let mut writer = writer(&disk, SyncPolicy::EverySecond);
     feed(&mut writer, b"old");
@@ -185,7 +185,7 @@ fn a_base_that_cannot_be_finished_leaves_nothing() {
 
 /// Whoever waited for the disk under `always` waited for ever, if the policy became `no` before the writer came to it.
 #[test]
-fn what_was_fed_under_always_is_synced_whatever_the_policy_becomes() {
+fn records_fed_under_always_are_synced_after_a_policy_change() {
     for policy in [SyncPolicy::No, SyncPolicy::EverySecond] {
         let disk = SimDisk::new();
         let mut writer = writer(&disk, SyncPolicy::Always);

@@ -270,7 +270,7 @@ fn the_server_type_only_connects_the_owners() {
 }
 
 #[test]
-fn no_slot_number_stands_for_no_client() {
+fn net_does_not_use_u32_max_as_a_sentinel() {
     for (file, line) in lines_of("net") {
         assert!(!line.contains("u32::MAX") || line.contains("try_from"), "{file}: {line}");
     }

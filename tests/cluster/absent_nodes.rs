@@ -31,7 +31,7 @@ fn a_producer_waits_for_a_node_that_is_restarting() {
 }
 
 #[test]
-fn copies_on_disks_are_waited_for_as_well() {
+fn a_sync_job_waits_for_a_restarting_node() {
     let mut net = Net::cluster(3);
     net.turn_files_on(&[0, 1, 2]);
     net.kill(2);
@@ -46,7 +46,7 @@ fn copies_on_disks_are_waited_for_as_well() {
 }
 
 #[test]
-fn without_waiting_the_copy_is_made_when_the_node_is_back() {
+fn an_async_job_gets_its_replica_when_the_node_returns() {
     let mut net = one_of_three_away();
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 60 ASYNC");
     net.run(Millis(5000));
@@ -57,7 +57,7 @@ fn without_waiting_the_copy_is_made_when_the_node_is_back() {
 }
 
 #[test]
-fn a_node_that_keeps_no_copies_waits_for_others_too() {
+fn a_leaving_node_waits_for_a_restarting_node_to_replicate() {
     let mut net = Net::cluster(4);
     net.say(0, "CLUSTER LEAVING yes");
     net.run(Millis(100));
@@ -99,7 +99,7 @@ fn by_default_a_job_gets_as_many_copies_as_nodes_are_there_and_the_others_when_t
 
 /// Its connections stay, and for some time nothing tells that it will not answer.
 #[test]
-fn by_default_a_job_waits_a_second_for_a_node_that_stands_still() {
+fn by_default_a_job_waits_a_second_for_a_frozen_node() {
     let mut net = Net::cluster(3);
     net.freeze(2);
     let client = net.tell(0, "ADDJOB q hello 10000 RETRY 60");
@@ -133,7 +133,7 @@ fn default_replicate_min_says_how_few_copies_are_enough() {
 }
 
 #[test]
-fn a_batch_whose_jobs_travel_alone_does_with_one_copy_if_that_is_enough() {
+fn sync_and_large_batches_honour_default_replicate_min() {
     let long = "x".repeat(600_000);
     for rest in ["SYNC BODIES a b c".to_owned(), format!("BODIES {long} {long} c")] {
         let mut net = Net::cluster(2);

@@ -65,7 +65,7 @@ fn an_acknowledgement_at_a_node_that_is_no_holder_waits_for_all_holders() {
 }
 
 #[test]
-fn lists_of_equal_length_and_different_content_are_told_apart() {
+fn an_ack_reaches_a_holder_that_only_one_other_holder_knows() {
     let mut net = Net::cluster(4);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60");
     // A third holder that only one of the two knows.
@@ -128,7 +128,7 @@ fn a_leaving_node_remembers_an_acknowledgement_until_the_holder_has_heard_of_it(
 }
 
 #[test]
-fn an_acknowledgement_of_a_job_that_nobody_has_is_dropped_when_all_have_said_so() {
+fn an_ack_of_a_nonexistent_job_is_dropped() {
     let mut net = Net::cluster(3);
     net.say(1, "ACKJOB D-01234567-abcdefghijklmnopqrstuvwx-05a1");
     net.run(Millis(100));
@@ -183,7 +183,7 @@ fn acknowledged_is_final_even_if_the_job_is_sent_again() {
 }
 
 #[test]
-fn fastack_deletes_everywhere_without_asking_back() {
+fn fastack_deletes_the_job_on_all_nodes() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3");
     assert_eq!(net.say(1, &format!("FASTACK {job}")), ":1");
@@ -225,7 +225,7 @@ fn an_acknowledgement_while_the_producer_waits_answers_the_producer() {
 /// Found by the simulator (seed 213): SHOW of a job whose acknowledgement a node had confirmed that is no holder, and
 /// that was forgotten since, made the server stop.
 #[test]
-fn one_who_only_confirmed_and_is_forgotten_is_named_no_more() {
+fn a_forgotten_non_holder_is_removed_from_the_confirmed_nodes() {
     let mut net = Net::cluster(4);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60");
     let states = net.states(&job);
@@ -246,7 +246,7 @@ fn one_who_only_confirmed_and_is_forgotten_is_named_no_more() {
 /// Found by the simulator (seed 35): the record of an acknowledgement alone, met by one who knew the job, took him for
 /// its only holder and thought of itself as a copy.
 #[test]
-fn the_record_of_an_unknown_job_that_meets_its_owner_stays_one_until_it_is_let_go() {
+fn an_ack_placeholder_is_freed_despite_lost_messages() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60");
     assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");
@@ -267,7 +267,7 @@ fn the_record_of_an_unknown_job_that_meets_its_owner_stays_one_until_it_is_let_g
 
 /// Found by the simulated cluster: the clock of the other holder had stood still with its machine.
 #[test]
-fn an_acknowledged_job_whose_life_is_over_is_told_to_those_for_whom_it_lives_on() {
+fn an_ack_reaches_a_holder_after_the_job_expired_locally() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 10 TTL 30");
     net.cut(0, 1);
@@ -283,7 +283,7 @@ fn an_acknowledged_job_whose_life_is_over_is_told_to_those_for_whom_it_lives_on(
 }
 
 #[test]
-fn a_copy_that_an_absent_holder_made_at_a_node_that_had_confirmed_is_acknowledged_too() {
+fn an_ack_reaches_a_replica_made_during_a_partition() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 3600");
     assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");

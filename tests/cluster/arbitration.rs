@@ -123,7 +123,7 @@ fn a_nacked_job_is_delivered_again_and_counted_everywhere() {
 }
 
 #[test]
-fn counts_that_a_cut_link_lost_are_made_up() {
+fn nack_counts_catch_up_after_a_partition() {
     // RC1 counts messages, and loses what it does not hear.
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60");
@@ -144,7 +144,7 @@ fn counts_that_a_cut_link_lost_are_made_up() {
 }
 
 #[test]
-fn two_halves_that_queued_a_job_agree_on_one_when_they_meet_again() {
+fn a_job_queued_on_both_sides_of_a_partition_ends_up_queued_once() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 2");
     net.cut(0, 1);
@@ -183,7 +183,7 @@ fn fail_twice(net: &mut Net, job: &str) -> disque::types::UnixMillis {
 }
 
 #[test]
-fn no_node_delivers_a_job_before_its_pause_after_a_failure_is_over() {
+fn no_node_queues_a_job_during_its_backoff() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 1h");
     for pause in [1000, 2000, 4000, 8000] {
@@ -201,7 +201,7 @@ fn no_node_delivers_a_job_before_its_pause_after_a_failure_is_over() {
 }
 
 #[test]
-fn the_pause_of_a_job_outlives_the_node_that_held_it_back() {
+fn a_backoff_survives_the_loss_of_its_node() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 1h");
     let begin = fail_twice(&mut net, &job);
@@ -215,7 +215,7 @@ fn the_pause_of_a_job_outlives_the_node_that_held_it_back() {
 }
 
 #[test]
-fn a_holder_of_rc1_is_put_off_until_the_very_end_of_a_pause() {
+fn an_rc1_holder_gets_working_until_the_backoff_ends() {
     let mut net = Net::cluster(2);
     net.turn_rc1(1, true);
     for _ in 0..40 {

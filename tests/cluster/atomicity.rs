@@ -213,7 +213,7 @@ impl Storm {
 }
 
 #[test]
-fn jobs_that_belong_together_keep_their_promises_under_random_faults() {
+fn topics_batches_and_prepared_jobs_stay_atomic_under_random_faults() {
     for seed in 0..u64::from(crate::budget::tries(SEEDS)) {
         let mut storm = Storm::begin(seed);
         for _ in 0..300 {

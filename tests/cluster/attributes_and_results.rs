@@ -45,7 +45,7 @@ fn attributes_outlive_a_restart() {
 }
 
 #[test]
-fn the_end_of_a_job_is_told_by_all_that_held_it() {
+fn every_holder_reports_the_result_of_a_job() {
     let mut net = Net::cluster(3);
     net.turn_files_on(&[0]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 5 KEEP 1h");

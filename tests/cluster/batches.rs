@@ -60,7 +60,7 @@ fn if_the_copies_cannot_be_made_no_job_exists() {
 
 /// The message with all of them is lost, and so is the first try for one of them.
 #[test]
-fn what_is_lost_is_asked_for_again_and_nothing_is_delivered_before_all_have_their_copies() {
+fn a_batch_is_resent_and_not_delivered_until_fully_replicated() {
     let mut net = Net::cluster(3);
     let held_back = Rc::new(Cell::new(true));
     let is_held_back = Rc::clone(&held_back);
@@ -82,7 +82,7 @@ fn what_is_lost_is_asked_for_again_and_nothing_is_delivered_before_all_have_thei
 }
 
 #[test]
-fn jobs_whose_client_has_gone_are_given_up_together() {
+fn a_batch_is_dropped_if_its_producer_disconnects() {
     let mut net = Net::cluster(3);
     let client = net.tell(0, "ADDJOBS q 5000 REPLICATE 3 BODIES a b c");
     net.hang_up(0, client);
@@ -92,7 +92,7 @@ fn jobs_whose_client_has_gone_are_given_up_together() {
 
 /// Its producer has no answer. Others deliver all jobs, since they keep all.
 #[test]
-fn if_the_node_dies_that_adds_them_all_or_none_are_delivered() {
+fn a_batch_stays_atomic_when_its_node_dies() {
     for (lost, expected) in [(false, 4), (true, 0)] {
         let mut net = Net::cluster(3);
         net.lose = Some(Box::new(move |_, _, message| lost && matches!(message, Message::ReplJobs { .. })));
@@ -110,7 +110,7 @@ fn if_the_node_dies_that_adds_them_all_or_none_are_delivered() {
 }
 
 #[test]
-fn jobs_on_disks_and_jobs_without_waiting_can_be_added_together() {
+fn a_batch_may_be_async_and_needs_the_aof_for_sync() {
     let mut net = Net::cluster(3);
     let answer = net.say(0, "ADDJOBS q 1000 ASYNC REPLICATE 3 BODIES a b");
     net.run(Millis(1000));

@@ -59,7 +59,7 @@ fn listed_jobs_are_handled_on_all_nodes_if_they_are_in_the_state() {
 }
 
 #[test]
-fn only_what_is_looked_for_is_cancelled_wherever_it_is() {
+fn cancel_in_removes_only_matching_jobs_on_all_nodes() {
     let mut net = cluster();
     assert_eq!(net.say(0, "CANCEL IN * STATE retrying FIND failing-2"), ":1");
     assert_eq!(net.say(0, "CANCEL IN other STATE retrying"), ":0");
@@ -83,7 +83,7 @@ fn dead_letters_go_back_to_where_they_come_from() {
 }
 
 #[test]
-fn a_client_does_not_wait_for_ever_for_a_node_that_stands_still() {
+fn a_frozen_node_makes_a_bulk_command_partial() {
     let mut net = cluster();
     net.freeze(2);
     let client = net.tell(0, "ENQUEUE IN q STATE retrying");

@@ -75,7 +75,7 @@ fn cluster() -> Net {
 }
 
 #[test]
-fn each_job_is_told_once_in_the_state_in_which_it_is() {
+fn each_job_is_counted_once_in_its_state() {
     let mut net = cluster();
     let states = ["waiting", "working", "delayed", "retrying", "dead"];
     assert_eq!(states.map(|state| count(&mut net, state)), [4, 3, 2, 2, 1]);
@@ -90,7 +90,7 @@ fn each_job_is_told_once_in_the_state_in_which_it_is() {
 }
 
 #[test]
-fn the_copies_tell_of_the_jobs_of_a_node_that_is_gone() {
+fn replicas_report_the_jobs_of_a_dead_node() {
     let mut net = cluster();
     net.kill(0);
     net.run(Millis(60_000));
@@ -98,7 +98,7 @@ fn the_copies_tell_of_the_jobs_of_a_node_that_is_gone() {
 }
 
 #[test]
-fn a_delay_that_is_over_at_one_node_is_over_at_all() {
+fn a_due_job_no_longer_counts_as_delayed_on_any_node() {
     let mut net = Net::cluster(3);
     net.add_job(0, "ADDJOB q b 0 REPLICATE 3 DELAY 5 RETRY 1000");
     net.run(Millis(4_000));
@@ -108,7 +108,7 @@ fn a_delay_that_is_over_at_one_node_is_over_at_all() {
 }
 
 #[test]
-fn jobs_are_found_by_text_and_attribute_and_come_in_order_from_a_place_on() {
+fn searches_match_text_and_attributes_and_resume_in_order() {
     let mut net = cluster();
     let mut find = |text: &str| {
         let search = JobSearch { text: text.as_bytes().to_vec().into(), ..search("waiting") };
@@ -129,7 +129,7 @@ fn jobs_are_found_by_text_and_attribute_and_come_in_order_from_a_place_on() {
 }
 
 #[test]
-fn a_job_is_told_by_all_who_know_it_when_it_is_asked_for_by_its_id() {
+fn a_search_by_id_is_answered_by_every_holder() {
     let mut net = cluster();
     let job = net.add_job(1, "ADDJOB q b 0 REPLICATE 3 RETRY 1000");
     let by_id = JobSearch { text: job.into_bytes().into(), ..search("delayed") };

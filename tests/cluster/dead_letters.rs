@@ -33,7 +33,7 @@ fn a_dead_letter_has_as_many_copies_as_its_job_which_is_gone_everywhere() {
 }
 
 #[test]
-fn the_other_holders_keep_a_job_until_they_have_its_letter() {
+fn holders_keep_a_job_until_they_have_its_dead_letter() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -50,7 +50,7 @@ fn the_other_holders_keep_a_job_until_they_have_its_letter() {
 }
 
 #[test]
-fn two_halves_that_both_give_a_job_up_make_one_letter() {
+fn dead_lettering_on_both_sides_of_a_partition_makes_one_dead_letter() {
     let mut net = Net::cluster(4);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 4 RETRY 5");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -78,7 +78,7 @@ fn two_halves_that_both_give_a_job_up_make_one_letter() {
 }
 
 #[test]
-fn whoever_does_the_job_in_one_half_takes_back_the_letter_of_the_other() {
+fn an_ack_withdraws_a_dead_letter_made_across_a_partition() {
     let mut net = Net::cluster(4);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 4 RETRY 600");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -111,7 +111,7 @@ fn a_lease_that_is_longer_than_the_retry_time_holds_at_all_nodes() {
 
 /// A node that restarts must not take a job that was given up for one that a worker has done.
 #[test]
-fn a_restart_does_not_take_back_the_letter() {
+fn a_restart_does_not_withdraw_a_dead_letter() {
     let mut net = Net::cluster(3);
     net.turn_files_on(&[0]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
@@ -128,7 +128,7 @@ fn a_restart_does_not_take_back_the_letter() {
 }
 
 #[test]
-fn a_node_that_leaves_and_is_alone_keeps_the_letter_itself() {
+fn a_lone_leaving_node_keeps_its_dead_letter() {
     let mut net = Net::cluster(1);
     let job = net.add_job(0, "ADDJOB q hello 1000 RETRY 60");
     assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
@@ -141,7 +141,7 @@ fn a_node_that_leaves_and_is_alone_keeps_the_letter_itself() {
 
 /// The record of an acknowledgement that a holder has not heard yet is kept until the job's life ends. That end is no loss.
 #[test]
-fn an_acknowledged_job_whose_life_ends_leaves_no_letter() {
+fn an_acknowledged_job_expires_without_a_dead_letter() {
     let mut net = Net::cluster(3);
     assert_eq!(net.say(0, "QCONF SET q dead-expired yes"), "+OK");
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 5 TTL 20");
@@ -156,7 +156,7 @@ fn an_acknowledged_job_whose_life_ends_leaves_no_letter() {
 
 /// A letter that came by way of an older node has lost its story, and must not become the letter of a letter.
 #[test]
-fn a_queue_of_dead_letters_has_none_of_its_own() {
+fn a_dead_letter_queue_has_no_dead_letter_queue() {
     let mut net = Net::cluster(1);
     let letter = net.add_job(0, "ADDJOB q.dead hello 1000 RETRY 60");
     assert_eq!(net.take(0, "q.dead"), Some(letter.clone()));
@@ -166,7 +166,7 @@ fn a_queue_of_dead_letters_has_none_of_its_own() {
 }
 
 #[test]
-fn a_holder_that_was_away_gets_the_letter_before_it_gives_up_the_job() {
+fn a_returning_holder_gets_the_dead_letter_before_it_drops_the_job() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -185,7 +185,7 @@ fn a_holder_that_was_away_gets_the_letter_before_it_gives_up_the_job() {
 }
 
 #[test]
-fn a_job_can_be_given_up_before_its_queue_exists() {
+fn a_job_can_be_dead_lettered_before_its_queue_exists() {
     let mut net = Net::of(1);
     let job = net.add_job(0, "ADDJOB q hello 0 DELAY 100");
     bury(&mut net, 0, &job);
@@ -193,7 +193,7 @@ fn a_job_can_be_given_up_before_its_queue_exists() {
 }
 
 #[test]
-fn success_withdraws_the_letter_of_an_at_most_once_job_at_another_node() {
+fn a_remote_ack_withdraws_the_dead_letter_of_an_at_most_once_job() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -204,7 +204,7 @@ fn success_withdraws_the_letter_of_an_at_most_once_job_at_another_node() {
 }
 
 #[test]
-fn a_holder_that_is_short_of_memory_trades_the_job_for_its_letter() {
+fn a_holder_short_of_memory_replaces_the_job_with_its_dead_letter() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     net.set_short_of_memory(1, true);
@@ -215,7 +215,7 @@ fn a_holder_that_is_short_of_memory_trades_the_job_for_its_letter() {
 }
 
 #[test]
-fn a_job_keeps_its_copies_while_a_holder_refuses_the_letter() {
+fn a_job_keeps_its_replicas_while_a_holder_refuses_the_dead_letter() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     net.set_disk_failing(1, true);
@@ -240,7 +240,7 @@ fn a_nack_that_does_nothing_makes_no_queue() {
 
 /// On a new link a node says only after a round trip that it understands what comes with a letter.
 #[test]
-fn a_holder_behind_a_new_link_keeps_the_job_until_it_can_get_the_letter() {
+fn a_reconnected_holder_keeps_the_job_until_it_has_the_dead_letter() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     let holder = net.nodes[1].engine.me();
@@ -258,7 +258,7 @@ fn a_holder_behind_a_new_link_keeps_the_job_until_it_can_get_the_letter() {
 }
 
 #[test]
-fn a_leaving_node_waits_with_a_letter_for_a_node_that_restarts() {
+fn a_leaving_node_waits_to_replicate_a_dead_letter_to_a_restarting_node() {
     let mut net = Net::cluster(3);
     net.kill(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
@@ -273,7 +273,7 @@ fn a_leaving_node_waits_with_a_letter_for_a_node_that_restarts() {
 }
 
 #[test]
-fn a_job_that_expires_while_its_node_is_down_becomes_one_letter() {
+fn a_job_that_expires_while_its_node_is_down_is_dead_lettered_once() {
     let mut net = Net::cluster(1);
     net.turn_files_on(&[0]);
     net.say(0, "QCONF SET q dead-expired yes");
@@ -292,7 +292,7 @@ fn a_job_that_expires_while_its_node_is_down_becomes_one_letter() {
 }
 
 #[test]
-fn success_withdraws_the_letter_of_an_at_most_once_job_on_its_way_to_another_node() {
+fn an_ack_withdraws_an_at_most_once_dead_letter_in_transit() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -304,7 +304,7 @@ fn success_withdraws_the_letter_of_an_at_most_once_job_on_its_way_to_another_nod
 }
 
 #[test]
-fn after_a_restart_the_letter_still_goes_ahead_of_the_end_of_its_job() {
+fn the_dead_letter_precedes_the_end_of_its_job_after_a_restart() {
     let mut net = Net::cluster(2);
     net.turn_files_on(&[0, 1]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
@@ -320,7 +320,7 @@ fn after_a_restart_the_letter_still_goes_ahead_of_the_end_of_its_job() {
 }
 
 #[test]
-fn a_job_with_one_replica_that_expires_in_its_first_lease_on_another_node_has_one_letter() {
+fn an_unreplicated_job_that_expires_in_a_remote_lease_is_dead_lettered_once() {
     let mut net = Net::cluster(3);
     net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 TTL 6 MAXDELIVERIES 2");
     net.run(Millis(4000));

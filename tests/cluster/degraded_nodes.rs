@@ -236,7 +236,7 @@ fn a_node_that_catches_up_for_long_holds_up_no_queue() {
 }
 
 #[test]
-fn both_sides_of_a_cut_together_keep_to_a_rate() {
+fn both_sides_of_a_partition_together_keep_to_a_rate() {
     each(QUEUES, |queue| {
         let mut net = cluster(3);
         net.must(0, &format!("QCONF SET {queue} rate 9/s"));
@@ -310,7 +310,7 @@ fn only_the_first_renewal_waits_for_a_frozen_owner() {
 }
 
 #[test]
-fn a_command_on_a_state_does_not_wait_a_minute_for_a_node_that_has_just_frozen() {
+fn a_bulk_command_gives_up_on_a_frozen_node_within_seconds() {
     let mut net = cluster(3);
     net.add_job(0, "ADDJOB q x 0");
     net.freeze(SICK);

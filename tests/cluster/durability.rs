@@ -11,7 +11,7 @@ const FEW: &str = "-NOREPL Not enough reachable nodes that can put the job on th
 const OFF: &str = "-ERR SYNC needs the append-only file, which is off at this node; turn it on with CONFIG SET appendonly yes";
 
 #[test]
-fn sync_needs_the_file_at_the_node_that_is_asked() {
+fn sync_needs_the_aof_on_the_receiving_node() {
     let mut net = Net::cluster(2);
     for replicate in [1, 2] {
         assert_eq!(net.say(0, &format!("ADDJOB q x 1000 REPLICATE {replicate} SYNC")), OFF);
@@ -27,7 +27,7 @@ fn sync_needs_the_file_at_the_node_that_is_asked() {
 }
 
 #[test]
-fn only_nodes_with_a_file_are_asked_for_copies_on_disk() {
+fn sync_replicates_only_to_nodes_with_an_aof() {
     let mut net = Net::cluster(5);
     net.turn_files_on(&[0, 1, 3]);
     for _ in 0..20 {
@@ -41,7 +41,7 @@ fn only_nodes_with_a_file_are_asked_for_copies_on_disk() {
 }
 
 #[test]
-fn nodes_of_rc1_and_nodes_without_a_file_do_not_count() {
+fn sync_counts_neither_rc1_nodes_nor_nodes_without_an_aof() {
     let mut net = Net::cluster(3);
     net.turn_files_on(&[0, 1]);
     net.turn_rc1(1, true);
@@ -69,7 +69,7 @@ fn the_producer_waits_for_the_disk_of_every_holder() {
 }
 
 #[test]
-fn a_holder_that_turned_its_file_off_is_replaced() {
+fn sync_skips_a_node_that_just_turned_its_aof_off() {
     let mut net = Net::cluster(4);
     net.turn_files_on(&[0, 1, 2]);
     // The others do not know it yet.
@@ -81,7 +81,7 @@ fn a_holder_that_turned_its_file_off_is_replaced() {
 }
 
 #[test]
-fn a_node_that_turns_its_own_file_off_meanwhile_cannot_promise_it() {
+fn sync_fails_if_the_aof_is_turned_off_during_replication() {
     let mut net = Net::cluster(2);
     net.turn_files_on(&[0, 1]);
     let client = net.tell(0, "ADDJOB q x 0 REPLICATE 2 SYNC RETRY 60");
@@ -92,7 +92,7 @@ fn a_node_that_turns_its_own_file_off_meanwhile_cannot_promise_it() {
 }
 
 #[test]
-fn a_node_that_keeps_no_copy_finds_disks_elsewhere() {
+fn a_leaving_node_places_sync_jobs_on_nodes_with_an_aof() {
     let mut net = Net::cluster(4);
     net.turn_files_on(&[0, 1, 2]);
     net.ask(0, ClusterRequest::SetLeaving(true));
@@ -106,7 +106,7 @@ fn a_node_that_keeps_no_copy_finds_disks_elsewhere() {
 }
 
 #[test]
-fn what_is_confirmed_again_waits_like_the_first_time() {
+fn a_repeated_confirmation_also_waits_for_the_disk() {
     let mut net = Net::cluster(2);
     net.turn_files_on(&[0, 1]);
     let mut lost = false;
@@ -146,7 +146,7 @@ fn an_ordinary_copy_is_confirmed_without_asking_for_the_disk() {
 
 /// Found by the simulated cluster: the holder had not written down that it was to queue the job, and nobody else would.
 #[test]
-fn a_delayed_job_that_may_be_delivered_once_survives_the_restart_of_the_node_it_was_placed_with() {
+fn a_delayed_at_most_once_job_survives_a_restart_of_its_new_holder() {
     let mut net = Net::cluster(2);
     net.turn_files_on(&[1]);
     net.say(0, "CLUSTER LEAVING yes");
@@ -165,7 +165,7 @@ fn a_delayed_job_that_may_be_delivered_once_survives_the_restart_of_the_node_it_
 /// Found by the simulated cluster: the disk was full. The node told the other holder to forget the job, lost power, and came
 /// back with the job from before the acknowledgement.
 #[test]
-fn others_are_told_to_forget_only_what_this_node_will_not_remember_as_pending() {
+fn the_settled_message_waits_for_the_aof() {
     let mut net = Net::cluster(2);
     net.turn_files_on(&[0, 1]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60");
@@ -178,7 +178,7 @@ fn others_are_told_to_forget_only_what_this_node_will_not_remember_as_pending() 
 /// Found by the simulated cluster: a node made a copy elsewhere, lost power before it had stored where, and let the job be
 /// forgotten when it was acknowledged, without that copy.
 #[test]
-fn a_copy_that_replaces_another_leaves_when_its_holder_will_be_remembered() {
+fn sending_a_replacement_replica_waits_for_the_aof() {
     let mut net = Net::cluster(3);
     net.turn_files_on(&[0, 1, 2]);
     net.cut(0, 2);
@@ -193,7 +193,7 @@ fn a_copy_that_replaces_another_leaves_when_its_holder_will_be_remembered() {
 }
 
 #[test]
-fn what_was_queued_is_queued_again_seconds_after_a_restart_unless_another_holder_has_it() {
+fn a_restart_requeues_queued_jobs_unless_another_holder_has_them() {
     // It waited for its whole retry period, five minutes by default.
     let mut net = Net::cluster(2);
     net.turn_files_on(&[0]);

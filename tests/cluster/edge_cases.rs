@@ -21,7 +21,7 @@ fn maxlen_counts_what_waits_here_and_a_refused_job_leaves_no_copies() {
 }
 
 #[test]
-fn a_body_of_megabytes_reaches_nodes_of_both_kinds_and_the_consumer_of_a_third() {
+fn a_large_body_reaches_rc1_and_current_nodes() {
     let mut net = Net::cluster(3);
     net.turn_rc1(1, true);
     let body = "x".repeat(5 << 20);
@@ -36,7 +36,7 @@ fn a_body_of_megabytes_reaches_nodes_of_both_kinds_and_the_consumer_of_a_third()
 }
 
 #[test]
-fn enqueue_and_dequeue_keep_one_delivery_among_nodes_of_both_kinds() {
+fn enqueue_and_dequeue_keep_one_delivery_in_a_mixed_cluster() {
     let mut net = Net::cluster(3);
     net.turn_rc1(2, true);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 3600");

@@ -13,7 +13,7 @@ const ENDS: [(&str, &str); 5] = [
 ];
 
 #[test]
-fn a_client_that_waits_at_any_holder_hears_the_reason() {
+fn waitjob_gives_the_end_reason_at_any_holder() {
     for (command, reason) in ENDS {
         for place in 0..3 {
             let mut net = Net::cluster(3);
@@ -27,7 +27,7 @@ fn a_client_that_waits_at_any_holder_hears_the_reason() {
 }
 
 #[test]
-fn so_does_a_client_that_asks_while_an_absent_holder_has_not_confirmed_the_end() {
+fn waitjob_gives_the_end_reason_while_a_holder_is_down() {
     for (command, reason) in &ENDS[..4] {
         let mut net = Net::cluster(3);
         let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 3");
@@ -42,7 +42,7 @@ fn so_does_a_client_that_asks_while_an_absent_holder_has_not_confirmed_the_end()
 }
 
 #[test]
-fn an_at_most_once_job_that_another_node_cancels_leaves_its_trace() {
+fn a_remotely_cancelled_at_most_once_job_keeps_its_outcome() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1 RETRY 0 KEEP 1h");
     net.say(1, &format!("CANCEL {job}"));

@@ -56,7 +56,7 @@ fn hello_tells_how_a_killed_node_fails_and_comes_back() {
 }
 
 #[test]
-fn a_node_that_stands_still_is_suspected_between_one_and_one_and_a_half_timeouts() {
+fn a_frozen_node_is_suspected_soon_after_the_node_timeout() {
     let mut net = quick(5);
     net.freeze(4);
     let pfail =
@@ -83,7 +83,7 @@ fn two_nodes_have_no_majority() {
 }
 
 #[test]
-fn a_minority_takes_nobody_for_failing() {
+fn a_minority_marks_no_node_as_failed() {
     let mut net = quick(5);
     for other in 2..5 {
         for place in 0..2 {
@@ -128,7 +128,7 @@ fn fail_about(net: &mut Net, place: Place, sender: usize, node: usize) {
 
 /// RC1 believes any FAIL, and a healthy node is avoided until its next PONG.
 #[test]
-fn a_node_that_answers_is_not_failing_because_one_other_says_so() {
+fn a_fail_message_about_a_responsive_node_is_ignored() {
     let mut net = quick(5);
     let saves = net.nodes[0].saves;
     fail_about(&mut net, 0, 2, 3);
@@ -141,7 +141,7 @@ fn a_node_that_answers_is_not_failing_because_one_other_says_so() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_failing_when_another_says_so() {
+fn a_fail_message_about_a_silent_node_is_accepted() {
     let mut net = quick(5);
     net.freeze(2);
     net.run(Millis(2000));
@@ -158,7 +158,7 @@ fn a_node_that_does_not_answer_is_failing_when_another_says_so() {
 }
 
 #[test]
-fn who_stood_still_does_not_suspect_everybody_else() {
+fn a_thawed_node_does_not_suspect_its_peers() {
     let mut net = quick(3);
     let asks = |net: &mut Net| net.lines(0).iter().any(|line| line.ping_sent > UnixMillis(0));
     assert!(net.run_until(Millis(5000), asks).is_some());
@@ -172,7 +172,7 @@ fn who_stood_still_does_not_suspect_everybody_else() {
 }
 
 #[test]
-fn a_link_on_which_nothing_comes_is_opened_anew() {
+fn a_silent_link_is_reopened() {
     let mut net = quick(2);
     net.run(Millis(10_000));
     let opened = net.nodes[0].opened.len();
@@ -205,7 +205,7 @@ fn clocks_that_differ_by_ten_minutes_do_not_matter() {
 
 /// RC1 connects every 100 ms to each dead node, for ever.
 #[test]
-fn a_dead_node_is_called_less_and_less_often() {
+fn reconnects_to_a_dead_node_back_off() {
     let mut net = quick(3);
     net.kill(2);
     let before = net.nodes[0].opened.len();

@@ -45,7 +45,7 @@ fn an_acknowledgement_at_the_node_whose_producer_waits_answers_the_producer() {
 }
 
 #[test]
-fn a_dummy_that_hears_of_the_real_job_does_not_become_half_of_it() {
+fn an_ack_placeholder_is_dropped_by_setack_but_not_by_other_notices() {
     let notices = [
         (Notice::SetAck { nodes_known: 2, digest: 0, done: false }, false),
         (Notice::SetAck { nodes_known: 2, digest: 77, done: true }, false),
@@ -90,7 +90,7 @@ fn a_client_that_waited_before_there_was_a_cluster_is_served_by_it() {
 }
 
 #[test]
-fn a_call_for_a_job_that_is_lost_is_made_again() {
+fn a_lost_match_message_is_sent_again() {
     let mut net = Net::cluster(3);
     let (one, other) = (net.tell(1, "GETJOB FROM q"), net.tell(2, "GETJOB FROM q"));
     net.run(Millis(5_000));
@@ -109,7 +109,7 @@ fn a_call_for_a_job_that_is_lost_is_made_again() {
 }
 
 #[test]
-fn strangers_among_the_holders_take_no_rows_for_ever() {
+fn non_member_holders_do_not_fill_the_node_table() {
     let mut net = Net::cluster(2);
     // Three clusters of jobs whose holders nobody here knows.
     for round in 0..5 {
@@ -133,7 +133,7 @@ fn strangers_among_the_holders_take_no_rows_for_ever() {
 }
 
 #[test]
-fn an_acknowledgement_stops_waiting_for_a_stranger_that_a_member_has_forgotten() {
+fn an_ack_stops_waiting_for_a_non_member_that_a_peer_has_forgotten() {
     let mut net = Net::cluster(2);
     net.kill(1);
     net.forget(0, id(2));
@@ -171,7 +171,7 @@ fn copy_of_job(number: usize, expires_at: UnixMillis, nodes: Vec<NodeId>) -> Job
 }
 
 #[test]
-fn a_lease_is_told_to_a_half_that_queued_the_job_when_it_comes_back() {
+fn a_lease_dequeues_the_job_on_the_other_side_of_a_healed_partition() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 30");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
@@ -256,7 +256,7 @@ fn evicted_acknowledgements_are_remembered_for_a_while() {
 }
 
 #[test]
-fn half_of_a_life_is_counted_without_the_clock_of_another_node() {
+fn the_half_ttl_limit_of_working_ignores_clock_skew() {
     // RC1 compares its clock with that of the node that made the job.
     for ahead in [0, 1] {
         let mut net = Net::of(2);
@@ -272,7 +272,7 @@ fn half_of_a_life_is_counted_without_the_clock_of_another_node() {
 }
 
 #[test]
-fn who_leaves_while_a_producer_waits_still_keeps_his_word() {
+fn a_pending_addjob_succeeds_when_its_node_starts_leaving() {
     // RC1 refuses the job, although it was about to be copied.
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
@@ -297,7 +297,7 @@ fn jobs_that_came_from_elsewhere_are_delivered_in_the_order_of_their_creation() 
 }
 
 #[test]
-fn duties_are_done_with_rc1_peers_too() {
+fn the_job_lifecycle_and_pauses_work_with_rc1_peers() {
     for rc1 in [1, 2] {
         let mut net = Net::cluster(3);
         net.turn_rc1(rc1, true);
@@ -324,7 +324,7 @@ fn duties_are_done_with_rc1_peers_too() {
 }
 
 #[test]
-fn nothing_that_is_said_grows_with_time() {
+fn traffic_about_a_twice_delivered_job_does_not_grow() {
     // Two workers hold one job at two nodes, each sure that it is his; and nobody acknowledges anything.
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 2");
@@ -348,7 +348,7 @@ fn nothing_that_is_said_grows_with_time() {
 }
 
 #[test]
-fn a_delivered_at_most_once_job_that_a_peer_wants_queued_later_keeps_nobody_busy() {
+fn a_delayed_enqueue_of_a_delivered_at_most_once_job_causes_no_busy_loop() {
     let mut net = Net::cluster(2);
     let text = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
     assert_eq!(net.take(0, "q"), Some(text.clone()));

@@ -67,7 +67,7 @@ fn a_worker_at_a_node_of_version_0_1_0_is_served_at_once() {
 }
 
 #[test]
-fn an_imported_job_is_a_job_held() {
+fn an_importing_node_becomes_a_holder() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 3");
     let client = net.tell(1, "GETJOB FROM q");
@@ -96,7 +96,7 @@ fn an_at_most_once_job_leaves_its_source() {
 /// Found by the simulated cluster: what the source had said of it before arrived by an older connection, and took the job
 /// from the only queue that it was in.
 #[test]
-fn an_at_most_once_job_stays_where_it_was_handed_to_whatever_its_source_had_said_before() {
+fn a_late_queued_notice_does_not_dequeue_an_imported_at_most_once_job() {
     for (from, to) in [(0, 1), (1, 0)] {
         let mut net = Net::cluster(2);
         // It asks nodes of RC1 for more than its clients need.
@@ -161,7 +161,7 @@ fn a_queue_that_is_paused_in_output_gives_nothing_away() {
 }
 
 #[test]
-fn a_leaving_node_does_not_ask_but_gives() {
+fn a_leaving_node_exports_jobs_but_imports_none() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
     net.say(0, "CLUSTER LEAVING yes");
@@ -173,7 +173,7 @@ fn a_leaving_node_does_not_ask_but_gives() {
 }
 
 #[test]
-fn a_job_does_not_leave_when_there_is_no_way_to_the_one_who_asks() {
+fn a_job_stays_queued_if_the_requester_is_unreachable() {
     // RC1 takes it out of the queue and loses it.
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
@@ -184,7 +184,7 @@ fn a_job_does_not_leave_when_there_is_no_way_to_the_one_who_asks() {
 }
 
 #[test]
-fn waiting_for_ten_minutes_makes_no_burst_of_questions() {
+fn a_ten_minute_wait_causes_no_burst_of_requests() {
     // RC1's pause overflows after some nine minutes.
     let mut net = Net::cluster(2);
     net.tell(1, "GETJOB FROM q");
@@ -207,7 +207,7 @@ fn the_import_rate_is_shown() {
 
 /// Found by the simulated cluster: the server stopped, since the row of the node was free.
 #[test]
-fn a_queue_tells_no_forgotten_node_among_those_it_imports_from() {
+fn qstat_omits_forgotten_nodes_from_its_import_sources() {
     let mut net = Net::cluster(2);
     let job = net.add_job(1, "ADDJOB q hello 1000 REPLICATE 1");
     let client = net.tell(0, "GETJOB FROM q");

@@ -12,7 +12,7 @@ const DAY: Millis = Millis(86_400_000);
 /// RC1 remembers for a minute, and a node that was away for longer gossips the forgotten one
 /// back into the cluster.
 #[test]
-fn a_node_that_was_away_for_days_does_not_bring_back_whom_the_others_forgot() {
+fn a_returning_node_does_not_reintroduce_a_forgotten_one() {
     let mut net = Net::cluster(4);
     net.kill(3);
     net.run(Millis(60_000));
@@ -33,7 +33,7 @@ fn a_node_that_was_away_for_days_does_not_bring_back_whom_the_others_forgot() {
 }
 
 #[test]
-fn what_was_forgotten_stays_so_over_a_restart() {
+fn a_node_stays_forgotten_after_a_restart() {
     let mut net = Net::cluster(3);
     net.forget(0, id(3));
     net.kill(0);
@@ -59,7 +59,7 @@ fn a_forgotten_node_that_is_met_is_a_member_again() {
 }
 
 #[test]
-fn forget_knows_itself_strange_ids_and_handshakes() {
+fn forget_refuses_self_and_unknown_ids_and_cancels_handshakes() {
     let mut net = Net::cluster(2);
     for (node, refusal) in [(id(1), Refusal::ForgetMyself), (id(9), Refusal::UnknownNode(id(9)))] {
         match net.ask(0, ClusterRequest::Forget { id: node }) {
@@ -104,7 +104,7 @@ fn a_leaving_node_is_known_as_such_within_a_round_trip_and_after_restarts() {
 }
 
 #[test]
-fn a_reset_node_is_alone_and_the_others_lose_its_address_if_it_is_a_new_one() {
+fn a_hard_reset_isolates_a_node_under_a_new_id() {
     let mut net = Net::cluster(3);
     net.ask(2, ClusterRequest::Reset { hard: true });
     assert_ne!(net.nodes[2].engine.me(), id(3));
@@ -138,7 +138,7 @@ fn a_job_that_waits_for_copies_does_not_wait_for_a_node_that_was_forgotten() {
 
 /// Found by the simulator (seed 35): nothing was left of the acknowledgement, so the node delivered its copy.
 #[test]
-fn a_job_is_done_for_its_other_holder_too_that_was_forgotten_and_is_back() {
+fn an_ack_reaches_a_forgotten_holder_that_rejoins() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 10");
     assert_eq!(net.take(0, "q"), Some(job.clone()));

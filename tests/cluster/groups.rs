@@ -105,7 +105,7 @@ fn a_group_goes_on_in_order_when_the_node_with_its_jobs_is_killed() {
 }
 
 #[test]
-fn a_soft_group_goes_on_at_both_sides_of_a_cut() {
+fn a_soft_group_continues_on_both_sides_of_a_partition() {
     let (mut net, jobs) = three_jobs("soft");
     cut_off(&mut net, 0);
     do_in_order(&mut net, 0, &jobs);
@@ -113,7 +113,7 @@ fn a_soft_group_goes_on_at_both_sides_of_a_cut() {
 }
 
 #[test]
-fn a_strict_group_goes_on_only_where_most_nodes_are() {
+fn a_strict_group_continues_only_in_the_majority() {
     let (mut net, jobs) = three_jobs("strict");
     cut_off(&mut net, 0);
     assert_eq!(fetch(&mut net, 0), None);

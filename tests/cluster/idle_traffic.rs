@@ -34,7 +34,7 @@ fn measure(net: &mut Net) -> (f64, f64) {
 /// Each node pings one other per second and each other once per half node timeout, which is 7.5 s; every ping is
 /// answered. Besides, it exchanges up to eight pings per second, of which it sends half.
 #[test]
-fn the_pings_of_a_cluster_at_rest_grow_with_its_size_and_no_faster() {
+fn idle_pings_per_node_grow_linearly_with_the_cluster() {
     for count in [3, 10, 25, 50, 64].into_iter().filter(|count| *count <= 10 || is_full()) {
         let (frames, bytes) = at_rest(count);
         println!("{count} nodes at rest: {frames:.1} frames and {bytes:.0} bytes per node and second");

@@ -22,7 +22,7 @@ fn ping(gossip: Vec<Gossip>) -> Message<'static> {
 
 /// An RC1 node that is told by "itself" that it leaves, leaves.
 #[test]
-fn a_frame_in_its_own_name_changes_nothing() {
+fn a_frame_with_the_id_of_its_receiver_changes_nothing() {
     let mut net = Net::cluster(3);
     let before = (net.lines(0), net.nodes[0].saves);
     let forged = Header {
@@ -43,7 +43,7 @@ fn a_frame_in_its_own_name_changes_nothing() {
 
 /// probe-20 to probe-22 of the recordings, and gossip that merges clusters by mistake.
 #[test]
-fn a_ping_of_a_stranger_gets_a_pong_and_no_more() {
+fn a_ping_from_a_non_member_only_gets_a_pong() {
     let mut net = Net::cluster(2);
     let stranger = header(NodeId::from_bytes([0xee; 20]));
     let about = vec![gossip(id(77), 77, NodeFlags::NONE), gossip(id(2), 78, NodeFlags::FAIL)];
@@ -107,7 +107,7 @@ fn a_meet_without_a_usable_address_starts_nothing() {
 }
 
 #[test]
-fn events_of_links_that_nobody_has_are_ignored() {
+fn events_of_unknown_links_are_ignored() {
     let mut net = Net::cluster(2);
     let before = net.lines(0);
     for link in [LinkId(0), LinkId(999), LinkId(u64::MAX)] {

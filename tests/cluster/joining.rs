@@ -56,7 +56,7 @@ fn a_whole_cluster_agrees_after_two_seconds() {
 /// RC1 says MEET once. If it is lost, PING follows, and the node that was to be met
 /// never makes the other a member.
 #[test]
-fn a_meet_that_is_lost_is_said_again() {
+fn a_lost_meet_is_sent_again() {
     let mut net = Net::of(2);
     let mut lost = 0;
     net.lose = Some(Box::new(move |_, _, message| {
@@ -138,7 +138,7 @@ fn two_clusters_that_meet_are_one() {
 }
 
 #[test]
-fn seeds_are_met_without_anybody_typing_it() {
+fn seeds_are_met_automatically() {
     let mut net = Net::of(3);
     for place in 0..3 {
         let control = seeds(&net, &[0, 1, 2]);
@@ -258,7 +258,7 @@ fn takes_jobs(net: &mut Net, place: Place) -> bool {
 
 /// A node that joins by its seeds gets a PONG from everybody, and took jobs that nobody could fetch.
 #[test]
-fn a_node_that_is_no_member_for_the_others_knows_it_and_takes_no_jobs() {
+fn a_node_that_all_peers_refuse_reports_it_and_takes_no_jobs() {
     // The others have no room: 63 nodes that are down fill the table.
     let mut full = Net::of(1);
     let others = (100..163).map(|n| format!("{} 10.9.0.{n}:7711 noflags 0 0 connected\n", id(n)));

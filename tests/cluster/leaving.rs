@@ -69,7 +69,7 @@ fn nodes_that_leave_one_after_the_other_or_together_lose_no_job() {
 }
 
 #[test]
-fn a_node_that_stays_after_all_gets_copies_again() {
+fn a_node_that_stops_leaving_gets_replicas_again() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     leave(&mut net, 0).expect("it ends");
@@ -89,7 +89,7 @@ fn a_job_with_one_copy_moves() {
 
 /// Found by the simulator: the last copy of a job that had been added with SYNC went to a node without a file.
 #[test]
-fn what_is_on_the_disk_of_the_node_goes_to_nodes_with_disks() {
+fn sync_jobs_drain_to_nodes_with_an_aof() {
     for copies in [1, 2] {
         let mut net = Net::cluster(5);
         net.turn_files_on(&[0, 2, 4]);
@@ -135,7 +135,7 @@ fn an_acknowledgement_finds_a_job_that_was_given_away_meanwhile() {
 }
 
 #[test]
-fn a_delay_goes_on_elsewhere() {
+fn a_drained_job_keeps_its_delay() {
     for (retry, replicate) in [(600, 1), (600, 2), (0, 1)] {
         let mut net = Net::cluster(3);
         let line = format!("ADDJOB q hello 1000 DELAY 100 REPLICATE {replicate} RETRY {retry}");
@@ -170,7 +170,7 @@ fn a_worker_keeps_the_job_that_it_got_from_the_node_and_may_acknowledge_it_there
 }
 
 #[test]
-fn a_job_that_may_be_delivered_once_is_delivered_once() {
+fn drained_at_most_once_jobs_are_delivered_once() {
     let mut net = Net::cluster(3);
     let jobs: Vec<String> =
         (0..100).map(|_| net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0")).collect();
@@ -307,7 +307,7 @@ fn a_leaving_node_waits_for_a_node_that_restarts() {
 }
 
 #[test]
-fn a_job_that_comes_back_to_a_node_that_left_is_acknowledged_at_its_taker() {
+fn an_ack_at_a_once_drained_node_reaches_the_replacement_holder() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 600");
     net.run(Millis(50));
@@ -330,7 +330,7 @@ fn a_job_that_comes_back_to_a_node_that_left_is_acknowledged_at_its_taker() {
 }
 
 #[test]
-fn an_at_most_once_job_is_set_free_elsewhere_only_when_the_file_says_that_it_has_left() {
+fn an_at_most_once_job_is_released_only_after_its_handoff_is_on_disk() {
     let mut net = Net::cluster(2);
     net.turn_files_on(&[0, 1]);
     net.nodes[0].syncs_always = true;
@@ -360,7 +360,7 @@ fn a_prepared_at_most_once_job_goes_to_another_node_and_stays_prepared() {
 }
 
 #[test]
-fn no_holder_leaves_a_task_to_a_node_that_has_given_its_copies_away() {
+fn bulk_commands_and_expiry_do_not_rely_on_a_drained_node() {
     let mut net = Net::cluster(3);
     net.say(0, "QCONF SET q dead-expired yes");
     for _ in 0..20 {

@@ -93,7 +93,7 @@ fn workers_at_one_node_can_use_the_whole_limit() {
 }
 
 #[test]
-fn a_cut_and_its_end_exceed_no_limit() {
+fn a_rate_holds_during_and_after_a_partition() {
     let mut net = limited(3, "rate 10/s", 400);
     let mut crew = Crew::new(&mut net, &[0, 1, 2], 1, Millis(20));
     crew.run(&mut net, Millis(2000));
@@ -110,7 +110,7 @@ fn a_cut_and_its_end_exceed_no_limit() {
 }
 
 #[test]
-fn a_node_that_reaches_both_sides_of_a_cut_counts_for_one_of_them() {
+fn a_rate_holds_when_one_node_reaches_both_sides_of_a_partition() {
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
         let mut net = limited(3, "rate 10/s", 400);
         let mut crew = Crew::new(&mut net, &[0, 1, 2], 1, Millis(20));
@@ -122,7 +122,7 @@ fn a_node_that_reaches_both_sides_of_a_cut_counts_for_one_of_them() {
 }
 
 #[test]
-fn a_node_that_reaches_a_failing_home_counts_for_that_home_only() {
+fn a_rate_holds_when_one_node_still_reaches_a_failing_coordinator() {
     for failing in 0..5 {
         let mut net = limited(5, "rate 10/s", 200);
         let mut crew = Crew::new(&mut net, &[0, 1, 2, 3, 4], 1, Millis(20));
@@ -169,7 +169,7 @@ fn a_worker_that_does_not_wait_gets_the_jobs_that_the_rate_allows() {
 
 /// As a node that has just joined.
 #[test]
-fn a_home_that_has_not_heard_of_the_limit_does_not_lift_it() {
+fn a_limit_holds_before_its_coordinator_learns_of_it() {
     for place in 0..2 {
         let mut net = Net::cluster(2);
         net.lose = Some(Box::new(|_, _, message| message.name() == "POLICIES"));

@@ -117,7 +117,7 @@ fn jobs_move_at_most_once_and_finding_workers_costs_the_same_in_any_cluster() {
 }
 
 #[test]
-fn when_a_meeting_point_is_gone_the_next_one_takes_its_place() {
+fn a_lost_queue_coordinator_is_replaced_at_once() {
     // One of them is that of the queue, or one of those where job and worker are.
     for gone in 2..6 {
         let mut net = Net::cluster(6);
@@ -135,7 +135,7 @@ fn when_a_meeting_point_is_gone_the_next_one_takes_its_place() {
 
 /// Job and worker can reach each other, but each of them another half of the others.
 #[test]
-fn they_meet_although_they_do_not_agree_on_the_meeting_point() {
+fn jobs_reach_workers_when_nodes_disagree_on_the_coordinator() {
     for half in sample(vec![[2, 3], [4, 5], [2, 5]]) {
         let mut net = Net::cluster(6);
         for other in 2..6 {
@@ -172,7 +172,7 @@ fn a_job_costs_a_busy_worker_no_messages_for_its_other_queues() {
 }
 
 #[test]
-fn a_client_that_goes_leaves_no_call_for_a_job() {
+fn a_disconnected_worker_attracts_no_job() {
     let mut net = Net::cluster(3);
     let client = net.tell(1, "GETJOB FROM q");
     net.run(Millis(100));
@@ -227,7 +227,7 @@ fn a_poll_gets_a_job_whose_copy_its_node_has_lost() {
 }
 
 #[test]
-fn a_meeting_point_that_had_forgotten_a_node_hears_of_its_workers_at_once() {
+fn a_coordinator_learns_the_workers_of_a_rejoined_node_at_once() {
     let mut net = Net::cluster(3);
     let seeker = net.nodes[1].engine.me();
     net.forget(0, seeker);
@@ -242,7 +242,7 @@ fn a_meeting_point_that_had_forgotten_a_node_hears_of_its_workers_at_once() {
 }
 
 #[test]
-fn a_job_that_arrives_at_an_older_node_behind_its_nack_keeps_its_pause() {
+fn a_job_that_reaches_an_older_node_after_its_nack_keeps_its_backoff() {
     let mut net = Net::cluster(2);
     net.turn_old(1, LEGACY);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");

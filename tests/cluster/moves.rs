@@ -34,7 +34,7 @@ fn a_move_that_ends_with_its_node_neither_loses_nor_doubles_the_job() {
 }
 
 #[test]
-fn two_halves_that_move_a_job_to_different_queues_have_one_job_afterwards() {
+fn conflicting_moves_in_a_partition_leave_one_job() {
     let mut net = Net::cluster(4);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 4 RETRY 5");
     for (a, b) in [(0, 2), (0, 3), (1, 2), (1, 3)] {

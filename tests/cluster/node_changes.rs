@@ -26,7 +26,7 @@ fn a_node_that_comes_back_elsewhere_is_followed_at_once() {
 
 /// Its old machine is silent, so the old connections are not even closed.
 #[test]
-fn a_node_that_moves_without_closing_its_connections_is_followed_after_a_question() {
+fn a_moved_node_is_followed_while_its_old_links_stay_open() {
     let mut net = Net::cluster(3);
     net.freeze(2);
     let (disk, settings) = (net.nodes[2].disk.clone(), net.nodes[2].settings.clone());
@@ -59,7 +59,7 @@ fn a_node_with_an_empty_disk_is_another_node_and_the_old_one_has_no_address() {
 
 /// Two processes with a copy of one disk: RC1 runs from one to the other with every PING.
 #[test]
-fn two_nodes_with_one_identity_do_not_make_the_others_run_to_and_fro() {
+fn a_duplicate_node_id_does_not_make_links_flap() {
     let mut net = Net::cluster(3);
     let (disk, settings) = (net.nodes[2].disk.clone(), net.nodes[2].settings.clone());
     net.start(ip(33), settings, disk);
@@ -111,7 +111,7 @@ fn an_address_that_is_announced_anew_is_followed() {
 }
 
 #[test]
-fn what_a_peer_understands_is_told_for_each_link_and_not_kept_for_the_next() {
+fn features_are_negotiated_for_each_link() {
     let mut net = Net::cluster(2);
     let told = net.nodes[0].features.clone();
     assert_eq!(told.iter().map(|(_, capable)| *capable).collect::<Vec<_>>(), [true]);
@@ -194,7 +194,7 @@ fn nodes_that_swap_or_rotate_their_addresses_find_each_other() {
 }
 
 #[test]
-fn an_address_that_is_announced_no_more_is_told_no_more() {
+fn a_withdrawn_announce_ip_is_no_longer_reported() {
     let mut net = Net::cluster(2);
     let settings = EngineSettings { announce_ip: Some(ip(50)), ..net.nodes[1].settings.clone() };
     net.control(1, Control::Settings(settings.clone()));

@@ -40,7 +40,7 @@ fn a_change_reaches_all_nodes_at_once_and_is_stored_there() {
 }
 
 #[test]
-fn of_two_values_set_on_both_sides_of_a_cut_the_later_holds_everywhere() {
+fn the_later_value_wins_after_a_partition() {
     let mut net = Net::cluster(3);
     net.say(0, "QCONF SET q retry 1s");
     net.run(Millis(10));
@@ -87,7 +87,7 @@ fn a_node_that_joins_learns_all_that_was_set() {
 
 /// A node without the map is told of pauses as by RC1, also by QCONF, and tells others so.
 #[test]
-fn nodes_of_rc1_are_told_of_pauses_and_tell_them() {
+fn pauses_spread_to_and_from_rc1_nodes() {
     let mut net = Net::cluster(3);
     net.turn_rc1(2, true);
     net.say(0, "QCONF SET q pause in");

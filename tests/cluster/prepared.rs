@@ -19,7 +19,7 @@ fn a_prepared_job_outlives_a_night_in_which_its_node_did_not_run() {
 }
 
 #[test]
-fn a_prepared_job_ends_after_fifteen_questions() {
+fn a_prepared_job_ends_after_fifteen_status_checks() {
     let mut net = Net::of(1);
     let job = net.add_job(0, "ADDJOB q hello 0 TTL 7d PREPARED 1h");
     net.run(Millis(16 * HOUR - 1000));
@@ -29,7 +29,7 @@ fn a_prepared_job_ends_after_fifteen_questions() {
 }
 
 #[test]
-fn after_the_commit_the_other_holders_wait_for_the_retry_time_and_not_for_the_next_question() {
+fn a_committed_job_fails_over_after_its_retry_time() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 RETRY 5 PREPARED 1h");
     assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");

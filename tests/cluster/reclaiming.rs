@@ -269,7 +269,7 @@ fn a_generated_key_is_searched_for_only_if_it_may_have_been_sent_before() {
 }
 
 #[test]
-fn the_delay_of_a_job_in_a_topic_is_no_age() {
+fn the_delay_of_a_topic_job_does_not_count_for_aging() {
     let mut net = Net::of(1);
     run(&mut net, "QCONF SET q aging 1s");
     run(&mut net, "QBIND news q");

@@ -157,7 +157,7 @@ fn a_node_that_has_lost_an_acknowledgement_is_told_again() {
 }
 
 #[test]
-fn only_those_who_know_the_question_are_asked_and_only_for_a_while() {
+fn lostjobs_goes_only_to_capable_peers_for_a_limited_time() {
     let mut net = Net::cluster(3);
     net.turn_rc1(1, true);
     net.kill(0);
@@ -178,7 +178,7 @@ fn only_those_who_know_the_question_are_asked_and_only_for_a_while() {
 }
 
 #[test]
-fn a_node_that_asks_before_there_is_a_link_to_it_is_told_later() {
+fn lostjobs_is_answered_once_the_link_is_up() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     let again = lose_everything(&mut net, 0, false);

@@ -39,7 +39,7 @@ fn work(net: &mut Net, place: Place, queue: &str) -> Vec<usize> {
 }
 
 #[test]
-fn every_node_reads_what_all_have_kept_in_order_and_once() {
+fn qread_returns_each_retained_job_once_and_in_order_at_every_node() {
     let mut net = with_kept_jobs(5, 100);
     for place in 0..5 {
         assert_eq!(bodies_of(&net.say(place, "QREAD q COUNT 1000")), (0..100).collect::<Vec<_>>());
@@ -105,7 +105,7 @@ fn a_hundred_later_replays_do_not_end_one_that_runs() {
 }
 
 #[test]
-fn no_holder_keeps_the_body_of_a_job_that_was_cancelled_or_goes_on_elsewhere() {
+fn cancelled_dead_lettered_and_moved_jobs_are_not_retained() {
     for (place, command) in
         [(0, "CANCEL %"), (1, "CANCEL %"), (2, "CANCEL %"), (0, "NACK % DEAD"), (0, "MOVE q other")]
     {

@@ -65,7 +65,7 @@ fn a_node_whose_disk_fails_takes_no_copies_until_it_is_back() {
 }
 
 #[test]
-fn when_the_time_is_over_the_producer_is_told_and_no_copy_stays() {
+fn a_replication_timeout_gives_norepl_and_leaves_no_replica() {
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
     let client = net.tell(0, "ADDJOB q hello 500 REPLICATE 3");
@@ -78,7 +78,7 @@ fn when_the_time_is_over_the_producer_is_told_and_no_copy_stays() {
 }
 
 #[test]
-fn a_producer_that_goes_takes_its_unconfirmed_job_with_it() {
+fn an_unconfirmed_job_is_dropped_if_its_producer_disconnects() {
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
     let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3");
@@ -90,7 +90,7 @@ fn a_producer_that_goes_takes_its_unconfirmed_job_with_it() {
 }
 
 #[test]
-fn a_job_whose_life_ends_while_it_waits_is_refused() {
+fn a_job_that_expires_during_replication_is_refused() {
     let mut net = Net::cluster(2);
     net.set_short_of_memory(1, true);
     let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 2 TTL 1");
@@ -118,7 +118,7 @@ fn asynchronous_copies_exist_a_moment_after_the_answer() {
 }
 
 #[test]
-fn asynchronous_copies_that_were_lost_are_made_anew() {
+fn lost_async_replicas_are_sent_again() {
     let mut net = Net::cluster(3);
     net.lose = Some(Box::new(|_, _, message| matches!(message, Message::ReplJob { .. })));
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 3 ASYNC");
@@ -181,7 +181,7 @@ fn an_at_most_once_job_that_is_placed_elsewhere_is_delivered() {
 }
 
 #[test]
-fn an_at_most_once_job_with_a_delay_that_is_placed_elsewhere_is_delivered_then() {
+fn an_at_most_once_job_placed_elsewhere_keeps_its_delay() {
     // RC1 would queue it at once: found by the simulated cluster.
     for rc1 in [false, true] {
         let mut net = Net::cluster(2);
@@ -209,7 +209,7 @@ fn a_paused_queue_takes_no_copies() {
 }
 
 #[test]
-fn a_late_copy_of_a_job_that_is_over_is_not_kept() {
+fn an_ack_removes_a_replica_that_had_to_be_resent() {
     let mut net = Net::cluster(3);
     // The first REPLJOB to node 2 is overtaken by everything.
     let mut first = true;

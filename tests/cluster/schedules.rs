@@ -26,7 +26,7 @@ fn home(net: &mut Net) -> Place {
 }
 
 #[test]
-fn each_time_has_one_job_in_the_cluster() {
+fn each_tick_adds_one_job_in_the_cluster() {
     let mut net = Net::cluster(5);
     assert_eq!(net.say(3, BEAT), "+OK");
     net.run(Millis(300_000));

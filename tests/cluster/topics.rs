@@ -114,7 +114,7 @@ fn a_prepared_job_is_committed_or_cancelled_at_any_holder() {
 }
 
 #[test]
-fn the_holders_of_a_prepared_job_ask_once_each_time_though_its_node_is_gone() {
+fn status_checks_are_not_duplicated_even_if_the_owner_dies() {
     for kill in [false, true] {
         let mut net = Net::cluster(3);
         let job = net.add_job(0, "ADDJOB q pay 1000 REPLICATE 3 RETRY 5 PREPARED 10s");

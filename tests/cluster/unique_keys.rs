@@ -139,7 +139,7 @@ fn replacing_and_cancelling_by_key_work_at_nodes_without_the_job() {
 }
 
 #[test]
-fn a_chain_that_is_repeated_at_another_node_goes_on_once() {
+fn a_chain_repeated_at_another_node_adds_one_successor() {
     let mut net = Net::cluster(3);
     let first = net.add_job(0, "ADDJOB q one 1000 REPLICATE 2 RETRY 60");
     assert_eq!(net.take(0, "q"), Some(first.clone()));

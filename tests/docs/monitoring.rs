@@ -36,7 +36,7 @@ fn dashboard_and_alerts_ask_for_metrics_that_exist() {
 }
 
 #[test]
-fn every_panel_of_the_dashboard_asks_for_something_and_has_its_place() {
+fn every_panel_has_a_query_and_a_unique_id_and_fits_the_grid() {
     let dashboard = read("utils/monitoring/grafana-dashboard.json");
     let dashboard: serde_json::Value = serde_json::from_str(&dashboard).expect("it is JSON");
     let mut ids = BTreeSet::new();

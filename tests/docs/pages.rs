@@ -167,7 +167,7 @@ pub fn fits(documented: &[String], actual: &[String]) -> bool {
 }
 
 #[test]
-fn a_page_is_its_pieces_and_an_ellipsis_fits_any_lines() {
+fn pages_round_trip_and_an_ellipsis_matches_any_lines() {
     let page = "# A\n\n```disque\n> PING\nPONG\n```\nend\n";
     assert_eq!(text_of(&pieces(page)), page);
     let Piece::Block(block) = &pieces(page)[2] else { panic!("the third piece is a block") };

@@ -14,7 +14,7 @@ use crate::pages;
 use crate::support::Server;
 
 #[test]
-fn the_manual_says_of_every_command_what_the_table_says() {
+fn the_command_reference_matches_the_command_table() {
     pages::expect_part("docs/reference/commands/README.md", "contents", &command::manual_contents());
     for group in Group::ALL {
         let page = pages::of_commands(group);
@@ -40,7 +40,7 @@ fn the_manual_explains_every_parameter() {
 }
 
 #[test]
-fn the_manual_explains_every_field_of_a_queue_s_policy() {
+fn the_manual_explains_every_queue_policy_field() {
     pages::expect_part("docs/reference/queue-policy.md", "policy", &engine::policy_manual());
 }
 

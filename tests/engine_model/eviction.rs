@@ -224,7 +224,7 @@ fn turn() -> impl Strategy<Value = Turn> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(tries(128)))]
     #[test]
-    fn under_pressure_only_delivered_at_most_once_jobs_are_given_up(
+    fn only_delivered_at_most_once_jobs_are_evicted(
         turns in prop::collection::vec(turn(), 1..150),
     ) {
         let mut run = Run::new();

@@ -57,67 +57,67 @@ fn replay_and_mutate(target: &Target) {
 }
 
 #[test]
-fn request_reader_stands_whatever_comes() {
+fn request_reader_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::REQUEST_READER);
 }
 
 #[test]
-fn command_table_stands_whatever_comes() {
+fn command_table_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::COMMAND_TABLE);
 }
 
 #[test]
-fn config_file_stands_whatever_comes() {
+fn config_file_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::CONFIG_FILE);
 }
 
 #[test]
-fn nodes_conf_stands_whatever_comes() {
+fn nodes_conf_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::NODES_CONF);
 }
 
 #[test]
-fn aof_reader_stands_whatever_comes() {
+fn aof_reader_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::AOF_READER);
 }
 
 #[test]
-fn engine_stands_whatever_comes() {
+fn engine_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::ENGINE);
 }
 
 #[test]
-fn connection_stands_whatever_comes() {
+fn connection_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::CONNECTION);
 }
 
 #[test]
-fn bus_frames_stands_whatever_comes() {
+fn bus_frames_survive_the_fuzz_corpus() {
     replay_and_mutate(&targets::BUS_FRAMES);
 }
 
 #[test]
-fn job_image_stands_whatever_comes() {
+fn job_image_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::JOB_IMAGE);
 }
 
 #[test]
-fn member_stands_whatever_comes() {
+fn member_survives_the_fuzz_corpus() {
     replay_and_mutate(&targets::MEMBER);
 }
 
 #[test]
-fn acl_rules_stand_whatever_comes() {
+fn acl_rules_survive_the_fuzz_corpus() {
     replay_and_mutate(&targets::ACL_RULES);
 }
 
 #[test]
-fn sealed_frames_stand_whatever_comes() {
+fn sealed_frames_survive_the_fuzz_corpus() {
     replay_and_mutate(&targets::SEALED_FRAMES);
 }
 
 #[test]
-fn tls_records_stand_whatever_comes() {
+fn tls_records_survive_the_fuzz_corpus() {
     replay_and_mutate(&targets::TLS_RECORDS);
 }
 

@@ -108,7 +108,7 @@ fn a_recorded_file_that_is_cut_ends_where_rc1_cuts_it() {
 /// RC1 refuses both files. A wrong framing is refused here too, since nothing behind it can be trusted; a job
 /// that is inconsistent has an end, and is skipped.
 #[test]
-fn recorded_damage_is_refused_or_skipped_and_told() {
+fn bad_framing_is_refused_and_a_damaged_job_is_skipped() {
     let flaw = Rc1Error { at: 258, flaw: Flaw::Framing };
     assert_eq!(read(&file("appendonly-corrupt-framing.aof"), 64, |_| {}), Err(ReadError::Rc1(flaw)));
     let mut loaded = 0;
@@ -118,7 +118,7 @@ fn recorded_damage_is_refused_or_skipped_and_told() {
 }
 
 #[test]
-fn whatever_follows_the_last_record_of_rc1_is_an_end_unless_it_is_a_record() {
+fn trailing_garbage_is_a_torn_tail_unless_records_follow() {
     let whole = file("appendonly.aof");
     for tail in
         [&b"\n"[..], b"\0", &[0; 4096], b"garbage*3\r\n$3\r\nfoo", b"*1\r\n$4\r\nPING\r\n", b"SHUTDOWN\r\n"]
@@ -151,7 +151,7 @@ fn a_file_of_rc1_cut_anywhere_keeps_its_whole_records() {
 }
 
 #[test]
-fn what_is_written_for_rc1_is_what_rc1_wrote() {
+fn rc1_files_round_trip_byte_for_byte() {
     for name in ["appendonly.aof", "appendonly-replica.aof", "appendonly-rewritten.aof"] {
         let (whole, mut again) = (file(name), Vec::new());
         read(&whole, 1000, |record| encode_rc1(record, &mut again)).expect("a good file");
@@ -160,7 +160,7 @@ fn what_is_written_for_rc1_is_what_rc1_wrote() {
 }
 
 #[test]
-fn several_ids_in_one_deljob_are_several_ends_and_a_bad_one_voids_all() {
+fn a_deljob_record_applies_to_all_its_ids_or_none() {
     let ids = ["D-8633cd53-JRASElh4+KrgYAjQELXHx3S4-ffff", "D-8633cd53-OQT1dVdenhSnJ9O8fKW/v2cW-ffff"];
     let record = |ids: [&str; 2]| {
         let [a, b] = ids.map(|id| format!("${}\r\n{id}\r\n", id.len()));

@@ -102,7 +102,7 @@ fn reserved(frame: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_pushed_in_one_turn_is_one_batch_in_the_same_order() {
+fn messages_of_one_iteration_form_one_ordered_batch() {
     let mut writer = writer();
     let said = [notice(1), Message::ReplJob { job: image(b"body"), no_reply: false }, notice(2)];
     for message in &said {
@@ -151,7 +151,7 @@ fn a_batch_is_closed_at_64_kib_and_takes_a_longer_message_whole() {
 }
 
 #[test]
-fn a_writer_grows_to_what_a_turn_needs_and_gives_back_what_only_one_needed() {
+fn a_writer_reuses_its_buffer_and_shrinks_after_a_burst() {
     let mut writer = writer();
     let mut turn = |body: &[u8]| {
         for _ in 0..64 {
@@ -172,7 +172,7 @@ fn a_writer_grows_to_what_a_turn_needs_and_gives_back_what_only_one_needed() {
 }
 
 #[test]
-fn features_that_are_learned_later_leave_what_was_said_as_it_is() {
+fn a_feature_change_affects_only_later_messages() {
     let mut writer = FrameWriter::new();
     writer.push(&header_of_ours(), &notice(1), NOW);
     writer.set_features(Some(Features::OURS));
@@ -201,7 +201,7 @@ fn messages_that_rc1_does_not_know_are_not_sent_to_it() {
 }
 
 #[test]
-fn each_message_of_ours_goes_only_to_those_who_announced_that_they_know_it() {
+fn extensions_go_only_to_peers_that_announced_them() {
     let sync_job = Message::SyncJob { job: image(b"x") };
     let totals = Totals { nacks: 2, additional_deliveries: 0 };
     let held_back = Message::HeldBack { job: job_id(1), pause: Millis(1000), totals };
@@ -224,7 +224,7 @@ fn each_message_of_ours_goes_only_to_those_who_announced_that_they_know_it() {
 }
 
 #[test]
-fn a_node_that_announces_nothing_is_taken_for_rc1_and_speaks_like_it() {
+fn a_node_without_features_sends_rc1_frames() {
     let header = Header { features: None, ..header_of_ours() };
     let mut writer = writer();
     writer.push(&header, &notice(1), NOW);
@@ -332,7 +332,7 @@ fn a_batch_without_the_marker_is_an_unknown_message() {
 }
 
 #[test]
-fn a_job_in_a_batch_says_no_more_than_one_in_a_frame() {
+fn a_batched_job_omits_local_flags() {
     let job = JobImage { flags: 0xff, ..image(b"body") };
     let frame =
         frame_for(Some(Features::BATCH), &header_of_ours(), &Message::ReplJob { job, no_reply: true }, NOW);
@@ -381,7 +381,7 @@ fn naive_checksum(bytes: &[u8]) -> u16 {
 }
 
 #[test]
-fn the_checksum_and_its_sign_stand_where_documented() {
+fn the_checksum_and_its_marker_are_at_the_documented_offsets() {
     assert_eq!(naive_checksum(b"123456789"), 0x31c3);
     for mut frame in sealed_frames() {
         let word = |at: usize| u16::from_be_bytes([frame[at], frame[at + 1]]);
@@ -415,7 +415,7 @@ fn every_damage_within_16_bits_of_a_frame_with_a_checksum_is_noticed() {
 }
 
 #[test]
-fn damage_that_reaches_into_the_checksum_or_its_sign_is_noticed() {
+fn damage_to_the_checksum_or_its_marker_is_detected() {
     let mut frame = sealed_frames().swap_remove(0);
     for border in [10, 12, 134, 136, 140, 141] {
         for first in border * 8 - 15..border * 8 {
@@ -472,7 +472,7 @@ fn rich_talk() -> impl Strategy<Value = (UnixMillis, Header, Vec<Message<'static
 
 proptest! {
     #[test]
-    fn capable_peers_hear_everything_however_the_stream_is_split(
+    fn extended_messages_round_trip_however_the_stream_is_split(
         (now, header, said) in rich_talk(),
         sizes in vec(1_usize..900, 1..20),
         turns in vec(any::<bool>(), 30),
@@ -494,7 +494,7 @@ proptest! {
     }
 
     #[test]
-    fn rc1_hears_all_that_it_can_be_told((now, header, said) in plain_talk()) {
+    fn plain_messages_round_trip_in_the_rc1_format((now, header, said) in plain_talk()) {
         let mut writer = FrameWriter::new();
         said.iter().for_each(|message| assert!(writer.push(&header, message, now)));
         prop_assert_eq!(messages(writer.bytes(), now), said);
@@ -548,7 +548,7 @@ proptest! {
     }
 
     #[test]
-    fn what_rc1_hears_of_a_rich_message_is_the_same_message((now, header, said) in rich_talk()) {
+    fn extended_messages_fall_back_to_their_rc1_form((now, header, said) in rich_talk()) {
         for message in said {
             let mut writer = FrameWriter::new();
             if !writer.push(&header, &message, now) {

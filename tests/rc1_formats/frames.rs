@@ -62,7 +62,7 @@ fn a_recorded_frame_with_another_length_than_it_announces_is_no_message() {
 
 /// Observed: a node with the job queued that receives QUEUED takes it out if the sender is the greater one.
 #[test]
-fn the_greater_of_two_nodes_is_the_one_that_kept_the_job() {
+fn the_tie_break_matches_recorded_rc1_outcomes() {
     let node = |text: &str| NodeId::parse(text.as_bytes()).expect("a node ID");
     let sender = node("9009a8a8acf4609f97c11fbde2557d6e1fd5e4b1");
     let receiver = node("bb5714630a234f53e617425af46821df785cac14");

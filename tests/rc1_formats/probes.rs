@@ -53,7 +53,7 @@ fn check(name: &str, reaction: &Reaction) {
 }
 
 #[test]
-fn frames_that_rc1_refuses_are_refused_and_the_link_shares_its_fate() {
+fn bad_frames_are_dropped_or_close_the_link_as_in_rc1() {
     for (name, reaction) in [
         // Type 16 is a batch only behind our marker.
         ("probe-01", Drops(BusError::UnknownType(16))),
@@ -73,7 +73,7 @@ fn frames_that_rc1_refuses_are_refused_and_the_link_shares_its_fate() {
 }
 
 #[test]
-fn frames_that_rc1_takes_are_taken() {
+fn frames_that_rc1_accepts_are_accepted() {
     for (name, reaction) in [
         ("probe-05", TakesPart("probe-05 PING totlen=144 sender=P port=7829 leaving=no")),
         (
@@ -128,7 +128,7 @@ fn frames_that_rc1_takes_are_taken() {
 /// The codec knows no members: that a REPLJOB of a stranger has no effect, and that his PING is answered, is
 /// decided with the message in hand.
 #[test]
-fn frames_of_strangers_are_read() {
+fn frames_of_non_members_are_decoded() {
     check(
         "probe-20",
         &Takes(
@@ -148,7 +148,7 @@ fn frames_of_strangers_are_read() {
 
 /// Bits without a name are not relayed: gossiped alone they make an RC1 node abort (probe-23 did).
 #[test]
-fn gossip_flags_without_a_name_are_taken_off() {
+fn unknown_gossip_flags_are_cleared() {
     check(
         "probe-22",
         &TakesPart(
@@ -169,6 +169,6 @@ fn gossip_flags_without_a_name_are_taken_off() {
 
 /// RC1 looks at the signature only of frames that are not eight bytes long.
 #[test]
-fn eight_bytes_do_not_slip_past_the_signature() {
+fn an_eight_byte_frame_fails_the_signature_check() {
     check("probe-10", &Closes(BusError::Signature));
 }

@@ -148,7 +148,7 @@ fn no_flipped_bit_of_a_recorded_frame_does_harm() {
 
 /// Every length and count of a job, one after the other, at values where arithmetic goes wrong.
 #[test]
-fn no_number_in_a_recorded_frame_does_harm() {
+fn extreme_numbers_in_recorded_frames_are_handled_safely() {
     for name in vectors::frame_names() {
         let bytes = vectors::frame(&name);
         for at in (4..bytes.len().saturating_sub(3)).chain([4]) {

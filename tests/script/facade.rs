@@ -193,7 +193,7 @@ fn three_released_engines_add_deliver_and_acknowledge_a_job() {
 }
 
 #[test]
-fn a_command_with_a_token_reaches_the_holder_inside_kept() {
+fn a_command_with_a_token_is_forwarded_in_a_kept_message() {
     let mut cluster = Cluster::new();
     let id = cluster.say(0, "ADDJOB q body 0 REPLICATE 1").split_off(1);
     assert!(cluster.say(0, "GETJOB WITHTOKEN FROM q").ends_with("token :1"));

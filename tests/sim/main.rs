@@ -55,7 +55,7 @@ fn totals(seeds: u64) -> Totals {
 }
 
 #[test]
-fn no_promise_is_broken_under_the_seeds_of_every_run() {
+fn guarantees_hold_under_the_default_seeds() {
     if let Ok(seed) = std::env::var("DISQUE_SIM_SEED") {
         return replay(seed.parse().expect("DISQUE_SIM_SEED is a number"));
     }
@@ -79,7 +79,7 @@ fn replay(seed: u64) {
 }
 
 #[test]
-fn the_same_seed_takes_the_same_course() {
+fn a_seed_is_deterministic() {
     for seed in (0..u64::from(tries(TWICE))).map(|n| n * 11) {
         let [first, second] = [(); 2].map(|()| run(Plan::draw(seed, sized(3, usize::MAX)), Talk::Silent, 0));
         assert_eq!(
@@ -91,7 +91,7 @@ fn the_same_seed_takes_the_same_course() {
 }
 
 #[test]
-fn every_planted_bug_still_fits_the_source() {
+fn every_mutant_still_applies_to_the_source() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut count = 0;
     for entry in std::fs::read_dir(root.join("tests/sim/planted")).expect("it is there") {

@@ -173,7 +173,7 @@ fn the_generator_produces_every_job_and_queue_command_option_and_policy_field() 
 }
 
 #[test]
-fn a_printed_scenario_takes_the_same_course_as_its_seed() {
+fn a_printed_scenario_replays_like_its_seed() {
     for seed in 0..u64::from(tries(10)) {
         let scenario = generate(seed, &Selection::default());
         let parsed = Scenario::parse(&scenario.to_string()).expect("a printed scenario parses");

@@ -157,7 +157,7 @@ fn the_default_text_has_every_field_in_its_place() {
 }
 
 #[test]
-fn all_adds_the_commands_and_a_name_gives_one_section() {
+fn arguments_select_the_sections() {
     let stats = lines(&["# Commandstats", "cmdstat_ping:calls=2,usec=3,usec_per_call=1.50"]);
     assert_eq!(info(|_| {}, Some("commandstats")), stats);
     let all = info(|_| {}, Some("ALL"));
@@ -171,7 +171,7 @@ fn all_adds_the_commands_and_a_name_gives_one_section() {
 }
 
 #[test]
-fn an_aof_in_use_is_told_about() {
+fn an_active_aof_is_reported() {
     let text = info(
         |source| {
             source.aof = AofFacts {
@@ -209,7 +209,7 @@ fn an_aof_in_use_is_told_about() {
 }
 
 #[test]
-fn loading_is_told_about_and_the_aof_counts_as_off_meanwhile() {
+fn loading_reports_its_progress_and_the_aof_as_off() {
     let text = info(
         |source| {
             source.aof.state = AofState::On;
@@ -230,7 +230,7 @@ fn loading_is_told_about_and_the_aof_counts_as_off_meanwhile() {
 }
 
 #[test]
-fn loading_takes_one_more_second_until_it_has_a_speed() {
+fn the_loading_eta_is_one_second_until_a_speed_is_known() {
     let eta = |elapsed, loaded_bytes| {
         let started = UnixMillis(NOW.0 - elapsed);
         Loading { started, total_bytes: 100, loaded_bytes }.eta_secs(NOW)
@@ -239,7 +239,7 @@ fn loading_takes_one_more_second_until_it_has_a_speed() {
 }
 
 #[test]
-fn counted_jobs_stand_at_the_end_of_their_section() {
+fn job_counts_are_in_the_jobs_section() {
     let mut ended = Ended::default();
     ended.count(EndReason::Expired);
     let counts = JobCounts { wait_repl: 1, active: 2, queued: 3, acked: 4, ended };
@@ -270,7 +270,7 @@ fn no_value_holds_a_number_sign_or_a_line_end() {
 }
 
 #[test]
-fn bytes_for_people_have_two_decimals_from_a_kilobyte_on() {
+fn sizes_from_a_kilobyte_up_have_two_decimals() {
     let human = [0, 1023, 1024, 809 * 1024 + 614, 1 << 20, 1 << 30, 1 << 40, 1 << 50, u64::MAX].map(human);
     assert_eq!(human, ["0B", "1023B", "1.00K", "809.60K", "1.00M", "1.00G", "1.00T", "1.00P", "16384.00P"]);
 }
@@ -291,7 +291,7 @@ fn fields_of(text: &str) -> Vec<(String, Vec<String>)> {
 }
 
 #[test]
-fn the_table_of_the_manual_explains_exactly_what_is_printed_in_its_order() {
+fn the_manual_lists_the_printed_fields_in_order() {
     let full = fields_of(&info(
         |source| {
             source.jobs = Some(JobCounts::default());

@@ -79,7 +79,7 @@ fn answer() -> String {
 }
 
 #[test]
-fn every_family_is_introduced_once_and_has_samples_of_its_own_labels() {
+fn every_metric_has_one_header_and_only_declared_labels() {
     let text = answer();
     for Metric { name, kind, labels, help } in metrics() {
         let head = format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.word());

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_tell_whether_something_was_done() {
+    fn reply_lines_are_classified() {
         for (bytes, kind) in [
             (b"INSERTED 5\r\n".as_slice(), ReplyKind::Done),
             (b"DELETED\r\n", ReplyKind::Done),

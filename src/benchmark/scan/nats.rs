@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_the_stream_are_no_jobs_and_errors_are_faults() {
+    fn publish_acks_carry_no_job_and_errors_are_faults() {
         let good = b"MSG _INBOX.1 1 24\r\n{\"stream\":\"q\", \"seq\":11}\r\n";
         assert_eq!(whole(good), (Scanned { len: good.len(), kind: ReplyKind::Done }, Vec::new()));
         let bad = b"MSG _INBOX.1 1 22\r\n{\"error\":{\"code\":503}}\r\n";
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_says_of_itself_is_no_reply() {
+    fn control_lines_are_classified_and_malformed_ones_refused() {
         assert_eq!(whole(b"PING\r\n").0.kind, ReplyKind::ServerPing);
         assert_eq!(whole(b"INFO {}\r\n").0.kind, ReplyKind::Info);
         assert_eq!(whole(b"PONG\r\n").0.kind, ReplyKind::Done);

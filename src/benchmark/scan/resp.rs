@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn null_empty_array_and_zero_say_that_nothing_was_done() {
+    fn null_empty_array_and_zero_are_no_ops() {
         for void in [b"$-1\r\n".as_slice(), b"*-1\r\n", b"*0\r\n", b":0\r\n"] {
             assert_eq!(whole(void).kind, ReplyKind::Nothing, "{}", void.escape_ascii());
         }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn malformed_replies_are_refused() {
         for bytes in [
             b"HTTP/1.1 400\r\n".as_slice(),
             b"$x\r\n",

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_show_their_type() {
+    fn scalars_show_their_type() {
         assert_eq!(shown(&Reply::Status(b"PONG".to_vec())), "PONG\n");
         assert_eq!(shown(&Reply::Error(b"ERR no".to_vec())), "(error) ERR no\n");
         assert_eq!(shown(&Reply::Integer(-3)), "(integer) -3\n");

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_have_no_gaps_and_count_all() {
+    fn the_histogram_includes_empty_buckets() {
         let mut all = Histogram::<u64>::new_with_bounds(1, 1_000_000, 3).expect("the bounds are in order");
         [100, 100, 127, 128, 1000].into_iter().for_each(|micros| all.record(micros).expect("within bounds"));
         let lines = bars(&all);

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_and_rates_keep_two_parts() {
+    fn durations_and_rates_are_abbreviated() {
         for (seconds, text) in [(0, "0s"), (59, "59s"), (200, "3m20s"), (7500, "2h05m"), (273_600, "3d04h")] {
             assert_eq!(span(seconds), text);
         }

@@ -329,7 +329,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn other_replies_give_nothing() {
+    fn unexpected_replies_yield_no_docs() {
         assert_eq!(Docs::from_command_docs(&Reply::Error(b"ERR Unknown subcommand".to_vec())), None);
         assert_eq!(Docs::from_command_docs(&canned("[qlen 2] 3")), None);
         assert_eq!(Docs::from_command(&Reply::Integer(32)), None);

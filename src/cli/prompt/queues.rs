@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_offered_where_a_queue_is_awaited() {
+    fn queue_names_are_offered_for_queue_arguments() {
         for line in ["addjob ", "getjob from ", "getjob count 3 from emails ", "3 pause "] {
             assert!(is_awaited(&disque(), line), "{line}");
         }

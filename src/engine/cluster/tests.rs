@@ -169,7 +169,7 @@ fn a_non_member_can_be_forgotten() {
 
 /// OK must mean that the change is on disk.
 #[test]
-fn what_a_command_changes_is_stored_once_and_before_the_reply() {
+fn a_change_is_saved_once_before_the_reply() {
     let mut engine = engine(&format!("{} 10.0.0.2:7711 noflags 0 0 connected\n", id(2)));
     let changes = [
         ClusterRequest::SetLeaving(true),

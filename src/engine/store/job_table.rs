@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_stops_after_the_job_that_was_one_too_many() {
+    fn a_scan_stops_when_its_callback_returns_false() {
         let mut jobs = JobTable::new(1);
         for n in 0..5 {
             jobs.insert(sample(n, 1));

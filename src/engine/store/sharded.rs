@@ -187,7 +187,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
         #[test]
-        fn it_is_a_set(numbers in prop::collection::vec(0..300u32, 1..600)) {
+        fn the_sharded_table_behaves_like_a_set(numbers in prop::collection::vec(0..300u32, 1..600)) {
             let (mut table, mut model) = (ShardedTable::default(), BTreeSet::new());
             for number in numbers {
                 let hash = number.hash();

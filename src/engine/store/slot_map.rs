@@ -94,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map_that_keeps_only_pages_with_values(
+        fn the_slot_map_behaves_like_a_map_and_frees_empty_pages(
             ops in prop::collection::vec((any::<bool>(), 0..6u32, 0..3u32), 1..100),
         ) {
             let (mut map, mut model) = (SlotMap::default(), BTreeMap::new());

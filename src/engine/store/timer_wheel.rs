@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_is_due_at_once() {
+    fn a_timer_in_the_past_is_due_at_once() {
         let (mut jobs, mut wheel) = world(2);
         wheel.set(&mut jobs, JobIndex(0), UnixMillis(START + 10));
         wheel.set(&mut jobs, JobIndex(1), UnixMillis(0));
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn never_cancels_and_cancelling_twice_does_nothing() {
+    fn a_deadline_of_never_cancels_and_cancel_is_idempotent() {
         let (mut jobs, mut wheel) = world(1);
         wheel.set(&mut jobs, JobIndex(0), UnixMillis(START + 5));
         wheel.set(&mut jobs, JobIndex(0), UnixMillis::NEVER);

@@ -286,7 +286,7 @@ fn a_delay_of_rc1_counts_from_the_creation() {
 }
 
 #[test]
-fn a_later_record_of_a_job_counts_but_not_in_files_of_rc1_nor_when_it_is_done() {
+fn a_later_record_wins_except_in_rc1_files_or_after_an_ack() {
     let mut later = job(1, 100, &[ME]);
     later.image.queue = Cow::Borrowed(b"other");
     let two = vec![Record::Job(job(1, 100, &[ME])), Record::Job(later.clone())];
@@ -327,7 +327,7 @@ fn an_acknowledgement_of_an_unknown_job_is_kept_until_it_expires() {
 /// The job was acknowledged, deleted and acknowledged again, and a power cut destroyed the first of those
 /// records.
 #[test]
-fn an_acknowledgement_of_a_job_that_seemed_unknown_is_that_of_the_known_job() {
+fn an_ack_record_without_holders_applies_to_the_restored_job() {
     let acked = Record::Acked(Acked {
         id: id(1, 100),
         expires_at: NOW + Millis::from_secs(9),
@@ -528,7 +528,7 @@ fn a_walk_does_not_follow_a_growing_backlog() {
 
 /// Without a limit on bytes, SHUTDOWN REWRITE-AOF would buffer 4,096 bodies of 1 MiB each at once.
 #[test]
-fn a_step_of_a_walk_shows_few_long_bodies_and_all_steps_show_all() {
+fn a_walk_spreads_long_bodies_over_its_steps() {
     let mut engine = engine();
     for number in 1..=40 {
         let mut long = job(number, 100, &[ME]);
@@ -546,7 +546,7 @@ fn a_step_of_a_walk_shows_few_long_bodies_and_all_steps_show_all() {
 }
 
 #[test]
-fn a_wall_clock_that_was_set_by_days_takes_nothing_from_a_job_at_the_next_start() {
+fn delay_and_ttl_survive_a_clock_jump_and_a_restart() {
     const DAYS: Millis = Millis(50 * 86_400_000);
     for ahead in [DAYS.0 as i64, -(DAYS.0 as i64)] {
         let mut out = Effects::new();

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_others_can_choose_are_refused_without_a_password() {
+    fn without_a_password_the_host_must_be_an_ip_or_localhost() {
         let admitted = |host: &str| check_host(&asking(&format!("Host: {host}")), None).is_ok();
         for host in ["127.0.0.1:8711", "[::1]:8711", "localhost:1", "LOCALHOST", "10.1.2.3", "[::1]"] {
             assert!(admitted(host), "{host}");
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_come_from_the_own_page() {
+    fn cross_origin_actions_are_refused() {
         let admitted = |fields: &str| {
             check_same_origin(&asking(&format!("Host: h:1\r\nContent-Type: application/json\r\n{fields}")))
                 .is_ok()

@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_that_only_keep_dead_letters_are_no_queues_of_their_own() {
+    fn queues_with_only_dead_letters_are_recognized() {
         let queue = |name: &[u8], len, letters| QueueFigures {
             name: name.into(),
             len,

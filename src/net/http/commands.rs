@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_names_a_command_is_one() {
+    fn command_paths_are_distinguished_from_other_routes() {
         let meant = |line: &str| is_command(&parsed(&format!("{line} HTTP/1.1\r\nHost: h\r\n\r\n")));
         assert!(
             meant("POST /") && meant("POST /pipeline") && meant("GET /addjob/q/b/0") && meant("GET /Ping")

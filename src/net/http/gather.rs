@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_queues_are_told_of_and_the_rest_is_summed() {
+    fn the_busiest_queues_are_listed_and_the_rest_summed() {
         let queues = [queue(b"b", 5), queue(b"quiet", 1), queue(b"a", 9), queue(b"\xff", 50)];
         let text = queue_text(&queues, UnixMillis(3500), 2);
         let expected = [

@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn what_a_link_sends_arrives_within_half_a_minute_or_never() {
+    fn links_have_a_tcp_user_timeout_of_30_seconds() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let out = connect(listener.local_addr().unwrap(), None).unwrap();
         let (into, _) = listener.accept().unwrap();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_comes_from_the_first_address_that_reaches_the_other() {
+    fn a_link_uses_the_first_bind_address_that_can_reach_the_peer() {
         let source = |address: &str, bind: &[&str]| {
             let address_of = |ip: &&str| BindAddress { ip: ip.parse().unwrap(), optional: false };
             let bind: Vec<BindAddress> = bind.iter().map(address_of).collect();

@@ -193,7 +193,7 @@ fn limits_themselves_are_allowed() {
 }
 
 #[test]
-fn nothing_but_canonical_numbers_is_a_length() {
+fn lengths_must_be_canonical_numbers() {
     for number in
         ["+1", "01", "00", "-0", " 1", "1 ", "1x", "", "-", "--1", "1.0", "99999999999999999999", "0x1"]
     {

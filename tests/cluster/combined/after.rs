@@ -208,7 +208,7 @@ fn one_job_waits_for_thousands_on_another_node() {
 }
 
 #[test]
-fn thousands_wait_for_one_with_the_traffic_of_one() {
+fn thousands_of_dependents_cause_the_traffic_of_one() {
     let traffic = [1, 3000].map(|count| {
         let mut net = cluster(3);
         let member = net.add_job(1, "ADDJOB m x 1000 REPLICATE 1");

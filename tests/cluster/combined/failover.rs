@@ -135,7 +135,7 @@ fn a_new_owner_keeps_the_due_time_that_the_last_one_had_set() {
 }
 
 #[test]
-fn a_job_whose_only_holder_restarts_is_open() {
+fn waitjob_reports_open_while_the_only_holder_is_down() {
     let mut net = Net::cluster(3);
     net.control(0, Control::Persist(Persistence::On));
     let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1");

@@ -104,7 +104,7 @@ fn a_job_that_a_cut_off_node_accepted_for_a_topic_fans_out_when_it_is_sent_to_a_
 }
 
 #[test]
-fn a_deletion_applies_to_values_that_are_yet_to_come() {
+fn a_deletion_covers_values_that_the_node_has_not_received_yet() {
     let cases = [
         ("QCONF SET q max-length 5", "QCONF DEL q", "QCONF LIST", "max-length"),
         ("QCONF SET q max-length 5", "QCONF DEL q max-length", "QCONF LIST", "max-length"),

@@ -31,7 +31,7 @@ fn bound_jobs(net: &mut Net) -> usize {
 }
 
 #[test]
-fn a_tenant_s_successors_fan_out_as_its_workers_make_room() {
+fn successors_in_a_tenant_fan_out_as_workers_make_room() {
     each([("a.q.dead", "NACK"), ("a.q.dead", "TTL"), ("a.t", "MOVE")], |(topic, cause)| {
         let mut net = tenant_with_topic(topic);
         net.must(0, "QCONF SET a.q dead-expired yes");

@@ -105,7 +105,7 @@ fn a_then_that_is_repeated_after_its_successor_has_ended_adds_nothing() {
 }
 
 #[test]
-fn working_for_shortens_a_lease_and_a_delay_is_no_waiting() {
+fn working_for_shortens_a_lease_and_a_delay_does_not_age_a_job() {
     let mut net = cluster(3);
     net.must(0, "QCONF SET q working-limit 5s aging 1s");
     net.must(0, "ADDJOB q delayed 1000 DELAY 10");
@@ -136,7 +136,7 @@ fn a_late_working_for_grants_the_lease_that_it_names() {
 }
 
 #[test]
-fn a_queue_with_only_delayed_jobs_has_global_figures() {
+fn a_queue_with_only_delayed_jobs_has_global_statistics() {
     let mut net = cluster(3);
     net.must(0, "ADDJOB q x 1000 DELAY 1h REPLICATE 1");
     assert_eq!(net.field_of(1, "QSTAT q GLOBAL", "len").as_deref(), Some("0"));

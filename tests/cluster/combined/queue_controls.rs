@@ -122,7 +122,7 @@ fn each_job_of_a_batch_reaches_the_queues_that_its_body_matches_on_every_holder(
 }
 
 #[test]
-fn a_move_by_body_takes_the_matches_of_all_nodes_in_several_pieces() {
+fn a_move_by_body_finds_matches_among_large_jobs_on_all_nodes() {
     let mut net = cluster(3);
     let large = format!(r#" {{"n":0,"pad":"{}"}}"#, "x".repeat(100_000));
     for place in 0..3 {

@@ -8,7 +8,7 @@
 //! 4. If no step may destroy a job, workers get the body of every confirmed job.
 //! 5. If no step is a fault, no worker gets a job a second after its acknowledgement, or a `RETRY 0` job twice.
 //!
-//! `DISQUE_MEDLEYS=5000..9000 cargo test --test cluster random_medleys` tries other seeds. A failure prints its shortest script.
+//! `DISQUE_MEDLEYS=5000..9000 cargo test --test cluster random_scripts` tries other seeds. A failure prints its shortest script.
 //! `DISQUE_MEDLEY` plays one script or seed, and prints all answers.
 
 mod generator;
@@ -45,7 +45,7 @@ fn seeds() -> Range<u64> {
 }
 
 #[test]
-fn random_medleys_break_nothing() {
+fn random_scripts_keep_the_invariants() {
     if let Ok(script) = std::env::var("DISQUE_MEDLEY") {
         return runner::play(&script.parse().map_or(script, |seed| generator::script(seed).join("; ")));
     }

@@ -14,14 +14,14 @@ fn a_refused_batch_leaves_no_name_of_a_queue_behind() {
 }
 
 #[test]
-fn the_id_of_a_question_tells_that_the_question_may_come_again() {
+fn the_status_check_of_an_at_most_once_job_can_be_nacked() {
     play(
         "1 nodes; 0 ADDJOB a body1 0 RETRY 0 PREPARED 2s; 0 wait 3000; 0 GETJOB FROM a.check; 0 NACK $taken0",
     );
 }
 
 #[test]
-fn the_longest_trace_can_be_read_from_the_file() {
+fn the_largest_outcome_loads_from_the_aof() {
     let (body, result) = ("x".repeat(128 << 10), "r".repeat(64 << 10));
     for queue in [32 << 10, 64 << 10].map(|len| "q".repeat(len)) {
         let job = format!("0 ADDJOB {queue} {body} 0; 0 ACKJOB $any0 RESULT {result}");

@@ -118,7 +118,7 @@ fn a_load_at_saturation_is_timed_and_leaves_no_job() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn stages_are_measured_each_for_itself() {
+fn stages_are_measured_separately() {
     let server = Server::start(&[]);
     let fields = measured(server.port, "stages --count 5000");
     for stage in ["add", "get", "ack"] {
@@ -139,7 +139,7 @@ fn progress_is_shown_where_there_is_no_terminal_only_on_request() {
 }
 
 #[test]
-fn what_a_peer_cannot_do_is_wrong_usage() {
+fn an_option_that_the_peer_lacks_is_a_usage_error() {
     let output = benchmark(1, "cycle --peer beanstalkd --get-batch 2");
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("beanstalkd has no requests for several jobs"));
@@ -232,7 +232,7 @@ fn the_bare_fifo_delivers_every_job() {
 }
 
 #[test]
-fn null_server_is_asked_as_ours_is() {
+fn the_null_server_completes_the_cycle_workload() {
     let (_null, port) = Null::start();
     let fields = measured(port, "cycle --count 1000 --peer null --window 7");
     assert_eq!((&fields["operations"], &fields["voids"]), (&3_000.into(), &0.into()));

@@ -51,7 +51,7 @@ pub fn created(servers: &[Server]) {
 }
 
 #[test]
-fn create_makes_one_cluster_and_can_be_repeated_and_check_is_content() {
+fn create_is_idempotent_and_passes_check() {
     let servers: [Server; 3] = start();
     created(&servers);
     assert_eq!(servers.iter().map(members).collect::<Vec<_>>(), [3, 3, 3]);
@@ -357,7 +357,7 @@ fn info_shows_each_node_in_a_row() {
 }
 
 #[test]
-fn the_password_counts_for_all_nodes_and_its_lack_is_told() {
+fn the_password_is_required_and_used_for_all_nodes() {
     let servers: [Server; 2] = std::array::from_fn(|_| Server::start(&["--requirepass", "secret"]));
     let [one, two] = [0, 1].map(|n| address(&servers[n]));
     let (code, output) = cluster(&["create", &one, &two]);
@@ -369,7 +369,7 @@ fn the_password_counts_for_all_nodes_and_its_lack_is_told() {
 }
 
 #[test]
-fn a_node_is_named_once() {
+fn an_address_as_both_option_and_argument_is_refused() {
     let output = disque(&["-p", "1", "--cluster", "info", "a:1"]).output().expect("the client runs");
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -380,7 +380,7 @@ fn a_node_is_named_once() {
 }
 
 #[test]
-fn wrong_words_exit_2_and_say_which_are_right() {
+fn wrong_arguments_exit_2_with_usage() {
     for (words, expected) in [
         (&["create", "a:1"][..], "usage: disque --cluster create ADDRESS ADDRESS...\n"),
         (&["add", "a:1"], "usage: disque --cluster add NEW EXISTING\n"),

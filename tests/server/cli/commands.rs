@@ -174,7 +174,7 @@ fn csv_and_json_cannot_control_a_terminal() {
 }
 
 #[test]
-fn nothing_looks_the_same_in_both_protocols() {
+fn nil_and_empty_arrays_print_alike_in_both_protocols() {
     let nothing = [FakeServer::resp3(b"_\r\n"), FakeServer::resp2(b"*-1\r\n"), FakeServer::resp2(b"$-1\r\n")];
     for server in nothing {
         assert_eq!(server.shown(&["--no-raw", "GETJOB", "NOHANG", "FROM", "q"]), "(nil)\n");
@@ -385,7 +385,7 @@ fn wrong_password_exits_1_and_sends_nothing_more() {
 }
 
 #[test]
-fn needless_password_shuts_nobody_out() {
+fn an_unneeded_password_is_ignored() {
     let server = FakeServer::start(|request| match request {
         "PING" => send(b"+PONG\r\n"),
         hello if hello.starts_with("HELLO") => send(OLD_HELLO),
@@ -454,7 +454,7 @@ fn unix_sockets_work_like_ports() {
 }
 
 #[test]
-fn reader_that_has_seen_enough_ends_the_client() {
+fn a_closed_output_pipe_exits_0() {
     let server = FakeServer::resp3(b"+PONG\r\n");
     let mut child: Child =
         server.disque(&["-r", "-1", "PING"]).stdout(Stdio::piped()).spawn().expect("the client runs");

@@ -140,7 +140,7 @@ fn latency_reports_and_ends_with_a_histogram() {
 }
 
 #[test]
-fn pipe_inserts_lines_and_protocol_and_counts_what_came_back() {
+fn pipe_sends_lines_or_resp_and_counts_replies() {
     let server = Server::start(&[]);
     let lines: String = (0..20_000).map(|n| format!("ADDJOB mass \"job {n}\" 0\n")).collect();
     let output = piped(&server, &["--pipe"], lines.as_bytes());
@@ -218,7 +218,7 @@ fn monitor_comes_back_after_a_loss_and_ends_on_a_signal() {
 }
 
 #[test]
-fn a_server_that_is_not_there_is_no_connection() {
+fn live_modes_exit_3_without_a_server() {
     let port = crate::support::free_port();
     for mode in ["--stat", "--latency", "--monitor", "--pipe"] {
         let output =
@@ -294,7 +294,7 @@ impl Drop for Tmux {
 }
 
 #[test]
-fn top_shows_a_cluster_on_a_terminal_and_goes_at_q() {
+fn top_shows_the_cluster_and_quits_on_q() {
     let servers = pair();
     (0..3).for_each(|_| drop(servers[0].connect().run("ADDJOB mail x 0 REPLICATE 1")));
     servers[1].connect().run("ADDJOB images x 0 REPLICATE 1");

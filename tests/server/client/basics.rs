@@ -137,7 +137,7 @@ fn password_is_needed_and_travels_in_the_url() {
 }
 
 #[test]
-fn nobody_there_is_said_with_every_address_after_bounded_rounds() {
+fn an_unreachable_error_lists_the_addresses_tried() {
     let port = crate::support::free_port();
     let config = Config::new(&format!("127.0.0.1:{port}")).expect("an address").rounds(2);
     let Err(Error::Unreachable { tried }) = Client::connect(config).map(drop) else {
@@ -201,7 +201,7 @@ fn an_addjob_whose_reply_was_lost_is_not_sent_again() {
 }
 
 #[test]
-fn a_mute_server_costs_the_reply_timeout_and_no_more() {
+fn a_silent_server_causes_a_reply_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("bound").port();
     std::thread::spawn(move || {
@@ -332,7 +332,7 @@ fn a_worker_outlives_its_node() {
 }
 
 #[test]
-fn what_a_worker_says_of_a_failure_stays_with_the_job() {
+fn the_reason_of_a_failure_is_stored_with_the_job() {
     let server = Server::start(&[]);
     let mut client = client(&server);
     let later = client.add_job("q", "later").expect("room for a job");

@@ -19,7 +19,7 @@ fn start() -> Result<(Server, Config, Client), Error> {
 }
 
 #[test]
-fn a_connection_limit_is_a_passing_error() -> Result<(), Error> {
+fn a_connection_limit_is_a_transient_error() -> Result<(), Error> {
     let (_server, config, _) = start()?;
     let _first = Client::connect(config.clone())?;
     let error = Client::connect(config.rounds(1)).err().expect("the tenant is full");

@@ -111,7 +111,7 @@ fn wait_until_forgotten(nodes: &[Node]) {
 }
 
 #[test]
-fn nodes_that_meet_one_know_all_and_remember_them() {
+fn nodes_discover_all_members_and_store_them() {
     let nodes = cluster(3, "");
     for node in &nodes {
         for other in &nodes {
@@ -137,7 +137,7 @@ fn nodes_that_meet_one_know_all_and_remember_them() {
 /// A producer waits for one turn of the slowest holder: REPLJOB is read, kept and confirmed in the same one. The
 /// turns that timers begin meanwhile are in what is counted here.
 #[test]
-fn a_copy_takes_a_holder_less_than_two_turns() {
+fn a_replica_costs_less_than_two_loop_iterations() {
     const JOBS: u64 = 1000;
     let nodes = cluster(3, "");
     let mut holders = [nodes[1].connect(), nodes[2].connect()];
@@ -197,7 +197,7 @@ fn nodes_that_are_known_by_another_address_are_quiet() {
 }
 
 #[test]
-fn nodes_join_by_seeds_of_which_one_is_a_name_and_one_themselves() {
+fn seeds_may_be_host_names_or_the_node_itself() {
     let first = Node::start("--cluster-seeds 127.0.0.1:PORT");
     let seeds = format!("--cluster-seeds localhost:{} 127.0.0.1:PORT nowhere.invalid:7711", first.port());
     // The name may also stand for ::1, where nobody answers. That handshake counts as a node until it times out.
@@ -267,7 +267,7 @@ fn a_node_that_was_killed_is_found_again_at_another_port() {
 }
 
 #[test]
-fn a_node_that_leaves_is_named_last_and_one_that_was_forgotten_not_at_all() {
+fn hello_ranks_a_leaving_node_last_and_forget_removes_it() {
     let mut nodes = cluster(3, "");
     assert_eq!(nodes[2].run("CLUSTER LEAVING yes"), Value::ok());
     let priority = |of: &Node, about: &Node| -> Option<String> {
@@ -362,7 +362,7 @@ fn copies_that_cannot_be_made_are_refused() {
 
 /// A node that is stopped takes nothing: what waits for it is bounded, and neither clients nor the third node wait.
 #[test]
-fn a_node_that_takes_nothing_holds_up_nobody_and_catches_up() {
+fn a_frozen_peer_blocks_no_client_and_catches_up() {
     let _turn = alone();
     let nodes = cluster(3, "--cluster-link-sendbuf-limit 1mb");
     let frozen = freeze(&nodes[2].server);

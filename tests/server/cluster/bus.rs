@@ -123,7 +123,7 @@ fn log_of(dir: &Path) -> String {
 }
 
 #[test]
-fn what_is_no_frame_closes_the_link_and_is_logged_once() {
+fn garbage_closes_the_link_and_is_logged_once() {
     let dir = Scratch::new();
     let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile log")));
     let mut client = server.connect();
@@ -176,7 +176,7 @@ fn a_frame_that_cannot_be_read_is_dropped_and_the_link_stays() {
 }
 
 #[test]
-fn a_frame_may_come_in_any_pieces() {
+fn a_frame_may_arrive_in_chunks_of_any_size() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     let mut peer = Peer::connect(&server);
@@ -211,7 +211,7 @@ fn a_link_that_stops_in_the_middle_of_a_frame_is_closed() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn memory_is_taken_for_what_came_not_for_what_was_announced() {
+fn memory_grows_with_received_bytes_not_announced_lengths() {
     let _turn = alone();
     let server = Server::start(&[]);
     let mut client = server.connect();
@@ -274,7 +274,7 @@ fn a_node_that_floods_holds_up_neither_clients_nor_other_nodes() {
 }
 
 #[test]
-fn links_are_limited_in_number_and_those_that_end_make_room() {
+fn links_are_limited_and_closed_ones_free_their_slots() {
     let _turn = alone();
     let server = Server::start(&[]);
     let mut client = server.connect();

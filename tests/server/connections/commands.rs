@@ -34,7 +34,7 @@ fn without_the_password_nothing_but_auth_and_quit_is_run() {
 }
 
 #[test]
-fn a_pipeline_of_one_without_the_password_is_refused_reply_by_reply() {
+fn pipelined_commands_are_refused_until_auth_succeeds() {
     let server = Server::start(&["--requirepass", "sekret"]);
     let mut client = server.connect();
     let add = request(&["ADDJOB", "q", "x", "0"]);
@@ -182,7 +182,7 @@ fn id_of(operator: &mut Connection, of: &Connection) -> String {
 }
 
 #[test]
-fn client_kill_closes_whom_it_names() {
+fn client_kill_closes_only_matching_clients() {
     let server = Server::start(&[]);
     let mut operator = server.connect();
     let mut victims: Vec<Connection> = (0..4).map(|_| server.connect()).collect();
@@ -310,7 +310,7 @@ fn replies_can_be_turned_off_and_skipped() {
 }
 
 #[test]
-fn the_skipped_reply_may_be_one_that_is_waited_for() {
+fn client_reply_skip_applies_to_a_blocking_command() {
     let server = Server::start(&[]);
     let (mut client, mut other) = (server.connect(), server.connect());
     client.send_raw(b"CLIENT REPLY SKIP\r\nGETJOB FROM q\r\nPING\r\nPING 2\r\n");
@@ -337,7 +337,7 @@ fn idle_clients_are_closed_and_waiting_ones_are_not() {
 }
 
 #[test]
-fn a_job_goes_to_who_has_waited_longest_even_if_all_come_at_once() {
+fn a_burst_of_jobs_serves_blocked_clients_in_order() {
     let server = Server::start(&[]);
     let mut other = server.connect();
     let mut waiting: Vec<Connection> = (0..20).map(|_| server.connect()).collect();

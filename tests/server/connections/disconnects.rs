@@ -27,7 +27,7 @@ fn half_close(connection: &Connection) {
 }
 
 #[test]
-fn a_client_that_will_send_no_more_gets_all_its_replies() {
+fn a_half_closed_client_gets_all_its_replies() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     let pings = 20_000;
@@ -37,7 +37,7 @@ fn a_client_that_will_send_no_more_gets_all_its_replies() {
 }
 
 #[test]
-fn replies_before_a_blocking_command_reach_a_client_that_will_send_no_more() {
+fn a_half_closed_client_gets_the_replies_before_a_blocking_command() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     // In one turn, so that the end of the stream is known when GETJOB blocks.
@@ -85,7 +85,7 @@ fn blocked_clients_that_end_in_any_way_get_no_job() {
 }
 
 #[test]
-fn a_client_that_vanishes_in_the_turn_of_the_job_does_not_get_it() {
+fn a_client_that_disconnects_as_a_job_arrives_does_not_get_it() {
     let server = Server::start(&[]);
     let mut other = server.connect();
     let mut client = server.connect();
@@ -215,7 +215,7 @@ fn a_client_that_does_not_read_for_long_is_closed_at_the_soft_limit() {
 }
 
 #[test]
-fn the_time_over_the_soft_limit_starts_anew_when_all_was_read() {
+fn the_soft_limit_timer_resets_when_the_output_is_read() {
     let server = Server::start(&["--client-output-buffer-limit", "normal", "0", "1", "3"]);
     let mut client = server.connect();
     add_mebibytes(&mut client, "q", 8);
@@ -259,7 +259,7 @@ fn without_a_limit_a_slow_reader_gets_everything() {
 /// more, but its limit is looked at when the turn ends. So the bound is not the limit, but what 1024 requests answer.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn answers_that_nobody_reads_take_the_memory_of_one_turn_at_most() {
+fn unread_replies_take_bounded_memory() {
     let _turn = alone();
     let server = Server::start(&["--client-output-buffer-limit", "normal", "1mb", "0", "0"]);
     let mut other = server.connect();

@@ -74,7 +74,7 @@ fn connections_that_hold_memory_stop_no_producer() {
 }
 
 #[test]
-fn who_has_not_given_the_password_gets_little() {
+fn a_large_unauthenticated_request_closes_the_connection() {
     let server = Server::start(&["--requirepass", "sekret"]);
     let mut operator = server.connect();
     assert_eq!(operator.run("AUTH sekret"), Value::ok());
@@ -153,7 +153,7 @@ fn a_worker_that_only_closed_its_side_keeps_its_job() {
 
 /// A process that was stopped once ran its timers before it read its sockets, and delivered the job again.
 #[test]
-fn an_acknowledgement_that_came_in_time_counts_after_a_stop() {
+fn acks_sent_to_a_frozen_server_prevent_redelivery() {
     const JOBS: usize = 100;
     let server = Server::start(&[]);
     let mut workers: Vec<Connection> = (0..JOBS).map(|_| server.connect()).collect();

@@ -13,7 +13,7 @@ const MAY_GROW_KIB: u64 = 64 * 1024;
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn announcing_much_takes_no_memory() {
+fn announced_lengths_take_little_memory() {
     let server = Server::start(&[]);
     let mut other = server.connect();
     other.run("PING");
@@ -57,7 +57,7 @@ fn bodies_of_every_size_come_back_as_they_went_in() {
 
 /// What is read of a client depends on whether the request before had a large argument.
 #[test]
-fn large_and_small_requests_behind_each_other_are_all_answered_in_order() {
+fn mixed_large_and_small_requests_are_answered_in_order() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     let lens = [40_000, 40_000, 3, 100_000, 0, 0, 33_000, 2_000, 70_000, 5_000_000, 1, 65_536];
@@ -77,7 +77,7 @@ fn large_and_small_requests_behind_each_other_are_all_answered_in_order() {
 }
 
 #[test]
-fn a_hundred_thousand_ids_in_small_pieces_are_one_command() {
+fn a_hundred_thousand_ids_in_small_chunks_are_one_command() {
     const IDS: usize = 100_000;
     let server = Server::start(&[]);
     let (mut client, mut other) = (server.connect(), server.connect());

@@ -105,7 +105,7 @@ fn ten_thousand_blocked_clients_cost_nothing_and_each_gets_its_job() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn more_clients_than_one_turn_accepts_are_accepted_without_waiting_for_another() {
+fn a_full_accept_backlog_drains_without_further_events() {
     let _turn = alone();
     let backlog = std::fs::read_to_string("/proc/sys/net/core/somaxconn").expect("the limit can be read");
     let backlog: usize = backlog.trim().parse().expect("it is a number");

@@ -39,7 +39,7 @@ fn malformed() -> Vec<(Vec<u8>, &'static str)> {
 }
 
 #[test]
-fn malformed_requests_are_told_and_nothing_after_them_is_run() {
+fn a_malformed_request_gets_an_error_and_closes_the_connection() {
     let server = Server::start(&[]);
     for (bytes, text) in malformed() {
         let mut client = server.connect();
@@ -57,7 +57,7 @@ fn malformed_requests_are_told_and_nothing_after_them_is_run() {
 }
 
 #[test]
-fn lines_that_do_not_end_are_told_once_they_are_too_long() {
+fn overlong_lines_get_a_protocol_error() {
     let server = Server::start(&[]);
     for (start, filler, text) in [
         ("", b'a', "too big inline request"),

@@ -34,7 +34,7 @@ fn numbers_in_json_keep_their_digits() {
 }
 
 #[test]
-fn arguments_without_a_place_are_refused() {
+fn arguments_that_would_be_ignored_are_refused() {
     let http = start();
     let page =
         format!("{JSON}Origin: http://127.0.0.1\r\nSec-Fetch-Site: same-origin\r\nX-Disque-Action: 1\r\n");
@@ -93,7 +93,7 @@ fn a_job_is_given_back_without_a_failure() {
 }
 
 #[test]
-fn a_filter_needs_no_escaping_either() {
+fn a_filter_in_the_query_needs_no_escaping() {
     let http = start();
     assert_eq!(http.get("/echo/<a>#`").json()["result"], "<a>#`");
     http.get("/qpurge/q?WHERE=r>\"1\"+AND+r<4").json();

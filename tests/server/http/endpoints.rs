@@ -110,7 +110,7 @@ pub fn answer(bytes: &[u8]) -> Answer {
 }
 
 #[test]
-fn metrics_tell_every_family_of_the_table_and_count_jobs() {
+fn metrics_include_every_family_and_count_jobs() {
     let http = Http::start(&[]);
     let mut connection = http.server.connect();
     for body in ["a", "b", "c"] {
@@ -158,7 +158,7 @@ fn queues_beyond_the_limit_are_summed() {
 }
 
 #[test]
-fn a_lone_node_is_alive_and_ready_and_says_why_not() {
+fn a_lone_node_is_ready_unless_it_is_leaving() {
     let http = Http::start(&[]);
     assert_eq!((http.get("/health/live").code, http.get("/health/live").body.as_str()), (200, "alive\n"));
     assert_eq!((http.get("/health/ready").code, http.get("/health/ready").body.as_str()), (200, "ready\n"));
@@ -201,7 +201,7 @@ fn a_stuck_event_loop_is_neither_alive_nor_ready() {
 }
 
 #[test]
-fn with_a_password_only_the_health_is_for_everybody() {
+fn only_health_checks_need_no_password() {
     let http = Http::start(&["--requirepass", "sekret", "--http-page", "yes"]);
     for path in ["/health/live", "/health/ready"] {
         assert_eq!(http.get(path).code, 200, "{path}");
@@ -224,7 +224,7 @@ fn with_a_password_only_the_health_is_for_everybody() {
 }
 
 #[test]
-fn the_page_is_off_unless_it_is_turned_on() {
+fn the_dashboard_is_off_by_default() {
     let http = Http::start(&[]);
     for path in ["/", "/page.js", "/api/overview", "/api/queue?name=q"] {
         assert_eq!(http.get(path).code, 404, "{path}");
@@ -244,7 +244,7 @@ fn the_page_is_off_unless_it_is_turned_on() {
 }
 
 #[test]
-fn the_page_is_told_of_queues_and_jobs_as_data() {
+fn the_dashboard_api_returns_queues_and_jobs_as_json() {
     let http = Http::start(&[]);
     let mut connection = http.server.connect();
     connection.send(&["ADDJOB", "<b>", "<script>alert(1)</script>", "0"]);
@@ -279,7 +279,7 @@ fn the_page_is_told_of_queues_and_jobs_as_data() {
 }
 
 #[test]
-fn lists_of_jobs_go_on_where_they_ended() {
+fn job_lists_resume_at_their_cursor() {
     let http = Http::start(&["--http-page", "yes"]);
     let mut connection = http.server.connect();
     (0..25).for_each(|number| drop(connection.run(&format!("ADDJOB q job-{number} 0"))));
@@ -302,7 +302,7 @@ fn lists_of_jobs_go_on_where_they_ended() {
 }
 
 #[test]
-fn the_page_of_one_node_shows_all() {
+fn the_dashboard_of_one_node_shows_the_whole_cluster() {
     let _alone = alone();
     let http = Http::start(&["--http-page", "yes"]);
     let others = [Server::start(&[]), Server::start(&[])];
@@ -331,7 +331,7 @@ fn the_page_of_one_node_shows_all() {
 const OWN: &str = "X-Disque-Action: pause\r\nContent-Type: application/json\r\n";
 
 #[test]
-fn the_page_runs_the_commands_that_it_needs_and_no_others() {
+fn the_dashboard_runs_only_its_own_actions() {
     let http = Http::start(&["--http-page", "yes"]);
     let wish = |state: &str| format!(r#"{{"queue": "q", "state": "{state}"}}"#);
     let paused = http.post("/api/pause", OWN, &wish("in")).json();
@@ -365,7 +365,7 @@ fn the_page_runs_the_commands_that_it_needs_and_no_others() {
 }
 
 #[test]
-fn the_page_shows_schedules_and_can_run_them() {
+fn the_dashboard_shows_and_runs_schedules() {
     let http = Http::start(&["--http-page", "yes"]);
     let mut connection = http.server.connect();
     connection.run("CRON SET <b> EVERY 7d QUEUE q BODY x");
@@ -402,7 +402,7 @@ fn a_connection_carries_many_requests_and_their_pipelines() {
 }
 
 #[test]
-fn what_is_no_request_is_answered_and_closed() {
+fn malformed_requests_get_an_error_status() {
     let http = Http::start(&[]);
     let long = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(70_000));
     let large = "POST /api/pause HTTP/1.1\r\nContent-Length: 100000\r\n\r\n".to_owned();
@@ -495,7 +495,7 @@ fn commands_run_over_http_once_they_are_turned_on() {
 }
 
 #[test]
-fn no_page_from_elsewhere_can_run_commands() {
+fn cross_site_requests_cannot_run_commands() {
     let http = Http::start(&["--http-commands", "yes"]);
     let add = r#"["ADDJOB","q","evil","0"]"#;
     for fields in ["Content-Type: text/plain\r\n", "", &format!("{JSON}Origin: http://evil.example\r\n")] {

@@ -91,7 +91,7 @@ fn until(workers: &mut Workers<'_>, client: &mut Connection, sent: usize, given_
 }
 
 #[test]
-fn emails_that_cannot_be_sent_are_put_aside_and_all_others_are_sent() {
+fn failing_emails_are_dead_lettered_and_all_others_are_sent() {
     if !Command::new("python3").arg("--version").output().is_ok_and(|output| output.status.success()) {
         return crate::support::skip_without("python3");
     }

@@ -20,7 +20,7 @@ fn running_job(client: &mut Client, queue: &str, options: &AddOptions) -> Result
 }
 
 #[test]
-fn any_text_up_to_the_limit_is_shown_as_it_is() -> Result<(), Error> {
+fn progress_up_to_the_size_limit_is_shown_verbatim() -> Result<(), Error> {
     let server = Server::start(&[]);
     let (mut client, mut raw) = (client(&server), server.connect());
     let id = running_job(&mut client, "q", &AddOptions::new())?;
@@ -43,7 +43,7 @@ fn any_text_up_to_the_limit_is_shown_as_it_is() -> Result<(), Error> {
 }
 
 #[test]
-fn every_holder_shows_it_until_the_attempt_ends() -> Result<(), Error> {
+fn every_holder_shows_progress_until_the_attempt_ends() -> Result<(), Error> {
     let (one, two) = pair();
     let mut holders = [client(&one), client(&two)];
     let endings = [("at-once", "NACK {}"), ("later", "NACK {} DELAY 1h"), ("by-hand", "ENQUEUE {}")];
@@ -68,7 +68,7 @@ fn every_holder_shows_it_until_the_attempt_ends() -> Result<(), Error> {
 }
 
 #[test]
-fn a_node_without_a_replica_forwards_it_unless_the_token_is_stale() -> Result<(), Error> {
+fn a_non_holder_forwards_progress_unless_the_token_is_stale() -> Result<(), Error> {
     let (one, two) = pair();
     let (mut holder, mut other) = (client(&one), two.connect());
     let id = running_job(&mut holder, "q", &AddOptions::new().replicate(1))?;
@@ -84,7 +84,7 @@ fn a_node_without_a_replica_forwards_it_unless_the_token_is_stale() -> Result<()
 }
 
 #[test]
-fn a_dead_letter_does_not_inherit_it() -> Result<(), Error> {
+fn a_dead_letter_does_not_inherit_progress() -> Result<(), Error> {
     let server = Server::start(&[]);
     let mut client = client(&server);
     let id = running_job(&mut client, "q", &AddOptions::new())?;
@@ -96,7 +96,7 @@ fn a_dead_letter_does_not_inherit_it() -> Result<(), Error> {
 }
 
 #[test]
-fn it_counts_against_memory_and_quotas_but_never_prevents_a_renewal() -> Result<(), Error> {
+fn progress_counts_against_quotas_but_never_prevents_a_renewal() -> Result<(), Error> {
     let server = Server::start(&[]);
     let (mut client, mut raw) = (client(&server), server.connect());
     client.set_policy("shop:*", &Policy::new().set("tenant-max-bytes", "1000"))?;
@@ -119,7 +119,7 @@ fn it_counts_against_memory_and_quotas_but_never_prevents_a_renewal() -> Result<
 
 /// A report in a snapshot would outlive its attempt, since later records hold only the job's counters.
 #[test]
-fn it_is_not_stored() -> Result<(), Error> {
+fn progress_does_not_survive_a_restart() -> Result<(), Error> {
     let dir = Scratch::new();
     let start = || launch(dir.path(), |port| words(&format!("--port {port} --appendonly yes")));
     let mut server = start();

@@ -70,7 +70,7 @@ fn ask(port: u16, words: &[&str]) -> Option<Value> {
 }
 
 #[test]
-fn a_producer_that_repeats_what_had_no_answer_adds_each_job_once() {
+fn retries_after_lost_replies_add_each_job_once() {
     const JOBS: usize = 200;
     let members = Member::three();
     let (ports, served) = ([free_port(), free_port()], AtomicUsize::new(0));
@@ -174,7 +174,7 @@ fn many_producers_of_the_same_keys_make_one_job_for_each() {
 }
 
 #[test]
-fn no_key_is_without_a_job_though_nodes_are_killed() {
+fn every_key_gets_a_job_although_nodes_are_killed() {
     let _turn = alone();
     let doubled = storm(true);
     assert!(doubled * 100 <= Size::now().keys, "{doubled} keys had several jobs");

@@ -85,27 +85,27 @@ fn fills_with(command: impl Fn(usize) -> String) {
 }
 
 #[test]
-fn queues_with_priorities() {
+fn maxmemory_bounds_queues_with_priorities() {
     fills_with(|n| format!("ADDJOB q{n} x 0 PRIORITY 1"));
 }
 
 #[test]
-fn queues_with_groups() {
+fn maxmemory_bounds_queues_with_groups() {
     fills_with(|n| format!("ADDJOB q{n} x 0 GROUP g"));
 }
 
 #[test]
-fn a_priority_for_each_job() {
+fn maxmemory_bounds_jobs_with_distinct_priorities() {
     fills_with(|n| format!("ADDJOB q x 0 PRIORITY {}", n as i64 % 60_000 - 30_000));
 }
 
 #[test]
-fn a_group_and_a_key_for_each_job() {
+fn maxmemory_bounds_jobs_with_distinct_groups_and_keys() {
     fills_with(|n| format!("ADDJOB q x 0 GROUP {n} DEDUP {n} ATTR trace {n}"));
 }
 
 #[test]
-fn rate_limited_queues() {
+fn maxmemory_bounds_rate_limited_queues() {
     let mut node = Node::start();
     node.run(["QCONF SET q* rate 10/s".into()]);
     node.fill(100, |n| match n % 2 {
@@ -116,7 +116,7 @@ fn rate_limited_queues() {
 }
 
 #[test]
-fn queues_with_different_policies() {
+fn maxmemory_bounds_queues_with_different_policies() {
     let mut node = Node::start();
     node.run((0..400).map(|n| format!("QBIND t{}-* sub{n}", n % 20)));
     node.fill(20, |n| format!("ADDJOB t{}-{n} x 0 DELAY 1h", n % 20));
@@ -124,7 +124,7 @@ fn queues_with_different_policies() {
 }
 
 #[test]
-fn policies_beside_jobs() {
+fn maxmemory_bounds_policies_and_jobs_together() {
     let mut node = Node::start();
     for first in (0..3000).step_by(100) {
         node.run((first..first + 100).map(|n| format!("QCONF SET q{n} ttl 1h")));
@@ -134,7 +134,7 @@ fn policies_beside_jobs() {
 }
 
 #[test]
-fn queues_that_workers_name() {
+fn maxmemory_bounds_queues_that_workers_name() {
     let mut node = Node::start();
     node.fill(1, |n| {
         (0..2000).fold("GETJOB TIMEOUT 1 FROM".into(), |line, queue| format!("{line} {n}-{queue}"))
@@ -142,7 +142,7 @@ fn queues_that_workers_name() {
 }
 
 #[test]
-fn results() {
+fn maxmemory_bounds_results() {
     let mut node = Node::start();
     let ids: Vec<String> = node.run((0..20).map(|_| batch("q", "KEEP 1h"))).iter().flat_map(ids_of).collect();
     let result = "r".repeat(10_000);
@@ -154,7 +154,7 @@ fn results() {
 }
 
 #[test]
-fn errors_of_workers() {
+fn maxmemory_bounds_failure_reasons() {
     let mut node = Node::start();
     let ids: Vec<String> = node.run((0..40).map(|_| batch("q", ""))).iter().flat_map(ids_of).collect();
     node.run((0..40).map(|_| "GETJOB COUNT 100 FROM q".into()));
@@ -166,7 +166,7 @@ fn errors_of_workers() {
 }
 
 #[test]
-fn small_jobs_that_end_and_are_retained() {
+fn maxmemory_bounds_small_retained_jobs() {
     let mut node = Node::start();
     node.run(["QCONF SET q keep 3d keep-body yes".into()]);
     let ids = node.fill(1, |_| batch("q", ""));
@@ -175,7 +175,7 @@ fn small_jobs_that_end_and_are_retained() {
 }
 
 #[test]
-fn jobs_that_return_out_of_order() {
+fn maxmemory_bounds_jobs_requeued_out_of_order() {
     let mut node = Node::start();
     let ids = node.fill(1, |_| batch("q", ""));
     // The newest job stays, so all others come back late.
@@ -188,7 +188,7 @@ fn jobs_that_return_out_of_order() {
 }
 
 #[test]
-fn long_bodies_after_small_jobs_of_which_a_few_remain() {
+fn maxmemory_bounds_long_bodies_in_a_fragmented_heap() {
     let mut node = Node::start();
     for ids in node.fill(1, |_| batch("q", "")).chunks(1000) {
         node.acknowledge(&ids[1..]);
@@ -199,7 +199,7 @@ fn long_bodies_after_small_jobs_of_which_a_few_remain() {
 }
 
 #[test]
-fn prepared_jobs_for_a_topic() {
+fn maxmemory_bounds_prepared_topic_jobs() {
     let mut node = Node::start();
     node.bind(100);
     let ids = node.fill(10, |_| "ADDJOB topic x 0 PREPARED 1h".into());
@@ -211,7 +211,7 @@ fn prepared_jobs_for_a_topic() {
 }
 
 #[test]
-fn delayed_jobs_for_a_topic() {
+fn maxmemory_bounds_delayed_topic_jobs() {
     let mut node = Node::start();
     node.bind(100);
     let body = "x".repeat(100);
@@ -244,7 +244,7 @@ fn a_shared_body_counts_once() {
 }
 
 #[test]
-fn a_shared_body_that_each_queue_retains() {
+fn maxmemory_bounds_retained_shared_bodies() {
     let mut node = Node::start();
     node.bind(10);
     node.run(["QCONF SET sub* keep 3d keep-body yes".into()]);

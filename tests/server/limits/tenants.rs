@@ -29,7 +29,7 @@ fn the_users_of_a_tenant_share_its_connections_and_cannot_lift_its_limits() {
 }
 
 #[test]
-fn jobs_count_that_are_older_than_the_tenant_or_than_the_process() {
+fn a_quota_counts_existing_and_reloaded_jobs() {
     let dir = Scratch::new();
     let start =
         || launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));

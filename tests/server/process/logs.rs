@@ -45,7 +45,7 @@ fn the_start_up_log_names_the_build_the_persistence_and_the_dashboard() {
 }
 
 #[test]
-fn the_log_goes_to_standard_error_if_that_is_its_name() {
+fn the_logfile_may_be_standard_error() {
     let dir = Scratch::new();
     let (mut child, port) = launch_piped(dir.path(), "--logfile /dev/stderr");
     Connection::open(port).send(&["SHUTDOWN"]);

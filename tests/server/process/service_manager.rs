@@ -110,7 +110,7 @@ fn a_service_manager_is_told_that_the_server_is_ready_and_that_it_stops() {
 }
 
 #[test]
-fn ready_is_said_when_everything_is_loaded() {
+fn ready_is_sent_after_the_aof_is_loaded() {
     let dir = Scratch::new();
     let mut server =
         launch(dir.path(), |port| words(&format!("--bind 127.0.0.1 --port {port} --appendonly yes")));
@@ -153,7 +153,7 @@ fn an_idle_server_keeps_a_watchdog_satisfied_unless_that_watches_another_process
 }
 
 #[test]
-fn a_service_manager_that_is_not_there_keeps_nobody_from_starting() {
+fn a_missing_notify_socket_does_not_stop_startup() {
     let dir = Scratch::new();
     let port = free_port();
     let child = Command::new(PROGRAM)

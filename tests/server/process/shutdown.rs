@@ -11,7 +11,7 @@ use crate::support::{Connection, Scratch, Server};
 use crate::tools::{answers, info, launch, launch_piped, let_pass, signal, text, wait_until, words};
 
 #[test]
-fn every_regular_end_is_clean() {
+fn a_shutdown_exits_0_and_removes_the_pidfile_and_socket() {
     for end in ["TERM", "INT", "SHUTDOWN", "shutdown"] {
         let dir = Scratch::new();
         let mut server = launch(dir.path(), |port| {
@@ -38,7 +38,7 @@ fn every_regular_end_is_clean() {
 }
 
 #[test]
-fn nothing_behind_shutdown_is_confirmed() {
+fn commands_after_shutdown_get_no_reply() {
     let mut server = Server::start(&[]);
     let mut client = server.connect();
     client.send_raw(b"PING\r\nSHUTDOWN\r\nADDJOB q x 0\r\nPING\r\n");
@@ -68,7 +68,7 @@ fn a_hang_up_signal_opens_the_log_again() {
 }
 
 #[test]
-fn a_log_that_nobody_reads_any_more_ends_nobody() {
+fn a_closed_log_pipe_does_not_stop_the_server() {
     let dir = Scratch::new();
     let (mut child, port) = launch_piped(dir.path(), "--loglevel debug");
     drop((child.stdout.take(), child.stderr.take()));
@@ -85,7 +85,7 @@ fn start_again(dir: &Path) -> Server {
 }
 
 #[test]
-fn a_node_stays_who_it_is_however_it_ended() {
+fn the_node_id_survives_shutdowns_and_kills() {
     let dir = Scratch::new();
     let mut server = start_again(dir.path());
     let node = server.connect().run("CLUSTER MYID");
@@ -126,7 +126,7 @@ fn the_node_table_is_whole_whenever_the_process_is_killed() {
 }
 
 #[test]
-fn nobody_is_told_ok_about_a_node_table_that_could_not_be_saved() {
+fn a_failed_save_of_the_node_table_is_reported_and_retried() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     fs::remove_dir_all(server.dir.path()).expect("the directory is ours");

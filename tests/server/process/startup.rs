@@ -73,7 +73,7 @@ fn bad_options_are_refused_with_their_place_and_a_remedy() {
 }
 
 #[test]
-fn places_that_cannot_be_used_are_named_with_a_remedy() {
+fn unusable_addresses_and_paths_are_named_with_a_remedy() {
     let dir = Scratch::new();
     let taken = TcpListener::bind(("127.0.0.1", free_port())).expect("the port is free");
     let taken_port = taken.local_addr().expect("it is bound").port().to_string();

@@ -101,7 +101,7 @@ pub const WAYS: &[&str] = &[
 ];
 
 #[test]
-fn every_command_about_jobs_or_queues_is_among_the_ways() {
+fn the_access_tests_cover_every_job_and_queue_command() {
     // The first needs all queues, the second shows a user its own, and clients cannot run the third.
     let apart = ["cron", "qscan", "loadjob"];
     for spec in COMMANDS.iter().filter(|spec| matches!(spec.group, Group::Jobs | Group::Queues)) {
@@ -111,7 +111,7 @@ fn every_command_about_jobs_or_queues_is_among_the_ways() {
 }
 
 #[test]
-fn scans_and_traces_show_a_user_only_its_own() {
+fn users_see_only_their_own_queues_jobs_and_outcomes() {
     let (_server, mut operator, mut tenant, _) = start();
     let own = text(&tenant.run("ADDJOB mine.a x 0"));
     assert_eq!(all_text(&tenant.run("QSCAN BUSYLOOP")), "0 mine.a");
@@ -129,7 +129,7 @@ fn scans_and_traces_show_a_user_only_its_own() {
 }
 
 #[test]
-fn who_loses_a_right_waits_and_watches_no_longer() {
+fn losing_a_permission_disconnects_blocked_clients_and_monitors() {
     let (server, mut operator, mut worker, _) = start();
     operator.run("ACL SETUSER watcher on >secret ~* +@all");
     let mut watcher = log_in(&server, "watcher");
@@ -146,7 +146,7 @@ fn who_loses_a_right_waits_and_watches_no_longer() {
 }
 
 #[test]
-fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
+fn every_command_confines_a_tenant_to_its_queues() {
     let node = Hardened::start(&[]);
     let mut operator = node.operator();
     assert_eq!(operator.run("ACL SETUSER tenant on >secret ~mine.* +@all"), Value::ok());

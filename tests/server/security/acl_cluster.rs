@@ -76,7 +76,7 @@ fn users_reach_all_nodes_and_outlive_a_restart_as_hashes() {
 }
 
 #[test]
-fn a_node_that_strangers_can_join_neither_tells_nor_takes_users() {
+fn users_are_not_shared_with_a_node_whose_cluster_auth_is_optional() {
     let dirs = [Scratch::new(), Scratch::new()];
     let (closed, open) =
         (node(&dirs[0], CLOSED), node(&dirs[1], &format!("{CLOSED} --cluster-auth optional")));
@@ -92,7 +92,7 @@ fn a_node_that_strangers_can_join_neither_tells_nor_takes_users() {
 }
 
 #[test]
-fn a_start_applies_what_was_edited_in_the_file_and_an_old_file_brings_nobody_back() {
+fn startup_applies_acl_file_edits_but_revives_no_deleted_user() {
     let (dir, new_dir) = (Scratch::new(), Scratch::new());
     let args = format!("{CLOSED} --aclfile users.acl");
     write_users(&dir, &["fired", "erased"]);
@@ -113,7 +113,7 @@ fn a_start_applies_what_was_edited_in_the_file_and_an_old_file_brings_nobody_bac
 }
 
 #[test]
-fn the_id_of_a_job_of_others_is_worth_nothing_at_a_node_without_a_copy() {
+fn a_foreign_job_id_gives_no_access_at_a_node_without_a_replica() {
     let dirs = [Scratch::new(), Scratch::new()];
     let [holder, other] = dirs.each_ref().map(|dir| node(dir, CLOSED));
     join(&holder, &other);

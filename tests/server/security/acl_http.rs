@@ -35,7 +35,7 @@ fn start() -> (Http, Connection, String) {
 }
 
 #[test]
-fn the_page_and_the_metrics_show_nobody_the_queues_of_others() {
+fn the_dashboard_and_metrics_hide_the_queues_of_other_users() {
     let (http, mut operator, job) = start();
     let over = text(&operator.run("ADDJOB theirs x 0"));
     operator.run(&format!("ACKJOB {over} RESULT hidden"));
@@ -74,7 +74,7 @@ fn the_page_and_the_metrics_show_nobody_the_queues_of_others() {
 }
 
 #[test]
-fn the_page_acts_with_the_rights_of_its_user_and_in_its_name() {
+fn dashboard_actions_run_and_are_audited_as_their_user() {
     let (http, mut operator, _) = start();
     for (user, path, body, status) in [
         ("tenant", "/api/pause", r#"{"queue":"theirs","state":"all"}"#, 403),

@@ -119,7 +119,7 @@ fn no_frame_in_the_stolen_name_of_a_member_deletes_a_job() {
 }
 
 #[test]
-fn a_node_that_lacks_one_thing_does_not_join_from_either_side() {
+fn a_node_with_any_wrong_credential_cannot_join() {
     let certificate = |name: &str| {
         vec![
             "--tls-cert-file".to_owned(),
@@ -154,7 +154,7 @@ fn a_node_that_lacks_one_thing_does_not_join_from_either_side() {
 }
 
 #[test]
-fn a_client_needs_tls_a_certificate_a_password_and_the_right() {
+fn a_client_needs_tls_a_certificate_a_password_and_permission() {
     let node = Hardened::start(&[]);
     assert!(!last_words(plain(node.server.port), b"AUTH operator CHANGE-ME-1\r\n").contains("OK"));
     for stranger in [None, Some("intruder")] {
@@ -172,7 +172,7 @@ fn a_client_needs_tls_a_certificate_a_password_and_the_right() {
 }
 
 #[test]
-fn guesses_at_passwords_are_logged_and_tell_no_names() {
+fn failed_logins_are_logged_and_reveal_no_user_names() {
     let node = Hardened::start(&[]);
     let mut client = node.connect();
     for guess in

@@ -35,7 +35,7 @@ fn add_dead_letter(client: &mut Connection, queue: &str) {
 }
 
 #[test]
-fn a_redrive_leaves_the_letters_of_queues_that_the_user_may_not_write() {
+fn a_redrive_skips_dead_letters_of_queues_that_the_user_may_not_write() {
     let (_server, mut operator, mut tenant) = start(&[], "~a.*");
     ok(&mut operator, &["QCONF SET b.x dead-queue a.graves", "QCONF SET a.x dead-queue a.graves"]);
     ["b.x", "b.y", "a.x"].into_iter().for_each(|queue| add_dead_letter(&mut operator, queue));

@@ -144,7 +144,7 @@ fn a_wrong_meet_merges_no_clusters_with_different_names() {
 }
 
 #[test]
-fn the_password_comes_from_a_file_and_an_empty_one_opens_nothing() {
+fn the_password_file_is_reloaded_unless_it_is_empty() {
     let dir = Scratch::new();
     let write = |text: &str| std::fs::write(dir.path().join("password"), text).expect("it can be written");
     write("first\n");

@@ -88,7 +88,7 @@ pub fn is_served(connection: &mut Encrypted) -> bool {
 }
 
 #[test]
-fn everything_works_over_tls_small_and_large_one_by_one_and_in_a_pipeline() {
+fn pipelines_large_bodies_and_blocking_work_over_tls() {
     let (server, port) = start(&["--tls-auth-clients", "no"]);
     for (version, later) in [(&rustls::version::TLS12, "one"), (&rustls::version::TLS13, "other")] {
         let mut client = connect_as(port, None, &[version]);
@@ -169,7 +169,7 @@ fn versions_that_were_not_asked_for_are_refused() {
 }
 
 #[test]
-fn certificates_change_while_the_server_runs_and_bad_ones_do_not() {
+fn only_valid_certificates_are_loaded_at_run_time() {
     let (server, port) = start(&["--tls-auth-clients", "no", "--tls-reload-interval", "0"]);
     let mut operator = server.connect();
     let shown = || {
@@ -209,7 +209,7 @@ fn certificates_change_while_the_server_runs_and_bad_ones_do_not() {
 }
 
 #[test]
-fn hundreds_that_connect_at_once_are_all_served_and_hold_up_nobody() {
+fn hundreds_of_handshakes_do_not_block_other_clients() {
     const CLIENTS: usize = 300;
     let (server, port) = start(&["--tls-auth-clients", "no"]);
     let mut plain = server.connect();

@@ -114,7 +114,7 @@ fn outer_address() -> Option<std::net::IpAddr> {
 }
 
 #[test]
-fn a_server_that_nobody_has_opened_serves_its_own_machine_only() {
+fn protected_mode_serves_only_local_clients() {
     let dir = Scratch::new();
     let args = |more: &'static str| move |port: &str| words(&format!("--port {port} {more}"));
     let Some(outside) = outer_address() else {

@@ -57,7 +57,7 @@ fn await_recorded_jobs(client: &mut Connection, expected: u64) {
 }
 
 #[test]
-fn what_was_answered_survives_the_end_of_the_process() {
+fn confirmed_adds_and_acks_survive_a_kill() {
     for fsync in FSYNC {
         let dir = Scratch::new();
         let server = start(dir.path(), &format!("--appendfsync {fsync}"));
@@ -124,7 +124,7 @@ fn deliveries_leases_delays_counters_and_pauses_survive() {
 }
 
 #[test]
-fn a_clean_end_writes_everything() {
+fn a_clean_shutdown_flushes_the_aof() {
     for end in ["TERM", "SHUTDOWN", "SHUTDOWN REWRITE-AOF"] {
         let dir = Scratch::new();
         let mut server = start(dir.path(), "--appendfsync no");
@@ -156,7 +156,7 @@ fn shutdown_nosave_ends_at_once() {
 }
 
 #[test]
-fn a_rewrite_keeps_what_is_known_and_forgets_the_rest() {
+fn a_rewrite_keeps_live_jobs_and_shrinks_the_aof() {
     let dir = Scratch::new();
     let server = start(dir.path(), "");
     let mut client = server.connect();
@@ -184,7 +184,7 @@ fn a_rewrite_keeps_what_is_known_and_forgets_the_rest() {
 }
 
 #[test]
-fn a_file_that_has_grown_is_rewritten_by_itself() {
+fn a_grown_aof_is_rewritten_automatically() {
     let dir = Scratch::new();
     let server = start(dir.path(), "--auto-aof-rewrite-min-size 64kb");
     let mut client = server.connect();
@@ -201,7 +201,7 @@ fn a_file_that_has_grown_is_rewritten_by_itself() {
 
 /// The size of the log before the rewrite was taken for that of the new one when the writer had not come to the new one yet.
 #[test]
-fn after_a_rewrite_the_file_is_as_long_as_it_says() {
+fn info_reports_the_true_aof_size_after_a_rewrite() {
     let dir = Scratch::new();
     let server = start(dir.path(), "--auto-aof-rewrite-percentage 0");
     let mut client = server.connect();
@@ -222,7 +222,7 @@ fn after_a_rewrite_the_file_is_as_long_as_it_says() {
 }
 
 #[test]
-fn the_file_is_turned_on_and_off_at_run_time() {
+fn the_aof_is_turned_on_and_off_at_run_time() {
     let dir = Scratch::new();
     let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1")));
     let mut client = server.connect();
@@ -246,7 +246,7 @@ fn the_file_is_turned_on_and_off_at_run_time() {
 }
 
 #[test]
-fn without_the_file_a_rewrite_writes_it_once() {
+fn a_rewrite_with_the_aof_off_writes_one_snapshot() {
     let dir = Scratch::new();
     let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1")));
     let mut client = server.connect();
@@ -441,7 +441,7 @@ fn one_process_at_a_time_uses_the_files() {
 
 /// Loading happens in slices, and clients are answered in between.
 #[test]
-fn while_the_file_is_loaded_clients_are_told_so() {
+fn clients_get_loading_errors_while_the_aof_loads() {
     let dir = Scratch::new();
     let mut server = start(dir.path(), "");
     let mut client = server.connect();
@@ -480,7 +480,7 @@ fn while_the_file_is_loaded_clients_are_told_so() {
 }
 
 #[test]
-fn the_file_can_be_loaded_again() {
+fn debug_loadaof_reloads_the_jobs() {
     let dir = Scratch::new();
     let server = start(dir.path(), "");
     let mut client = server.connect();

@@ -55,7 +55,7 @@ fn a_backup_of_a_running_server_can_be_restored_at_any_age_of_its_files() {
 }
 
 #[test]
-fn jobs_of_an_earlier_run_are_told_of_and_never_overwritten() {
+fn an_unloaded_aof_is_logged_and_never_overwritten() {
     let dir = Scratch::new();
     let mut server = start(dir.path(), "");
     server.connect().run("ADDJOB q old 0");
@@ -88,7 +88,7 @@ fn jobs_of_an_earlier_run_are_told_of_and_never_overwritten() {
 }
 
 #[test]
-fn a_changed_file_name_is_told_of() {
+fn a_changed_appendfilename_is_logged() {
     let dir = Scratch::new();
     let server = start(dir.path(), "");
     server.connect().run("ADDJOB q x 0");
@@ -102,7 +102,7 @@ fn a_changed_file_name_is_told_of() {
 }
 
 #[test]
-fn a_file_that_has_grown_is_rewritten_once() {
+fn a_grown_aof_is_rewritten_only_once() {
     let dir = Scratch::new();
     let server = start(dir.path(), "--auto-aof-rewrite-min-size 1mb --logfile my.log");
     let mut client = server.connect();
@@ -119,7 +119,7 @@ fn a_file_that_has_grown_is_rewritten_once() {
 }
 
 #[test]
-fn enqueueing_once_turns_itself_off_in_a_linked_file_that_cannot_be_replaced() {
+fn aof_enqueue_jobs_once_is_reset_in_a_symlinked_config_file() {
     let dir = Scratch::new();
     let server = start(dir.path(), "");
     server.connect().run("ADDJOB q x 0");

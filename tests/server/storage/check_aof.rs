@@ -59,7 +59,7 @@ fn recorded(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn without_a_file_it_says_what_rc1_says() {
+fn usage_and_file_errors_match_rc1() {
     let dir = Dir::new();
     let (code, text) = dir.check(&[], "");
     assert_eq!(code, 1);
@@ -211,7 +211,7 @@ fn json(text: &str) -> serde_json::Value {
 }
 
 #[test]
-fn all_files_of_a_name_are_summed_up() {
+fn the_report_covers_all_files_of_an_aof() {
     let dir = Dir::new();
     example(&dir);
     let (code, text) = dir.check(&["disque.aof"], "");
@@ -231,7 +231,7 @@ fn all_files_of_a_name_are_summed_up() {
 }
 
 #[test]
-fn one_file_is_judged_by_itself() {
+fn a_single_file_can_be_checked() {
     let dir = Dir::new();
     example(&dir);
     assert_eq!(dir.check(&["disque.aof.2.base"], "").0, 0);
@@ -247,7 +247,7 @@ fn one_file_is_judged_by_itself() {
 }
 
 #[test]
-fn a_missing_file_is_told_by_name() {
+fn a_missing_file_is_named() {
     let dir = Dir::new();
     example(&dir);
     std::fs::remove_file(dir.0.join("disque.aof.2.log")).expect("it is there");
@@ -308,7 +308,7 @@ fn a_repaired_base_is_whole_again() {
 }
 
 #[test]
-fn what_a_log_comes_to_is_written_for_rc1() {
+fn live_jobs_are_converted_to_an_rc1_file() {
     let dir = Dir::new();
     example(&dir);
     assert_eq!(
@@ -341,7 +341,7 @@ fn a_file_of_rc1_is_written_for_this_server_and_back() {
 /// A million jobs and more are read with a line of progress for each tenth; here it is enough that small files
 /// say nothing.
 #[test]
-fn help_and_version_are_told() {
+fn help_and_version_are_printed() {
     let dir = Dir::new();
     let (code, text) = dir.check(&["--help"], "");
     assert!(code == 0 && text.contains("--from-rc1 NAME FILE"), "{text}");
@@ -351,7 +351,7 @@ fn help_and_version_are_told() {
 
 /// What happened since the server had taken over RC1's file was left out, and what was done since came back.
 #[test]
-fn a_file_of_rc1_that_this_server_went_on_from_is_read_with_what_followed() {
+fn an_rc1_base_is_read_with_its_later_logs() {
     let dir = Dir::new();
     dir.put("disque.aof", &recorded("appendonly-rewritten.aof"));
     let (_, text) = dir.check(&["--json", "disque.aof"], "");

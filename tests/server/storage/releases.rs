@@ -68,7 +68,7 @@ fn shows(connection: &mut Connection, request: &str, expected: &str) {
 }
 
 #[test]
-fn data_of_27c2d30_opens_whole() {
+fn data_of_0_1_0_opens_whole() {
     open("0.1.0", "--appendonly yes", 8, |_, _, _| {});
 }
 
@@ -107,12 +107,12 @@ fn has_spilled_bodies(operator: &mut Connection, part: &str) {
 }
 
 #[test]
-fn data_of_b9bbd65_opens_whole_with_its_segments() {
+fn data_of_0_2_0_opens_whole_with_its_segments() {
     open_with_segments("0.2.0");
 }
 
 #[test]
-fn data_of_fe59a12_opens_whole_with_its_segments() {
+fn data_of_0_4_0_opens_whole_with_its_segments() {
     open_with_segments("0.4.0");
 }
 
@@ -126,12 +126,12 @@ fn open_with_segments(version: &str) {
 }
 
 #[test]
-fn data_of_b4779a2d_opens_whole_with_its_shared_bodies() {
+fn data_of_0_5_8_opens_whole_with_its_shared_bodies() {
     open_with_shared_bodies("0.5.8", 40, |_, _| {});
 }
 
 #[test]
-fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
+fn data_of_0_6_0_opens_whole_with_the_attempts_of_its_jobs() {
     open_with_shared_bodies("0.6.0", 42, |operator, part| {
         let request = format!("JSCAN BUSYLOOP QUEUE {part}.attempts REPLY all");
         shows(operator, &request, "last-error timeout max-deliveries Int(7) backoff 0..0");
@@ -144,7 +144,7 @@ fn data_of_2d50b9f3_opens_whole_with_the_attempts_of_its_jobs() {
 }
 
 #[test]
-fn data_of_6414dd58_opens_whole_with_its_dependencies() {
+fn data_of_0_7_0_opens_whole_with_its_dependencies() {
     let dir = open_with_shared_bodies("0.7.0", 46, |operator, part| {
         assert_eq!(operator.run(&format!("QLEN {part}.callback")), Value::Int(0));
     });
@@ -190,17 +190,17 @@ fn start_pair(dirs: &[Scratch; 2], old_ports: [u16; 2]) -> [Server; 2] {
 }
 
 #[test]
-fn a_cluster_of_b4779a2d_opens_whole_and_each_job_keeps_its_owner() {
+fn a_cluster_of_0_5_8_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.5.8");
 }
 
 #[test]
-fn a_cluster_of_2d50b9f3_opens_whole_and_each_job_keeps_its_owner() {
+fn a_cluster_of_0_6_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.6.0");
 }
 
 #[test]
-fn a_cluster_of_6414dd58_opens_whole_and_each_job_keeps_its_owner() {
+fn a_cluster_of_0_7_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.7.0");
 }
 
@@ -239,7 +239,7 @@ fn open_cluster(version: &str) {
 }
 
 #[test]
-fn new_segments_join_those_of_b9bbd65_in_a_format_that_it_refuses() {
+fn new_segments_join_those_of_0_2_0_in_a_format_that_it_refuses() {
     let dir = copy_of("0.2.0");
     let (server, mut client) = spill::start(dir.path(), "");
     spill::push_out(&mut client, "filler");
@@ -253,7 +253,7 @@ fn new_segments_join_those_of_b9bbd65_in_a_format_that_it_refuses() {
 
 /// That release left such a file when it freed a full disk, so the node must start.
 #[test]
-fn a_segment_of_b9bbd65_with_only_its_header_is_reported() {
+fn a_segment_of_0_2_0_with_only_its_header_is_reported() {
     let dir = copy_of("0.2.0");
     let path = dir.path().join("disque.aof.1.bodies");
     std::fs::write(&path, &std::fs::read(&path).expect("it exists")[..16]).expect("it is writable");

@@ -65,7 +65,7 @@ fn a_job_has_json_and_the_defaults_of_the_other_packages() -> Result<(), Error> 
 }
 
 #[test]
-fn the_call_wins_over_the_task_and_that_over_the_policy() -> Result<(), Error> {
+fn call_options_override_the_task_which_overrides_the_policy() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let policy = Policy::new().max_deliveries(7).retry(SECOND * 11).ttl(SECOND * 2 * 86_400);
     client.set_policy("mail", &policy)?;

@@ -36,10 +36,10 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn what_real_servers_promise_survives_their_faults() {
+fn guarantees_hold_on_real_servers_under_faults() {
     let inside = runs_again();
     if !inside && network::is_possible() {
-        run_again(network::launcher(), "processes::what_real_servers_promise_survives_their_faults");
+        run_again(network::launcher(), "processes::guarantees_hold_on_real_servers_under_faults");
         return;
     }
     if !inside {

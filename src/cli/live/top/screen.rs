@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_picture_stays() {
+    fn the_space_key_pauses_and_resumes_updates() {
         let mut screen = screen();
         press(&mut screen, " ");
         assert!(!screen.see(Picture::default()));

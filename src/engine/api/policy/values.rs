@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_jobs_in_a_time() {
+    fn rates_parse_as_jobs_per_unit_of_time() {
         for (word, stored) in
             [("100/s", "100/s"), ("7/M", "7/m"), ("1000/h", "1000/h"), ("0", "0"), ("0/m", "0")]
         {

@@ -209,7 +209,7 @@ mod tests {
     use crate::types::extras::set_attribute;
 
     #[test]
-    fn a_schedule_gives_back_the_job_that_it_was_made_of() {
+    fn a_schedule_round_trips_its_job() {
         let mut extras = Extras::NONE;
         set_attribute(&mut extras, b"for", b"sales");
         let job = AddJob {

@@ -301,7 +301,7 @@ mod tests {
 
     /// Covers zones whose clocks go forward at 2:00, in different seasons, and by half an hour.
     #[test]
-    fn an_hour_that_does_not_exist_is_right_after_the_gap() {
+    fn a_time_skipped_by_daylight_saving_fires_after_the_gap() {
         for (zone, eve, expected) in [
             (
                 "Europe/Berlin",
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_a_calendar_or_evenly_apart() {
+    fn cron_expressions_and_intervals_give_their_next_ticks() {
         let friday = "2026-12-18T17:00:00Z";
         assert_eq!(times("0 9 * * mon-fri", "", friday, 1), ["2026-12-21T09:00:00+00:00"]);
         assert_eq!(
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_time_is_found_however_long_ago_it_was() {
+    fn the_latest_tick_is_found_however_old() {
         for (text, last) in [
             ("* * * * *", "2026-12-18T17:05:00Z"),
             ("* 3 * * *", "2026-12-18T03:59:00Z"),

@@ -121,7 +121,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_an_ordered_set(first in 0..9u64, places in prop::collection::vec(0..9u64, 1..80)) {
+        fn the_member_set_behaves_like_a_btree_set(first in 0..9u64, places in prop::collection::vec(0..9u64, 1..80)) {
             let at = |place| (place, 0, JobIndex(0));
             let (mut set, mut model) = (MemberSet::One(at(first)), BTreeSet::from([at(first)]));
             for position in places.into_iter().map(at) {

@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_comes_and_goes_does_not_cost_a_page_each_time() {
+    fn an_emptied_page_is_kept_as_a_spare() {
         let mut slab = filled(2 * 1024);
         let before = slab.insert(sample(0, 1));
         slab.remove(before);
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_far_from_all_others_is_not_taken_and_a_taken_one_not_again() {
+    fn distant_and_occupied_slots_cannot_be_requested() {
         let mut slab = Slab::new();
         let far = (MAX_PAGE_GAP * PAGE_SLOTS) as u32;
         assert!(slab.can_insert_at(far - 1) && !slab.can_insert_at(far) && !slab.can_insert_at(u32::MAX));
@@ -426,7 +426,7 @@ mod tests {
         }
 
         #[test]
-        fn the_least_of_a_page_set_is_the_least(ops in prop::collection::vec((any::<bool>(), 0usize..9000), 1..200)) {
+        fn the_page_set_behaves_like_a_btree_set(ops in prop::collection::vec((any::<bool>(), 0usize..9000), 1..200)) {
             let (mut set, mut model) = (PageSet::default(), BTreeSet::new());
             for (add, page) in ops {
                 if add { set.insert(page); model.insert(page); } else { set.remove(page); model.remove(&page); }

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_one_line_a_queue_and_the_next_one_follows_after_a_minute() {
+    fn losses_are_logged_per_queue_at_most_once_a_minute() {
         let mut losses = Losses::default();
         let start = UnixMillis(1_000_000);
         for n in 0..100 {

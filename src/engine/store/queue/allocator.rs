@@ -284,7 +284,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
-        fn no_more_jobs_go_than_the_limits_allow(
+        fn permits_stay_within_the_limits(
             events in prop::collection::vec(event(), 1..200),
             per_sec in 1..2000u64,
             in_flight in 1..30u32,
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_is_reached_though_clocks_and_messages_take_their_time() {
+    fn the_rate_is_reached_despite_late_timers_and_messages() {
         for per_sec in [2, 10, 100, 3000] {
             let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, extra_nanos: 0, in_flight: u32::MAX };
             let (mut allocator, mut ask, mut now) = (Allocator::default(), Ask::default(), 1_000_000);

@@ -379,7 +379,7 @@ mod tests {
 
     /// Otherwise a worker that waits on many queues would request and withdraw in each of them for every job.
     #[test]
-    fn a_worker_that_has_left_is_expected_back_the_longer_the_slower_jobs_come() {
+    fn the_worker_grace_period_grows_with_the_fetch_time() {
         for (fetch_time, worker_grace_period) in [(0, 5), (20, 80), (200, 200)] {
             let mut demand = Demand::new(NOW);
             demand.fetch_time = Millis(fetch_time);

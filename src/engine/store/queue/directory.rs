@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_meet_in_the_order_in_which_they_came_and_holders_take_turns() {
+    fn seekers_are_paired_in_arrival_order_and_holders_alternate() {
         let mut directory = Directory::default();
         directory.seek(node(1), 1, false, NOW);
         directory.seek(node(2), 2, false, NOW);

@@ -646,7 +646,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
-        fn the_next_job_is_the_most_urgent_and_of_equals_the_first_or_the_last(ops in prop::collection::vec(op(), 1..120)) {
+        fn jobs_are_ordered_by_priority_then_fifo_or_lifo(ops in prop::collection::vec(op(), 1..120)) {
             let (mut jobs, mut policy) = (JobTable::new(1), Policy::DEFAULT);
             let mut queue = Queue::new(QueuePolicy::default(), NOW);
             let mut model: Vec<Waiting> = Vec::new();

@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_stuck_at_the_front_does_not_keep_the_chunks_of_all_that_left_behind_it() {
+    fn a_job_stuck_at_the_front_does_not_pin_empty_chunks() {
         let (mut jobs, mut lanes, indices) = filled(40 * CHUNK_LEN as u32);
         for job in &indices[1..indices.len() - 1] {
             lanes.remove(&mut jobs, *job);

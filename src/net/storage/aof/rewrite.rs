@@ -456,7 +456,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_due_when_mostly_dead_and_not_again_when_its_records_are_just_large() {
+    fn a_rewrite_is_due_when_most_of_the_aof_is_obsolete() {
         let mut rewrites = Rewrites::new(1, 1000);
         assert_eq!([400, 300].map(|live| rewrites.is_due(1000, live, 100)), [false, true]);
         assert!(!rewrites.is_due(1000, 300, 900));

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 fn main() -> ExitCode {
     let old: &[(&str, fn() -> Outcome)] = &[
         ("knows the node", knows_the_node),
-        ("jobs go through their life", jobs_go_through_their_life),
+        ("jobs go through their life", a_job_is_added_fetched_and_acknowledged),
         ("scans queues and jobs", scans_queues_and_jobs),
         ("a waiting fetch is woken by a producer", waiting_fetch_is_woken),
         ("a password lets in or keeps out", old_passwords),
@@ -71,7 +71,7 @@ fn knows_the_node() -> Outcome {
     Ok(())
 }
 
-fn jobs_go_through_their_life() -> Outcome {
+fn a_job_is_added_fetched_and_acknowledged() -> Outcome {
     let client = open()?;
     let id = AddJobBuilder::new(b"life", b"body", 0).retry(600_000).run(&client)?;
     assert_eq!(client.qlen(b"life")?, 1);

@@ -115,7 +115,7 @@ fn until_blocked(server: &Server, clients: u64) {
 }
 
 #[test]
-fn jobs_go_through_their_life() {
+fn a_job_is_added_fetched_and_acknowledged() {
     let server = Server::start(&[]);
     for protocol in PROTOCOLS {
         let mut connection = connect(&server, protocol);
@@ -144,7 +144,7 @@ fn jobs_go_through_their_life() {
 }
 
 #[test]
-fn passwords_let_in_or_keep_out() {
+fn only_the_right_password_is_accepted() {
     let server = Server::start(&["--requirepass", PASSWORD]);
     for protocol in PROTOCOLS {
         for right in [":sekret@", "default:sekret@"] {
@@ -184,7 +184,7 @@ fn waiting_fetch_is_woken_by_a_producer() {
 }
 
 #[test]
-fn errors_are_errors() {
+fn error_replies_carry_their_codes() {
     let server = Server::start(&[]);
     for protocol in PROTOCOLS {
         let mut connection = connect(&server, protocol);

@@ -325,7 +325,7 @@ fn try_commands(part: usize) {
 }
 
 #[test]
-fn every_policy() {
+fn memory_stays_bounded_under_every_policy() {
     let Some(mut node) = Node::start() else { return skip_without("prlimit") };
     let settings = settings();
     assert!(settings.iter().any(|setting| setting.ends_with("overflow drop-expiring")));
@@ -336,21 +336,21 @@ fn every_policy() {
 }
 
 #[test]
-fn first_quarter() {
+fn memory_stays_bounded_under_commands_part_1() {
     try_commands(0);
 }
 
 #[test]
-fn second_quarter() {
+fn memory_stays_bounded_under_commands_part_2() {
     try_commands(1);
 }
 
 #[test]
-fn third_quarter() {
+fn memory_stays_bounded_under_commands_part_3() {
     try_commands(2);
 }
 
 #[test]
-fn fourth_quarter() {
+fn memory_stays_bounded_under_commands_part_4() {
     try_commands(3);
 }

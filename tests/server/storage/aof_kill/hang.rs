@@ -104,8 +104,8 @@ impl Drop for End {
 }
 
 #[test]
-fn a_disk_that_hangs_stops_neither_reading_nor_taking_nor_gossip() {
-    if !in_own_process("hang::a_disk_that_hangs_stops_neither_reading_nor_taking_nor_gossip") {
+fn a_hung_disk_blocks_neither_reads_nor_fetches_nor_gossip() {
+    if !in_own_process("hang::a_hung_disk_blocks_neither_reads_nor_fetches_nor_gossip") {
         return;
     }
     for (policy, call) in [("always", Hang::SYNC), ("everysec", Hang::WRITE), ("no", Hang::WRITE)] {

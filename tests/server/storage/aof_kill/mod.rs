@@ -29,8 +29,8 @@ use workload::{Ledger, Scenario};
 const POINTS: u32 = 500;
 
 #[test]
-fn killed_at_any_call_it_knows_what_it_answered() {
-    if !in_own_process("killed_at_any_call_it_knows_what_it_answered") {
+fn confirmed_changes_survive_a_kill_at_any_system_call() {
+    if !in_own_process("confirmed_changes_survive_a_kill_at_any_system_call") {
         return;
     }
     let mut points = Vec::new();
