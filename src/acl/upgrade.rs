@@ -72,17 +72,17 @@ fn earlier_members(category: &[u8]) -> impl Iterator<Item = &'static CommandSpec
 /// Returns the ACL file with each category replaced by the commands that it had before 0.2.0.
 fn with_earlier_categories(text: &[u8]) -> Vec<u8> {
     let mut expanded = Vec::new();
-    for piece in text.split_inclusive(u8::is_ascii_whitespace) {
-        let word = piece.trim_ascii_end().to_ascii_lowercase();
+    for chunk in text.split_inclusive(u8::is_ascii_whitespace) {
+        let word = chunk.trim_ascii_end().to_ascii_lowercase();
         match word.as_slice() {
             [sign @ (b'+' | b'-'), b'@', category @ ..] if category != b"all" => {
                 for spec in earlier_members(category) {
                     expanded.extend([&[*sign], spec.name.as_bytes(), b" "].concat());
                 }
                 // Keeps the whitespace after the word, which may end the line.
-                expanded.extend(&piece[word.len()..]);
+                expanded.extend(&chunk[word.len()..]);
             }
-            _ => expanded.extend(piece),
+            _ => expanded.extend(chunk),
         }
     }
     expanded

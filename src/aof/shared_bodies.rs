@@ -104,7 +104,7 @@ pub(super) struct Framed<'a> {
 }
 
 impl BodySharing {
-    /// Frames a record whose payload is in one piece.
+    /// Frames a record whose payload is contiguous.
     #[inline(never)]
     pub(super) fn frame(&mut self, framer: &mut Framer, kind: u8, payload: &[u8], out: &mut Vec<u8>) {
         let Some(body) = derived_body(kind, payload) else { return framer.frame(kind, payload, out) };

@@ -112,9 +112,9 @@ impl Answer {
         Piece { next, queues, matches: matches.count, jobs: matches.jobs }
     }
 
-    /// Decodes the answer to `request`. A piece does not say which kind of page it is.
-    pub(crate) fn from_wire(mut request: PageRequest, piece: Piece<'static>) -> Answer {
-        let Piece { next, queues: rows, matches: count, jobs } = piece;
+    /// Decodes the answer to `request`. PIECE does not say which kind of page it is.
+    pub(crate) fn from_wire(mut request: PageRequest, wire: Piece<'static>) -> Answer {
+        let Piece { next, queues: rows, matches: count, jobs } = wire;
         let page = match request {
             PageRequest::Jobs { .. } | PageRequest::States(_) => Page::Jobs(Matches { count, jobs }),
             PageRequest::Outcomes { .. } => {

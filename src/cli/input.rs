@@ -6,7 +6,7 @@ use crate::resp::command_lines;
 use crate::types::text::Decoder;
 
 /// How much is read at a time.
-const PIECE: usize = 64 * 1024;
+const CHUNK: usize = 64 * 1024;
 
 /// A reader that converts its source to UTF-8 and strips the byte order mark.
 struct Decoded<R> {
@@ -41,7 +41,7 @@ impl<R: Read> Input<R> {
     pub(super) fn new(source: R) -> Input<R> {
         let decoded =
             Decoded { source, decoder: Decoder::default(), text: io::Cursor::default(), has_ended: false };
-        Input { reader: BufReader::with_capacity(PIECE, decoded), is_protocol: false }
+        Input { reader: BufReader::with_capacity(CHUNK, decoded), is_protocol: false }
     }
 
     /// Reads up to the next LF, and splits that into command lines. Returns none at the end of the input.
@@ -65,7 +65,7 @@ impl<R: Read> Input<R> {
                     .for_each(|line| requests.extend([line, &b"\n"[..]].into_iter().flatten()));
             }
             // Returns what there is, instead of blocking on another read.
-            if self.reader.buffer().is_empty() || requests.len() >= PIECE {
+            if self.reader.buffer().is_empty() || requests.len() >= CHUNK {
                 break;
             }
         }
@@ -80,7 +80,7 @@ mod tests {
     fn requests(bytes: &[u8]) -> Vec<u8> {
         let mut input = Input::new(bytes);
         std::iter::repeat_with(|| input.requests().unwrap())
-            .take_while(|piece| !piece.is_empty())
+            .take_while(|chunk| !chunk.is_empty())
             .flatten()
             .collect()
     }

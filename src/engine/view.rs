@@ -346,7 +346,7 @@ mod tests {
             }
             seen.sort();
             seen.dedup();
-            assert_eq!(seen.len(), 20, "{slots} slots a piece");
+            assert_eq!(seen.len(), 20, "{slots} slots per batch");
         }
         assert_eq!(engine.queues_from(usize::MAX, usize::MAX, |_| panic!("nothing is there")), None);
     }

@@ -39,16 +39,16 @@ pub fn split_quoted(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
 
 /// Splits decoded text into lines of arguments. A CR inside quotes is part of its argument, and ends no line.
 pub(crate) fn command_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split_inclusive(|byte| *byte == b'\n').flat_map(|piece| {
-        let whole = text::without_bom(text::without_line_ending(piece));
+    text.split_inclusive(|byte| *byte == b'\n').flat_map(|chunk| {
+        let whole = text::without_bom(text::without_line_ending(chunk));
         let is_comment = |line: &[u8]| line.trim_ascii_start().starts_with(b"#");
-        // `text::lines` also ends a line at a lone CR. Keep the piece whole if that would break a quoted
+        // `text::lines` also ends a line at a lone CR. Keep the chunk whole if that would break a quoted
         // argument which is valid otherwise.
         let has_quoted_cr = whole.contains(&b'\r')
-            && text::lines(piece).any(|line| !is_comment(line) && split_quoted(line).is_err())
+            && text::lines(chunk).any(|line| !is_comment(line) && split_quoted(line).is_err())
             && !is_comment(whole)
             && split_quoted(whole).is_ok();
-        text::lines(piece).filter(move |_| !has_quoted_cr).chain(has_quoted_cr.then_some(whole))
+        text::lines(chunk).filter(move |_| !has_quoted_cr).chain(has_quoted_cr.then_some(whole))
     })
 }
 

@@ -121,7 +121,7 @@ impl Storm {
                 self.down = Some(node);
             }
             4 if self.rng.below(3) == 0 => self.come_back(),
-            5 => self.answer_question(),
+            5 => self.answer_check(),
             _ => self.work(),
         }
     }
@@ -151,16 +151,16 @@ impl Storm {
         }
     }
 
-    fn answer_question(&mut self) {
+    fn answer_check(&mut self) {
         let Some(answer) = self.ask("GETJOB NOHANG WITHATTRS FROM work.check") else { return };
         let words: Vec<&str> = answer.split(' ').collect();
         let ids: Vec<&str> = words.iter().copied().filter(|word| word.starts_with("D-")).collect();
-        let [question, job] = ids[..] else { return };
-        let body = words.iter().find(|word| word.starts_with("job-")).expect("a question has the body");
+        let [check, job] = ids[..] else { return };
+        let body = words.iter().find(|word| word.starts_with("job-")).expect("a check has the body");
         let holds = self.ledger.transactions[*body];
-        let (job, question) = (job.to_owned(), question.to_owned());
+        let (job, check) = (job.to_owned(), check.to_owned());
         self.decide(&job, holds);
-        self.ask(&format!("ACKJOB {question}"));
+        self.ask(&format!("ACKJOB {check}"));
     }
 
     fn work(&mut self) {
@@ -186,7 +186,7 @@ impl Storm {
         self.come_back();
         self.net.lose = None;
         for _ in 0..400 {
-            self.answer_question();
+            self.answer_check();
             (0..5).for_each(|_| self.work());
             self.net.run(Millis(2000));
         }

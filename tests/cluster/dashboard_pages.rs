@@ -10,25 +10,25 @@ use crate::net::{Net, id};
 
 /// Everything that all living nodes tell, put together.
 fn ask(net: &mut Net, search: Option<&JobSearch<'static>>) -> Vec<Piece<'static>> {
-    let mut pieces = Vec::new();
+    let mut pages = Vec::new();
     let alive: Vec<_> = (0..net.nodes.len()).filter(|place| net.nodes[*place].up).collect();
     for place in alive {
         let mut cursor = 0;
         loop {
             let asked = AskPiece { node: id(place + 1), question: 7, cursor, search: search.cloned() };
-            let Reply::Piece { question: 7, piece } =
+            let Reply::Piece { question: 7, piece: page } =
                 net.request(place, Request::Queue(QueueRequest::AskPiece(Box::new(asked))))
             else {
-                panic!("no piece from {place}")
+                panic!("no page from {place}")
             };
-            cursor = piece.next;
-            pieces.push(*piece);
+            cursor = page.next;
+            pages.push(*page);
             if cursor == 0 {
                 break;
             }
         }
     }
-    pieces
+    pages
 }
 
 fn search(state: &str) -> JobSearch<'static> {
@@ -38,12 +38,12 @@ fn search(state: &str) -> JobSearch<'static> {
 }
 
 fn count(net: &mut Net, state: &str) -> u64 {
-    ask(net, Some(&search(state))).iter().map(|piece| piece.matches).sum()
+    ask(net, Some(&search(state))).iter().map(|page| page.matches).sum()
 }
 
 fn figures(net: &mut Net) -> BTreeMap<String, QueueFigures> {
     let mut queues: BTreeMap<String, QueueFigures> = BTreeMap::new();
-    for queue in ask(net, None).into_iter().flat_map(|piece| piece.queues) {
+    for queue in ask(net, None).into_iter().flat_map(|page| page.queues) {
         queues.entry(String::from_utf8_lossy(&queue.name).into_owned()).or_default().add(&queue);
     }
     queues
@@ -112,11 +112,11 @@ fn searches_match_text_and_attributes_and_resume_in_order() {
     let mut net = cluster();
     let mut find = |text: &str| {
         let search = JobSearch { text: text.as_bytes().to_vec().into(), ..search("waiting") };
-        ask(&mut net, Some(&search)).iter().map(|piece| piece.matches).sum::<u64>()
+        ask(&mut net, Some(&search)).iter().map(|page| page.matches).sum::<u64>()
     };
     assert_eq!(["BODY-", "body-3", "user=u1", "u2", "user=x", "nothing"].map(&mut find), [4, 1, 1, 1, 0, 0]);
     let told = |net: &mut Net, search: &JobSearch<'static>| -> Vec<FoundJob<'static>> {
-        let mut jobs: Vec<_> = ask(net, Some(search)).into_iter().flat_map(|piece| piece.jobs).collect();
+        let mut jobs: Vec<_> = ask(net, Some(search)).into_iter().flat_map(|page| page.jobs).collect();
         jobs.sort_by_key(FoundJob::place);
         jobs
     };
@@ -133,9 +133,8 @@ fn a_search_by_id_is_answered_by_every_holder() {
     let mut net = cluster();
     let job = net.add_job(1, "ADDJOB q b 0 REPLICATE 3 RETRY 1000");
     let by_id = JobSearch { text: job.into_bytes().into(), ..search("delayed") };
-    let pieces = ask(&mut net, Some(&by_id));
-    let mut states: Vec<u8> =
-        pieces.iter().flat_map(|piece| &piece.jobs).map(|found| found.job.state).collect();
+    let pages = ask(&mut net, Some(&by_id));
+    let mut states: Vec<u8> = pages.iter().flat_map(|page| &page.jobs).map(|found| found.job.state).collect();
     states.sort_unstable();
     assert_eq!(states, [1, 1, 2], "one has it in its queue, the others hold copies");
 }

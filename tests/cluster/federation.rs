@@ -9,7 +9,7 @@ use crate::net::{Net, ip};
 
 #[test]
 fn a_blocked_consumer_is_served_from_another_node_within_some_round_trips() {
-    // In RC1 it may wait for the next question to everybody, up to 30 seconds.
+    // In RC1 it may wait for the next request to everybody, up to 30 seconds.
     let mut net = Net::cluster(3);
     for wait in [10, 3_000, 70_000] {
         let client = net.tell(2, "GETJOB FROM q");
@@ -46,7 +46,7 @@ fn a_node_that_waits_for_jobs_of_rc1_asks_as_rc1_does() {
     net.run(Millis(100));
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
     let answer =
-        net.await_answer(1, client, Millis(5000)).expect("the second question comes after 4 s at most");
+        net.await_answer(1, client, Millis(5000)).expect("the second request comes after 4 s at most");
     assert_eq!(job_in(&answer), Some(job));
 }
 

@@ -55,7 +55,7 @@ enum Translation {
     BothWays,
 }
 
-/// Nodes whose addresses and links disagree asked each other about that without end: each question made the other ask.
+/// Nodes whose addresses and links disagree asked each other about that without end: each request made the other ask.
 #[test]
 fn translated_addresses_do_not_make_nodes_talk_more() {
     for (count, starts) in sized([(3, 5), (5, 2), (10, 1)], [(3, 20), (5, 20), (20, 3)]) {

@@ -67,7 +67,7 @@ fn a_poll_is_answered_when_nobody_has_a_job() {
         assert!(net.now.since(begin) <= Millis(6), "{:?}", net.now.since(begin));
     }
     net.run(Millis(1000));
-    assert!(matching(&net).0 <= 8, "a question and an answer per queue: {:?}", matching(&net));
+    assert!(matching(&net).0 <= 8, "a request and an answer per queue: {:?}", matching(&net));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! How long prepared jobs wait: for their questions, and after their commit.
+//! How long prepared jobs wait: for their status checks, and after their commit.
 
 use disque::types::Millis;
 

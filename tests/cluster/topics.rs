@@ -121,16 +121,16 @@ fn status_checks_are_not_duplicated_even_if_the_owner_dies() {
         if kill {
             net.kill(0);
         }
-        let mut questions = Vec::new();
+        let mut checks = Vec::new();
         for _ in 0..60 {
             net.run(Millis(1000));
-            if let Some(question) = net.take(1, "q.check") {
-                net.say(1, &format!("ACKJOB {question}"));
-                questions.push(question);
+            if let Some(check) = net.take(1, "q.check") {
+                net.say(1, &format!("ACKJOB {check}"));
+                checks.push(check);
             }
         }
-        let different: BTreeSet<_> = questions.iter().collect();
-        assert_eq!((questions.len(), different.len()), (2, 2), "after 10 and 30 s, killed: {kill}");
+        let different: BTreeSet<_> = checks.iter().collect();
+        assert_eq!((checks.len(), different.len()), (2, 2), "after 10 and 30 s, killed: {kill}");
         assert_eq!(net.say(2, &format!("ENQUEUE {job}")), ":1");
         assert_eq!(net.take(1, "q"), Some(job));
     }

@@ -37,7 +37,7 @@ enum Wakes {
     AllTheTime,
 }
 
-/// A scan in pieces: what was there all the time, and how often it was shown.
+/// A scan in pages: what was there all the time, and how often it was shown.
 #[derive(Debug, Default)]
 struct Scan<K> {
     cursor: u64,
@@ -45,7 +45,7 @@ struct Scan<K> {
 }
 
 impl<K: Ord + Clone + std::fmt::Debug> Scan<K> {
-    /// Before a piece: things that are gone do not count any more.
+    /// Before a page: things that are gone do not count any more.
     fn keep(&mut self, present: &[K]) {
         if self.cursor == 0 {
             self.lasting = present.iter().map(|key| (key.clone(), 0)).collect();
@@ -53,7 +53,7 @@ impl<K: Ord + Clone + std::fmt::Debug> Scan<K> {
         self.lasting.retain(|key, _| present.contains(key));
     }
 
-    /// After a piece.
+    /// After a page.
     fn showed(&mut self, cursor: u64, shown: &[K]) -> Result<(), String> {
         for key in shown {
             self.lasting.entry(key.clone()).and_modify(|times| *times += 1);

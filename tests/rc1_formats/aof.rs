@@ -11,7 +11,7 @@ type Places = (u64, u64);
 
 fn read(
     bytes: &[u8],
-    piece: usize,
+    chunk: usize,
     mut visit: impl FnMut(&Record<'_>),
 ) -> Result<(Vec<Places>, Places), ReadError> {
     let (mut reader, mut rest, mut damaged) = (Reader::new(), bytes, Vec::new());
@@ -25,7 +25,7 @@ fn read(
             }
             Next::Unknown { .. } => unreachable!("RC1 has two kinds of records"),
             Next::NeedMore => {
-                let n = piece.min(rest.len());
+                let n = chunk.min(rest.len());
                 let filled = reader.fill(|room| {
                     room[..n].copy_from_slice(&rest[..n]);
                     Ok(n)
@@ -98,9 +98,9 @@ fn a_recorded_file_that_is_cut_ends_where_rc1_cuts_it() {
         ("appendonly-truncated.aof", 2187, 100),
         ("appendonly-truncated-header.aof", 2352, 6),
     ] {
-        for piece in [1, 7, 100_000] {
-            let (damaged, found) = read(&file(name), piece, |_| {}).expect("a good file");
-            assert_eq!((damaged.len(), found), (0, (end, tail)), "{name} in pieces of {piece}");
+        for chunk in [1, 7, 100_000] {
+            let (damaged, found) = read(&file(name), chunk, |_| {}).expect("a good file");
+            assert_eq!((damaged.len(), found), (0, (end, tail)), "{name} in chunks of {chunk}");
         }
     }
 }

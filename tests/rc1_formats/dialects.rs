@@ -445,13 +445,13 @@ fn a_wrong_checksum_closes_the_link() {
     }
 }
 
-/// The frames of a stream that comes in pieces of these sizes, again and again.
-fn frames_in_pieces(stream: &[u8], sizes: &[usize]) -> Vec<Vec<u8>> {
+/// The frames of a stream that comes in chunks of these sizes, again and again.
+fn frames_in_chunks(stream: &[u8], sizes: &[usize]) -> Vec<Vec<u8>> {
     let (mut reader, mut found, mut rest) = (FrameReader::new(MAX_FRAME_LEN), Vec::new(), stream);
     for size in sizes.iter().cycle() {
-        let (piece, behind) = rest.split_at((*size).min(rest.len()));
+        let (chunk, behind) = rest.split_at((*size).min(rest.len()));
         rest = behind;
-        reader.feed(piece);
+        reader.feed(chunk);
         while let Some(frame) = reader.next_frame().expect("good frames") {
             found.push(frame.to_vec());
         }
@@ -489,7 +489,7 @@ proptest! {
             }
         }
         stream.extend_from_slice(writer.bytes());
-        prop_assert_eq!(frames_in_pieces(&stream, &sizes), frames(&stream));
+        prop_assert_eq!(frames_in_chunks(&stream, &sizes), frames(&stream));
         prop_assert_eq!(messages(&stream, now), said);
     }
 

@@ -276,15 +276,15 @@ impl<'a> Input<'a> {
     /// Decodes one page of search results.
     fn result_page(&mut self) -> Decoded<Piece<'a>> {
         let (next, matches) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
-        let mut piece = Piece { next, matches, ..Piece::default() };
+        let mut page = Piece { next, matches, ..Piece::default() };
         for _ in 0..self.number(MAX_REPLY_ENTRIES as u64)? {
-            piece.queues.push(self.queue_statistics()?);
+            page.queues.push(self.queue_statistics()?);
         }
         for _ in 0..self.number(MAX_REPLY_ENTRIES as u64)? {
             let (at, size) = (Ctime(self.number(u64::MAX)?), self.number(u64::MAX)?);
-            piece.jobs.push(FoundJob { at, size, job: self.job()? });
+            page.jobs.push(FoundJob { at, size, job: self.job()? });
         }
-        Ok(piece)
+        Ok(page)
     }
 
     /// Decodes one field of a queue's policy, with the time and the node of its last change.

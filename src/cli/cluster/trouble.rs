@@ -21,7 +21,7 @@ const MOST_QUEUES: usize = 10_000;
 /// The maximum number of jobs per node whose workers are looked up. The oldest jobs are chosen.
 const MOST_JOBS: usize = 100;
 /// The maximum number of JSCAN pages requested from a node before the search stops.
-const MOST_PIECES: usize = 1000;
+const MOST_PAGES: usize = 1000;
 /// How many SHOW commands are sent in one pipeline.
 const SHOWN_AT_ONCE: usize = 500;
 /// After how many seconds a job is reported if it waits for busy workers, or stays with one worker.
@@ -370,7 +370,7 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
 /// that state.
 fn scan(node: &mut Node, state: &str, mut see: impl FnMut(&Reply)) -> Result<(), Fault> {
     let mut cursor = "0".to_string();
-    for _ in 0..MOST_PIECES {
+    for _ in 0..MOST_PAGES {
         let words = ["JSCAN", &cursor, "COUNT", "1000", "STATE", state, "REPLY", "all"];
         let reply = match node.request(&words) {
             Err(Fault::Refused(_)) => break,

@@ -91,15 +91,15 @@ fn send_all(mut writer: Writer, sent: &Sent, last: &[u8]) -> io::Result<()> {
     let mut ends_line = true;
     // Send the marker even after a read error, so that the wait for replies ends.
     let outcome = loop {
-        let piece = match input.requests() {
-            Ok(piece) if !piece.is_empty() => piece,
+        let chunk = match input.requests() {
+            Ok(chunk) if !chunk.is_empty() => chunk,
             end => break end.map(drop),
         };
-        if writer.send(&piece).is_err() {
+        if writer.send(&chunk).is_err() {
             return Ok(());
         }
-        ends_line = piece.ends_with(b"\n");
-        sent.bytes.fetch_add(piece.len() as u64, Ordering::SeqCst);
+        ends_line = chunk.ends_with(b"\n");
+        sent.bytes.fetch_add(chunk.len() as u64, Ordering::SeqCst);
     };
     // Ends an unfinished last line, so that the marker is a command of its own.
     let end: &[u8] = if ends_line { b"" } else { b"\n" };

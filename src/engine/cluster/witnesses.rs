@@ -3,7 +3,7 @@
 //! A node whose ping is overdue sends ASKHEARD to the others. Each pings the member in question, and answers HEARD if
 //! it gets a PONG. Such a *witness* proves that the member's process is running, even if its port refuses this node. A
 //! job is not taken over while one of its holders is a witness for its owner. A lost node has no witness, so its jobs
-//! are taken over as fast as without the question.
+//! are taken over as fast as without the request.
 
 use super::{Cluster, StepContext};
 use crate::bus::internal::Message;
@@ -16,11 +16,11 @@ const ASK_INTERVAL: Millis = Millis(300);
 /// What is known about who hears one member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Hearsay {
-    /// The members that have answered HEARD since this node last asked, and after each of the two questions before.
+    /// The members that have answered HEARD since this node last asked, and after each of the two requests before.
     witnesses: [NodeSet; 3],
     asked_at: UnixMillis,
     /// The members that get HEARD after the next PONG.
-    askers: NodeSet,
+    requesters: NodeSet,
 }
 
 impl Cluster {
@@ -54,7 +54,7 @@ impl Cluster {
         step: &mut StepContext<'_>,
     ) {
         let Some(node) = self.table.find_member(&id) else { return };
-        self.table.update(node, |row| row.hearsay.askers.insert(sender));
+        self.table.update(node, |row| row.hearsay.requesters.insert(sender));
         if self.table[node].ping_sent.is_none() {
             self.ping(node, step);
         }
@@ -62,10 +62,10 @@ impl Cluster {
 
     /// Tells those who have asked that a member has just answered.
     pub(super) fn bear_witness(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
-        let askers = self.table[node].hearsay.askers.intersection(self.members());
-        if !askers.is_empty() {
-            self.table.update(node, |row| row.hearsay.askers = NodeSet::EMPTY);
-            self.send_if_supported(askers, &Message::Heard { node: self.id(node) }, step.out);
+        let requesters = self.table[node].hearsay.requesters.intersection(self.members());
+        if !requesters.is_empty() {
+            self.table.update(node, |row| row.hearsay.requesters = NodeSet::EMPTY);
+            self.send_if_supported(requesters, &Message::Heard { node: self.id(node) }, step.out);
         }
     }
 

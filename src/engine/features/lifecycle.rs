@@ -17,7 +17,7 @@ impl FeatureSet {
         }
         match *event {
             Lifecycle::NodeForgotten(node) => {
-                self.questions.forget_node(node, local.store.now);
+                self.global_queries.forget_node(node, local.store.now);
                 self.pages.forget_node(node, local.store.now);
                 self.readings.forget_node(node, local.store.now);
                 self.bulk.forget_node(node, local.store.now);
@@ -98,7 +98,7 @@ impl FeatureSet {
             self.schedules.next_deadline(),
             self.shipments.next_deadline(),
             self.readings.next_deadline(),
-            self.questions.next_deadline(),
+            self.global_queries.next_deadline(),
             self.pages.next_deadline(),
             self.forwards.next_deadline(),
             self.joining.next_deadline(),
@@ -134,7 +134,7 @@ impl FeatureSet {
         for page in self.readings.continue_reads(local, out) {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
-        self.questions.continue_requests(local, out);
+        self.global_queries.continue_requests(local, out);
         self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);
         for (client, request) in self.joining.continue_joining(local, out) {

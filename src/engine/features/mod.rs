@@ -38,7 +38,7 @@ use history::replay::Replays;
 use joining::Joining;
 use qconf::deletions::Deletions;
 use qconf::transfers::Transfers;
-use query::global::Questions;
+use query::global::GlobalQueries;
 use query::pages::Pages;
 use schedules::Schedules;
 use timers::Resumption;
@@ -61,7 +61,7 @@ pub(crate) struct FeatureSet {
     /// The agreement on dropping purges.
     pub(crate) retirement: Retirement,
     /// QLEN, QSTAT and QSCAN with GLOBAL.
-    pub(crate) questions: Questions,
+    pub(crate) global_queries: GlobalQueries,
     pub(crate) pages: Pages,
     pub(crate) bulk: BulkOperations,
     pub(crate) moves: Moves,

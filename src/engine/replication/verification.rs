@@ -29,16 +29,16 @@ impl Replicator {
         local.nodes.send_if_supported(asked, &Message::AskReplicas { round: 0, has_lost_jobs: false }, out);
     }
 
-    /// Returns the answer to ASKREPLICAS of `asker`.
-    pub(crate) fn replica_status(&self, local: &Local, asker: NodeIndex, round: u32) -> ReplicaStatus {
-        // The asker may have lost its replicas, which the scan after its first PONG finds out.
-        let is_settled = local.nodes.is_answering(asker) && !self.resync.follows_node_change();
+    /// Returns the answer to ASKREPLICAS of `requester`.
+    pub(crate) fn replica_status(&self, local: &Local, requester: NodeIndex, round: u32) -> ReplicaStatus {
+        // The requester may have lost its replicas, which the scan after its first PONG finds out.
+        let is_settled = local.nodes.is_answering(requester) && !self.resync.follows_node_change();
         let gaps = self.shortage_scan.gaps(local).filter(|_| is_settled);
         let ids = |nodes: NodeSet| nodes.iter().map(|node| local.nodes.id(node)).collect();
         ReplicaStatus {
             round,
             is_counting: gaps.is_none(),
-            needs_receiver: gaps.is_some_and(|gaps| gaps.needed_nodes.contains(asker)),
+            needs_receiver: gaps.is_some_and(|gaps| gaps.needed_nodes.contains(requester)),
             has_last_replicas: gaps.is_some_and(|gaps| gaps.has_last_replicas),
             is_bootstrapping: local.nodes.is_bootstrapping(),
             counted: ids(local.nodes.members().intersection(local.nodes.live(local.store.now))),

@@ -353,7 +353,7 @@ impl Engine {
         let Engine { local, features, .. } = self;
         match message {
             Message::AskFigures { question, queue, after, count } => {
-                features.questions.ask_figures(
+                features.global_queries.ask_figures(
                     local,
                     sender,
                     question,
@@ -363,7 +363,7 @@ impl Engine {
                 );
             }
             Message::Figures { question, whole, queues } => {
-                features.questions.figures_message(local, sender, question, whole, queues, out);
+                features.global_queries.figures_message(local, sender, question, whole, queues, out);
             }
             Message::AskPiece { question, cursor, search } => {
                 let request = PageRequest::from_wire(cursor, search.as_deref());

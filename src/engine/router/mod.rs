@@ -351,7 +351,7 @@ impl Engine {
             QueueRequest::PauseFor { queue, state, span } => qconf::pause_for(local, queue, state, span, out),
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
             QueueRequest::Global(request) => {
-                return features.questions.ask_all_nodes(local, client, request, out);
+                return features.global_queries.ask_all_nodes(local, client, request, out);
             }
             QueueRequest::ReadKept(request) => {
                 return features.readings.read_kept(local, client, &request, out);
@@ -368,7 +368,7 @@ impl Engine {
                 );
             }
             QueueRequest::Topic(request, binder) => topics::topic(local, request, binder, out),
-            QueueRequest::AskPiece(asked) => return dashboard::ask_piece(local, &asked, out),
+            QueueRequest::AskPiece(asked) => return dashboard::request_page(local, &asked, out),
             QueueRequest::AskPages(asked) => return features.pages.ask_pages(local, &asked, out),
             QueueRequest::FindQueues(ids) => {
                 return features.pages.find_queues(local, client, ids, out);

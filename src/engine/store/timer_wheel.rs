@@ -368,7 +368,7 @@ mod tests {
             wheel.set(&mut jobs, JobIndex(n), UnixMillis(START + 1_000_000));
         }
         let popped = pop_all(&mut jobs, &mut wheel, START + 1_000_000).0;
-        assert_eq!(popped, [8, 7, 6, 5, 4, 3, 2, 1, 0], "also through several levels and pieces");
+        assert_eq!(popped, [8, 7, 6, 5, 4, 3, 2, 1, 0], "also through several levels and batches");
     }
 
     #[test]

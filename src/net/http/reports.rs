@@ -40,16 +40,16 @@ impl Report {
     /// The report that another node's message asks for, with the number of its request.
     #[inline]
     pub(in crate::net) fn requested_by(message: &Message<'_>) -> Option<(Report, u64)> {
-        let Message::AskPiece { question, cursor, search: None } = message else { return None };
+        let Message::AskPiece { question: request_id, cursor, search: None } = message else { return None };
         let PageRequest::Report(report) = PageRequest::from_wire(*cursor, None) else { return None };
-        Some((report, *question))
+        Some((report, *request_id))
     }
 
     /// The message that carries a report to another node.
-    pub(in crate::net) fn message(report: &Value, question: u64) -> Message<'static> {
+    pub(in crate::net) fn message(report: &Value, request_id: u64) -> Message<'static> {
         let page = Page::Report(Some(report.to_string().into_bytes().into()));
         let answer = Answer { page, next: Report::after(report).map(PageRequest::Report) };
-        Message::Piece { question, piece: Box::new(answer.into_wire()) }
+        Message::Piece { question: request_id, piece: Box::new(answer.into_wire()) }
     }
 
     /// Builds this node's report.

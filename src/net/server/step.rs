@@ -412,8 +412,12 @@ impl Server {
                     if let Message::Policies { rows } = &message {
                         count += rows.len() * CHANGE_COST;
                     }
-                    if let Some((report, question)) = Report::requested_by(&message) {
-                        self.send_report(report, question, Input::Message { via, header: &header, message });
+                    if let Some((report, request_id)) = Report::requested_by(&message) {
+                        self.send_report(
+                            report,
+                            request_id,
+                            Input::Message { via, header: &header, message },
+                        );
                     } else {
                         self.step(Input::Message { via, header: &header, message });
                     }
@@ -459,12 +463,12 @@ impl Server {
         }
     }
 
-    /// Answers another node's request for a report. `question` is the request's ID.
+    /// Answers another node's request for a report.
     ///
     /// The engine decides whether the sender gets an answer, and on which link: it replies with an empty page
     /// (`Message::Piece`). The report is sent ahead of that page, which the sender then ignores.
     #[cold]
-    fn send_report(&mut self, report: Report, question: u64, input: Input<'_>) {
+    fn send_report(&mut self, report: Report, request_id: u64, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
         let link = self.effects.iter().find_map(|effect| match effect {
@@ -476,7 +480,7 @@ impl Server {
             _ => None,
         });
         if let Some(to) = link {
-            let message = Report::message(&self.report(report), question);
+            let message = Report::message(&self.report(report), request_id);
             self.peers.send(
                 to,
                 &self.engine.header(),

@@ -164,7 +164,7 @@ fn a_bulk_command_that_lacks_a_node_does_its_part_and_says_so() {
     });
 }
 
-/// Starts as many operations as a node runs at once. Each takes two pieces at `place`, and changes nothing.
+/// Starts as many operations as a node runs at once. Each takes two batches at `place`, and changes nothing.
 fn occupy(net: &mut Net, place: Place) {
     add_jobs(net, place, "many", 201, " REPLICATE 1");
     (0..100).for_each(|_| _ = net.tell(0, "ENQUEUE IN many STATE waiting"));

@@ -1,4 +1,4 @@
-//! What a medley is made of. `runner.rs` says what the steps mean.
+//! Generates a script from a seed. `runner.rs` says what the steps mean.
 
 use crate::rng::Rng;
 
@@ -51,7 +51,7 @@ const STEPS: &[&str] = &[
     "clock {5|700|40000}",
 ];
 
-/// Steps that every medley has.
+/// Steps that every script has.
 const BASICS: &[&str] =
     &["ADDJOB %q %b {20|3000}%o", "GETJOB {NOHANG|TIMEOUT 900} FROM %q", "wait {1|1|2|5|60|600|3000|20000}"];
 

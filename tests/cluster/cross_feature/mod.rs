@@ -1,6 +1,6 @@
-//! Medleys: random commands of all features on the same few queues, with faults in between.
+//! Randomized cross-feature tests: random commands of all features on the same few queues, with faults in between.
 //!
-//! A storm of the simulator holds one feature to all its promises. A medley mixes the features, and demands less:
+//! A simulator run checks all guarantees of one feature. A script here mixes the features, and demands less:
 //!
 //! 1. No node panics or spins, and `Engine::audit` finds nothing.
 //! 2. Every client gets exactly one answer, unless it hangs up or its node dies.
@@ -8,8 +8,8 @@
 //! 4. If no step may destroy a job, workers get the body of every confirmed job.
 //! 5. If no step is a fault, no worker gets a job a second after its acknowledgement, or a `RETRY 0` job twice.
 //!
-//! `DISQUE_MEDLEYS=5000..9000 cargo test --test cluster random_scripts` tries other seeds. A failure prints its shortest script.
-//! `DISQUE_MEDLEY` plays one script or seed, and prints all answers.
+//! `DISQUE_CROSS_SEEDS=5000..9000 cargo test --test cluster random_scripts` tries other seeds. A failure prints its shortest script.
+//! `DISQUE_CROSS_SCRIPT` plays one script or seed, and prints all answers.
 
 mod generator;
 mod regressions;
@@ -39,21 +39,21 @@ fn shrink(mut script: Vec<String>) -> Vec<String> {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(range) = std::env::var("DISQUE_MEDLEYS") else { return 0..crate::budget::sized(20, 1000) };
+    let Ok(range) = std::env::var("DISQUE_CROSS_SEEDS") else { return 0..crate::budget::sized(20, 1000) };
     let ends = range.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    ends.unwrap_or_else(|| panic!("DISQUE_MEDLEYS is a range such as 0..100, not {range}"))
+    ends.unwrap_or_else(|| panic!("DISQUE_CROSS_SEEDS is a range such as 0..100, not {range}"))
 }
 
 #[test]
 fn random_scripts_keep_the_invariants() {
-    if let Ok(script) = std::env::var("DISQUE_MEDLEY") {
+    if let Ok(script) = std::env::var("DISQUE_CROSS_SCRIPT") {
         return runner::play(&script.parse().map_or(script, |seed| generator::script(seed).join("; ")));
     }
     let reports = seeds().filter_map(|seed| {
         let script = generator::script(seed);
         failure(&script)?;
         let script = shrink(script);
-        Some(format!("medley {seed}: {}\n    {}", failure(&script)?, script.join("; ")))
+        Some(format!("seed {seed}: {}\n    {}", failure(&script)?, script.join("; ")))
     });
     let reports: Vec<String> = reports.take(10).collect();
     assert!(reports.is_empty(), "\n{}", reports.join("\n"));

@@ -1,4 +1,4 @@
-//! The shortest scripts of faults that medleys have found. Other phrases make other medleys of the same seeds; these scripts stay.
+//! Minimal scripts for the defects that random ones have found. Unlike seeds, they survive changes to the generator.
 
 use super::runner::play;
 

@@ -1,4 +1,4 @@
-//! Plays the script of a medley, and judges it.
+//! Runs a script, and checks the invariants.
 //!
 //! A script is `3 nodes` and steps, with `;` between them. A step is the number of a node, and a command or a fault (in lower
 //! case). No time passes but by `wait`. `$taken0` is the last job that a worker got, `$any1` the last but one in any answer.
@@ -267,7 +267,7 @@ fn words_with(start: &str, text: &str) -> Vec<String> {
 }
 
 fn log(net: &Net, place: Place, line: &str, answer: &str) {
-    if std::env::var_os("DISQUE_MEDLEY").is_some() {
+    if std::env::var_os("DISQUE_CROSS_SCRIPT").is_some() {
         println!("{:>8} ms  {place}: {line} -> {answer}", net.now.since(crate::net::START).0);
     }
 }

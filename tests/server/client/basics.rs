@@ -24,9 +24,9 @@ pub fn no_wait() -> GetOptions {
 }
 
 /// Asks until the answer is yes.
-fn eventually(mut question: impl FnMut() -> bool, what: &str) {
+fn eventually(mut condition: impl FnMut() -> bool, what: &str) {
     let until = Instant::now() + PATIENCE;
-    while !question() {
+    while !condition() {
         assert!(Instant::now() < until, "{what}");
         std::thread::sleep(Duration::from_millis(1));
     }

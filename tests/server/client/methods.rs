@@ -95,21 +95,21 @@ fn a_timed_pause_stops_its_direction_and_ends() -> Result<(), Error> {
 #[test]
 fn the_history_of_a_job_is_found_at_another_node() -> Result<(), Error> {
     let (one, two) = pair();
-    let (mut asker, mut worker) = (client(&one), client(&two));
+    let (mut requester, mut worker) = (client(&one), client(&two));
     let id = worker.add_job_with("q", "x", &AddOptions::new().replicate(1))?;
-    assert_eq!(asker.history(&id)?, Some(Vec::new()));
+    assert_eq!(requester.history(&id)?, Some(Vec::new()));
     bodies(&mut worker, "q");
     worker.nack(&[id])?;
     reject_next(&mut worker, "q");
-    wait_until("it is listed", || asker.dead_letters("q", 1).expect("a list").len() == 1);
-    let letter = asker.dead_letters("q", 1)?.remove(0);
-    let history = asker.history(&letter.id)?.expect("the other node has it");
+    wait_until("it is listed", || requester.dead_letters("q", 1).expect("a list").len() == 1);
+    let letter = requester.dead_letters("q", 1)?.remove(0);
+    let history = requester.history(&letter.id)?.expect("the other node has it");
     let entries: Vec<_> =
         history.iter().map(|each| (each.attempt, &*each.cause, each.reason.as_deref())).collect();
     assert_eq!(entries, [(1, "nack", None), (2, "nack", Some("broken"))]);
     assert!(history[0].failed_at <= history[1].failed_at);
     worker.delete(&[letter.id])?;
-    assert_eq!(asker.history(&letter.id)?, None);
+    assert_eq!(requester.history(&letter.id)?, None);
     Ok(())
 }
 

@@ -184,8 +184,8 @@ fn a_frame_may_arrive_in_chunks_of_any_size() {
     let frames = frame().repeat(20);
     let mut rest = frames.as_slice();
     for len in [1, 7, 8, 143, 188, 3, 200].into_iter().cycle() {
-        let (piece, behind) = rest.split_at(len.min(rest.len()));
-        peer.send(piece);
+        let (chunk, behind) = rest.split_at(len.min(rest.len()));
+        peer.send(chunk);
         client.run("PING");
         rest = behind;
         if rest.is_empty() {

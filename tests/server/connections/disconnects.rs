@@ -235,12 +235,12 @@ fn without_a_limit_a_slow_reader_gets_everything() {
     let mut client = server.connect();
     client.send(&["GETJOB", "FROM", "q"]);
     let mut reply = vec![0; body.len()];
-    // A first look at little, then ever larger pieces; others are served in between.
-    let (mut read, mut piece) = (0, 1);
+    // A first look at little, then ever larger chunks; others are served in between.
+    let (mut read, mut chunk) = (0, 1);
     while read < reply.len() {
-        let end = reply.len().min(read + piece);
+        let end = reply.len().min(read + chunk);
         client.stream.read_exact(&mut reply[read..end]).expect("the body comes");
-        (read, piece) = (end, piece * 2);
+        (read, chunk) = (end, chunk * 2);
         assert_eq!(other.run("PING"), Value::status("PONG"));
     }
     let head = reply.windows(2).position(|pair| pair == b"\r\n").expect("there is a header");

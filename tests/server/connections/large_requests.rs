@@ -88,14 +88,14 @@ fn a_hundred_thousand_ids_in_small_chunks_are_one_command() {
     }
     assert_eq!(client.run("QLEN q"), Value::Int(IDS as i64));
     let begin = Instant::now();
-    for (turn, piece) in request(&ids).chunks(1000).enumerate() {
-        client.send_raw(piece);
+    for (turn, chunk) in request(&ids).chunks(1000).enumerate() {
+        client.send_raw(chunk);
         if turn % 100 == 0 {
             assert_eq!(other.run("PING"), Value::status("PONG"));
         }
     }
     assert_eq!(client.reply(), Value::Int(IDS as i64));
-    println!("ACKJOB of {IDS} IDs in pieces of 1000 bytes: {:?}", begin.elapsed());
+    println!("ACKJOB of {IDS} IDs in chunks of 1000 bytes: {:?}", begin.elapsed());
     assert_eq!(other.run("QLEN q"), Value::Int(0));
     assert_eq!(info_number(&mut other, "registered_jobs"), 0);
     assert_eq!(other.run("DEBUG AUDIT"), Value::ok());

@@ -1,4 +1,4 @@
-//! Bytes that are no requests, requests in every piece, and arguments of every kind.
+//! Bytes that are no requests, requests split anywhere, and arguments of every kind.
 
 use std::net::Shutdown;
 

@@ -1,4 +1,4 @@
-//! The HTTP port: metrics, health, the page's questions, and what it refuses.
+//! The HTTP port: metrics, health, the dashboard's API, and what it refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
@@ -444,7 +444,7 @@ fn a_scrape_of_many_queues_holds_nobody_up() {
     assert_eq!(told.len(), QUEUES);
     let spent = http.metric("disque_http_loop_seconds_total");
     let longest = http.metric("disque_http_loop_max_seconds");
-    // Not asserted: it depends on the machine. One question is about 512 queues, whatever there is to tell.
+    // Not asserted: it depends on the machine. One request is about 512 queues, whatever there is to tell.
     println!(
         "scrape of {QUEUES} queues: {} bytes in {took:?}; the event loop spent {:?}, at most {:?} at a time",
         all.body.len(),

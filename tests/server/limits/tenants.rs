@@ -41,7 +41,7 @@ fn a_quota_counts_existing_and_reloaded_jobs() {
         other => panic!("{}", text(&other)),
     };
     let ids: Vec<String> = (0..30).map(|_| add()).collect();
-    // In one piece, so that jobs end before and behind the place up to which the node has counted.
+    // In one write, so that jobs end before and behind the place up to which the node has counted.
     client.send_raw(
         format!("QCONF SET a.* tenant-max-jobs 29971\r\nACKJOB {}\r\nDEBUG AUDIT\r\n", ids.join(" "))
             .as_bytes(),

@@ -47,7 +47,7 @@ fn timers_fire_when_they_are_due() {
 fn delayed_jobs_come_in_the_order_in_which_they_are_due() {
     let server = Server::start(&[]);
     let mut client = server.connect();
-    // In one piece, so that all delays count from the same moment. The first job must hold up no other.
+    // In one write, so that all delays count from the same moment. The first job must hold up no other.
     let delays = [3_600_000, 300, 100, 200, 0, 150];
     pipeline(&mut client, delays.map(|delay| format!("ADDJOB q {delay} 0 DELAY {delay}ms")));
     let mut order = Vec::new();

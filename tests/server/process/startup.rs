@@ -315,7 +315,7 @@ fn a_unix_socket_serves_with_its_permissions_and_goes_with_the_server() {
     assert!(reply.starts_with("+PONG\r\n"), "{reply}");
     assert!(reply.contains(" addr=s.sock:0 ") && reply.contains(" flags=U "), "{reply}");
     assert!(reply.contains(" [0 unix:s.sock] \"PING\"\r\n+PONG\r\n"), "{reply}");
-    // A large reply leaves in pieces.
+    // A large reply leaves in chunks.
     let add =
         format!("*4\r\n$6\r\nADDJOB\r\n$1\r\nq\r\n${}\r\n{}\r\n$1\r\n0\r\n", 5 << 20, "b".repeat(5 << 20));
     let reply = ask(&path, format!("{add}GETJOB FROM q\r\nQUIT\r\n").as_bytes());

@@ -76,7 +76,7 @@ impl Searches {
         let is_answered = search.silent.is_empty();
         let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());
         let job = search.derived_id.unwrap_or(NO_JOB);
-        let message = Message::AskKey { key, question: search.question, job, adds };
+        let message = Message::AskKey { key, question: search.request_id, job, adds };
         local.nodes.send_all(asked, &message, out);
         // All nodes of this round are lagging, so there is no answer to wait for.
         if is_answered {
@@ -87,14 +87,14 @@ impl Searches {
 
     /// Handles ASKKEY: answers another node's search for a key.
     ///
-    /// `question` is the request ID. `job` is the ID that the sender's new job must have, or `NO_JOB`. `adds`
+    /// `job` is the ID that the sender's new job must have, or `NO_JOB`. `adds`
     /// says that the sender wants to give the key to a job, and not only to show or cancel one.
     pub(crate) fn ask_key(
         &self,
         local: &mut Local,
         sender: NodeIndex,
         key: KeyMark,
-        question: u64,
+        request_id: u64,
         (job, adds): (JobId, bool),
         out: &mut Effects,
     ) {
@@ -118,7 +118,7 @@ impl Searches {
                 None => (KeyAnswer::Free, None),
             }
         };
-        let message = Message::KeyIs { key, question, answer, job: found.map(Box::new) };
+        let message = Message::KeyIs { key, question: request_id, answer, job: found.map(Box::new) };
         local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     }
 
@@ -149,20 +149,20 @@ impl Searches {
         replicator: &mut Replicator,
         sender: NodeIndex,
         key: KeyMark,
-        question: u64,
+        request_id: u64,
         (answer, job): (KeyAnswer, Option<&JobImage<'_>>),
         out: &mut Effects,
     ) {
         local.nodes.note_answer(sender);
         if let KeyAnswer::Known(id, stage) = answer
-            && let Some(index) = conflicts::refused_job(&local.store, key, question)
+            && let Some(index) = conflicts::refused_job(&local.store, key, request_id)
         {
             return self.key_is_taken(local, replicator, sender, index, Known::new(id, stage), out);
         }
         let Some(search) = self.by_key.get_mut(&key) else { return };
         // Ignore an answer that is late, repeated, or from a node that was not waited for.
         if search.stage != SearchStage::Asking
-            || search.question != question
+            || search.request_id != request_id
             || !search.silent.contains(sender)
         {
             return;

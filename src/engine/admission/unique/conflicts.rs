@@ -44,10 +44,10 @@ pub(crate) fn refuse_if_key_is_taken(
 }
 
 /// Finds the job whose replica a KEYIS with this request ID refuses, if it still waits for replicas.
-pub(super) fn refused_job(store: &Store, key: KeyMark, question: u64) -> Option<JobIndex> {
+pub(super) fn refused_job(store: &Store, key: KeyMark, request_id: u64) -> Option<JobIndex> {
     let mut jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id));
     jobs.find(|index| {
-        store.jobs[*index].phase == Phase::Replicating && store.jobs[*index].ctime.0 == question
+        store.jobs[*index].phase == Phase::Replicating && store.jobs[*index].ctime.0 == request_id
     })
 }
 

@@ -153,7 +153,7 @@ pub(super) struct Search {
     waiters: VecDeque<Waiter>,
     stage: SearchStage,
     /// The request ID, which distinguishes current answers from late ones to an earlier round.
-    question: u64,
+    request_id: u64,
     /// The nodes that were asked since the search last started.
     asked: NodeSet,
     /// The asked nodes that timed out, or were not waited for because they lag.
@@ -402,7 +402,7 @@ impl Searches {
             key: name.into(),
             waiters: VecDeque::new(),
             stage: SearchStage::Ready,
-            question: 0,
+            request_id: 0,
             asked: NodeSet::EMPTY,
             timed_out: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
@@ -497,11 +497,11 @@ impl Searches {
             && derived_id.is_none()
             && self.searches_all_until <= local.store.now;
         self.last_request_id += 1;
-        let question = self.last_request_id;
+        let request_id = self.last_request_id;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         (search.asked, search.silent, search.timed_out) = (NodeSet::EMPTY, NodeSet::EMPTY, NodeSet::EMPTY);
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
-        (search.question, search.stage, search.began) = (question, SearchStage::Asking, local.store.now);
+        (search.request_id, search.stage, search.began) = (request_id, SearchStage::Asking, local.store.now);
         (search.ended, search.is_inherited, search.suspension) = (None, false, None);
         match known.filter(|known| self.resolves(key, *known)) {
             // The job has existed before. `key_is_free` replies with its ID, and adds nothing.

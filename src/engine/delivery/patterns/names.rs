@@ -59,7 +59,7 @@ impl Delivery {
         if pattern.is_indexed {
             pattern.send_names(local, sender, prefix, out);
         } else {
-            pattern.pending_askers.insert(local.nodes.id(sender));
+            pattern.pending_requesters.insert(local.nodes.id(sender));
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Pattern {
     /// Whether the index is complete.
     pub(super) is_indexed: bool,
     /// The nodes whose ASKNAMES is answered when the index is complete.
-    pub(super) pending_askers: BTreeSet<NodeId>,
+    pub(super) pending_requesters: BTreeSet<NodeId>,
     /// The queues with jobs that other nodes have named since `asked_at`.
     pub(super) remote_names: BTreeSet<Box<[u8]>>,
     /// For each node that has sent ASKNAMES, the position after which its next rotating page starts (`names.rs`).
@@ -146,7 +146,7 @@ impl Patterns {
                     local.store.queues.index_prefix(&prefix, &local.store.jobs, INDEX_SLOTS_PER_STEP);
                 return self.review_prefix_by(&mut local.store, &prefix, now);
             }
-            for node in std::mem::take(&mut pattern.pending_askers) {
+            for node in std::mem::take(&mut pattern.pending_requesters) {
                 if let Some(node) = local.nodes.find_member(&node) {
                     pattern.send_names(local, node, &prefix, out);
                 }

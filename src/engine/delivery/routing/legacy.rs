@@ -3,10 +3,10 @@
 //!
 //! Legacy nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
 //! rarely, and asks the *providers*, which have recently sent jobs, often. A node of version 0.1.0 whose request found
-//! no job is remembered as an *asker*, and gets HAVEJOBS when there are jobs.
+//! no job is remembered as a *requester*, and gets HAVEJOBS when there are jobs.
 //!
 //! A *coordinator* is the node through which newer nodes match a queue's jobs with workers. A queue's *line* is its
-//! list of blocked clients, and its `traffic` holds its providers, its askers and the two backoffs (`all` and
+//! list of blocked clients, and its `traffic` holds its providers, its requesters and the two backoffs (`all` and
 //! `providers_asked`).
 
 use super::rules;
@@ -24,9 +24,9 @@ const JOBS_PER_BROADCAST: u32 = 1;
 const BROADCAST_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2_000), Millis(30_000));
 /// The time between two requests to the providers.
 const PROVIDER_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(25), Millis(2_000));
-/// How long an asker is remembered. This is longer than the time between its requests.
-const ASKER_LIFETIME: Millis = Millis(65_000);
-/// How long after a HAVEJOBS the next askers are notified, if jobs still wait. This allows several round trips.
+/// How long a requester is remembered. This is longer than the time between its requests.
+const REQUESTER_LIFETIME: Millis = Millis(65_000);
+/// How long after a HAVEJOBS the next requesters are notified, if jobs still wait. This allows several round trips.
 const NOTIFICATION_INTERVAL: Millis = Millis(50);
 
 /// Why this node asks for jobs.
@@ -140,7 +140,7 @@ impl Delivery {
         }
     }
 
-    /// Answers NEEDJOBS from an older node with jobs. If there are none, remembers a node of version 0.1.0 as an asker.
+    /// Answers NEEDJOBS from an older node with jobs. If there are none, remembers a node of version 0.1.0 as a requester.
     pub(super) fn serve_legacy(
         &mut self,
         local: &mut Local,
@@ -153,7 +153,7 @@ impl Delivery {
         let supports_have_jobs =
             local.nodes.extended().intersection(local.coordinators.old_members()).contains(sender);
         let found = local.store.queues.find_queue(name).map(|(queue_id, _)| queue_id);
-        // Create an unknown queue only if the sender is to be remembered as its asker.
+        // Create an unknown queue only if the sender is to be remembered as its requester.
         let Some(queue_id) = found.or_else(|| supports_have_jobs.then(|| local.store.queues.intern(name)))
         else {
             return;
@@ -165,15 +165,15 @@ impl Delivery {
         let is_importing = queue.traffic.as_ref().is_some_and(|traffic| traffic.import_rate(now) > 0);
         if !queue.has_next_for(Taker::Node) || (is_importing && !supports_have_jobs) {
             if supports_have_jobs {
-                queue.traffic_mut(now).add_asker(sender, now + ASKER_LIFETIME);
+                queue.traffic_mut(now).add_requester(sender, now + REQUESTER_LIFETIME);
             }
             return;
         }
         self.transfer_jobs(local, queue_id, sender, rules::legacy_transfer_size(count, transferable), out);
     }
 
-    /// Sends HAVEJOBS to one asker per job, if the queue has jobs and no blocked clients.
-    pub(super) fn notify_askers(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+    /// Sends HAVEJOBS to one requester per job, if the queue has jobs and no blocked clients.
+    pub(super) fn notify_requesters(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         let (now, linked) = (local.store.now, local.nodes.linked());
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         if !queue.has_next_for(Taker::Node) || !queue.line.is_empty() {
@@ -181,15 +181,15 @@ impl Delivery {
         }
         let (jobs, mut notified) = (queue.len(), NodeSet::EMPTY);
         let traffic = queue.traffic_mut(now);
-        traffic.askers.retain(|(node, until)| {
+        traffic.requesters.retain(|(node, until)| {
             let is_notified = (notified.len() as usize) < jobs && linked.contains(*node) && *until > now;
             if is_notified {
                 notified.insert(*node);
             }
             !is_notified && *until > now
         });
-        if traffic.has_askers() {
-            // The notified nodes may no longer need the jobs, in which case the remaining askers should get them.
+        if traffic.has_requesters() {
+            // The notified nodes may no longer need the jobs, in which case the remaining requesters should get them.
             self.review_queue_by(&mut local.store, queue_id, now + NOTIFICATION_INTERVAL);
         }
         let queue = local.store.queues.name(queue_id).to_vec().into();

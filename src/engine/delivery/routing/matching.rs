@@ -32,8 +32,8 @@ impl Delivery {
         }
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_askers()) {
-            self.notify_askers(local, queue_id, out);
+        if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_requesters()) {
+            self.notify_requesters(local, queue_id, out);
         }
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         // Each running vote on a grouped job is likely to serve one worker, which then needs no job from elsewhere.

@@ -181,24 +181,28 @@ impl RetainedReads {
         // Members of versions without retained jobs have none to miss.
         let members = local.nodes.members_maybe_with(Features::KEYS);
         let asked = local.nodes.members_with(Features::KEYS).intersection(local.nodes.linked());
-        let question =
+        let request_id =
             self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
-        local.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
-        self.answer_locally(local, question, range, &BodyReads::default(), out)
+        local.nodes.send_all(
+            asked,
+            &Message::AskKept { question: request_id, queue, from, to, count, filter },
+            out,
+        );
+        self.answer_locally(local, request_id, range, &BodyReads::default(), out)
     }
 
     /// Adds this node's own answer to a round, as soon as its spilled bodies are read.
     pub(crate) fn answer_locally(
         &mut self,
         local: &mut Local,
-        question: u64,
+        request_id: u64,
         range: RetainedRange,
         reads: &BodyReads,
         out: &mut Effects,
     ) -> Option<Page> {
-        let (jobs, whole) = answer(local, NodeIndex::MYSELF, question, range, reads, out)?;
-        self.kept_message(local, NodeIndex::MYSELF, question, whole, jobs, out)
+        let (jobs, whole) = answer(local, NodeIndex::MYSELF, request_id, range, reads, out)?;
+        self.kept_message(local, NodeIndex::MYSELF, request_id, whole, jobs, out)
     }
 
     /// Handles the KEPT message, a node's answer.
@@ -206,13 +210,13 @@ impl RetainedReads {
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        question: u64,
+        request_id: u64,
         whole: bool,
         jobs: Vec<(JobId, Vec<u8>)>,
         out: &mut Effects,
     ) -> Option<Page> {
         let gathered =
-            self.rounds.reply(question & !ACCEPTS_BOUNDARY, sender, |reading| reading.take(jobs, whole))?;
+            self.rounds.reply(request_id & !ACCEPTS_BOUNDARY, sender, |reading| reading.take(jobs, whole))?;
         self.end_round(local, gathered, out)
     }
 
@@ -308,26 +312,30 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
 pub(crate) fn ask_kept(
     local: &mut Local,
     sender: NodeIndex,
-    question: u64,
+    request_id: u64,
     request: &ReadKept<'_>,
     out: &mut Effects,
 ) {
     let &ReadKept { queue, from, to, count, ref filter } = request;
     let range = RetainedRange { queue: queue.into(), from, to, count, filter: filter.clone() };
-    answer_node(local, sender, question, range, &BodyReads::default(), out);
+    answer_node(local, sender, request_id, range, &BodyReads::default(), out);
 }
 
 /// Answers another node as soon as the spilled bodies are read.
 pub(crate) fn answer_node(
     local: &mut Local,
     node: NodeIndex,
-    question: u64,
+    request_id: u64,
     range: RetainedRange,
     reads: &BodyReads,
     out: &mut Effects,
 ) {
-    if let Some((jobs, whole)) = answer(local, node, question, range, reads, out) {
-        local.nodes.send(node, Outgoing::Other(Box::new(Message::Kept { question, whole, jobs })), out);
+    if let Some((jobs, whole)) = answer(local, node, request_id, range, reads, out) {
+        local.nodes.send(
+            node,
+            Outgoing::Other(Box::new(Message::Kept { question: request_id, whole, jobs })),
+            out,
+        );
     }
 }
 
@@ -336,14 +344,14 @@ pub(crate) fn answer_node(
 fn answer(
     local: &Local,
     asked_by: NodeIndex,
-    question: u64,
+    request_id: u64,
     range: RetainedRange,
     reads: &BodyReads,
     out: &mut Effects,
 ) -> Option<Answer> {
-    let max_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MAX_EXAMINED };
+    let max_examined = if request_id & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MAX_EXAMINED };
     let answer = read_local(&local.store, &range, max_examined, reads);
-    let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), request_id: question, range };
+    let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), request_id, range };
     (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }
 

@@ -82,17 +82,17 @@ pub(super) fn ask_node(
 }
 
 /// Handles the request for a single page that is part of the released API. The caller is responsible for timeouts.
-pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
-    let (question, request) = (asked.question, PageRequest::from_wire(asked.cursor, asked.search.as_ref()));
+pub(crate) fn request_page(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
+    let (request_id, request) = (asked.question, PageRequest::from_wire(asked.cursor, asked.search.as_ref()));
     match responsive_index(local, &asked.node) {
         Some(NodeIndex::MYSELF) => {
-            if let Some(piece) =
-                answer_page(local, NodeIndex::MYSELF, question, &request, &BodyReads::default(), out)
+            if let Some(page) =
+                answer_page(local, NodeIndex::MYSELF, request_id, &request, &BodyReads::default(), out)
             {
-                out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece) });
+                out.reply(ClientId::NOBODY, Reply::Piece { question: request_id, piece: Box::new(page) });
             }
         }
-        Some(node) => ask_node(local, node, question, &request, out),
+        Some(node) => ask_node(local, node, request_id, &request, out),
         None => {}
     }
 }
@@ -102,26 +102,26 @@ pub(crate) fn ask_piece(local: &mut Local, asked: &AskPiece, out: &mut Effects) 
 pub(crate) fn answer_page(
     local: &mut Local,
     asked_by: NodeIndex,
-    question: u64,
+    request_id: u64,
     request: &PageRequest,
     reads: &BodyReads,
     out: &mut Effects,
 ) -> Option<Piece<'static>> {
-    let piece = build_page(local, request, reads).into_wire();
+    let page = build_page(local, request, reads).into_wire();
     let again = || Purpose::Page {
         asked_by: local.nodes.id(asked_by),
-        request_id: question,
+        request_id,
         request: Box::new(request.clone()),
     };
     if reads.fetch_missing(again, out) {
         return None;
     }
     if asked_by == NodeIndex::MYSELF {
-        return Some(piece);
+        return Some(page);
     }
     local.nodes.send(
         asked_by,
-        Outgoing::Other(Box::new(Message::Piece { question, piece: Box::new(piece) })),
+        Outgoing::Other(Box::new(Message::Piece { question: request_id, piece: Box::new(page) })),
         out,
     );
     None

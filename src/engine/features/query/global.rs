@@ -50,14 +50,14 @@ struct PendingRequest {
 #[derive(Debug)]
 struct PageRequest {
     node: NodeId,
-    question: u64,
+    request_id: u64,
     after: u64,
     count: u32,
 }
 
 /// The GLOBAL requests that this node has sent, and those that it has yet to answer.
 #[derive(Debug, Default)]
-pub(crate) struct Questions {
+pub(crate) struct GlobalQueries {
     asked: Gather<PendingRequest>,
     /// The requests that wait for the index.
     deferred: VecDeque<PageRequest>,
@@ -65,7 +65,7 @@ pub(crate) struct Questions {
     index_until: Option<UnixMillis>,
 }
 
-impl Questions {
+impl GlobalQueries {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         // Time 0 means at once.
         let index = if self.deferred.is_empty() { self.index_until } else { Some(UnixMillis(0)) };
@@ -77,7 +77,7 @@ impl Questions {
     }
 }
 
-impl Questions {
+impl GlobalQueries {
     /// Starts a client's GLOBAL command by sending a request to all nodes.
     pub(crate) fn ask_all_nodes(
         &mut self,
@@ -101,13 +101,17 @@ impl Questions {
             name: queue.map(Into::into),
             scanned: u64::MAX,
         };
-        let question = self.asked.begin(merged, local.nodes.members(), asked, deadline);
+        let request_id = self.asked.begin(merged, local.nodes.members(), asked, deadline);
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         local.store.agenda.work_by(deadline);
-        let message =
-            Message::AskFigures { question, queue: queue.map(|queue| queue.to_vec().into()), after, count };
+        let message = Message::AskFigures {
+            question: request_id,
+            queue: queue.map(|queue| queue.to_vec().into()),
+            after,
+            count,
+        };
         local.nodes.send_all(asked, &message, out);
-        self.ask_figures(local, NodeIndex::MYSELF, question, queue, (after, count), out);
+        self.ask_figures(local, NodeIndex::MYSELF, request_id, queue, (after, count), out);
     }
 
     /// Handles ASKFIGURES from another node or from this one: sends this node's statistics for one queue, or for the
@@ -116,7 +120,7 @@ impl Questions {
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        question: u64,
+        request_id: u64,
         queue: Option<&[u8]>,
         (after, count): (u64, u32),
         out: &mut Effects,
@@ -127,9 +131,9 @@ impl Questions {
                 Some(queue) => statistics_of(&local.store, id, queue),
                 None => statistics_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
             });
-            return self.send_statistics(local, sender, question, (found.into_iter().collect(), true), out);
+            return self.send_statistics(local, sender, request_id, (found.into_iter().collect(), true), out);
         }
-        self.deferred.push_back(PageRequest { node: local.nodes.id(sender), question, after, count });
+        self.deferred.push_back(PageRequest { node: local.nodes.id(sender), request_id, after, count });
         self.answer_deferred(local, out);
     }
 
@@ -137,12 +141,12 @@ impl Questions {
     fn answer_deferred(&mut self, local: &mut Local, out: &mut Effects) {
         let until = *self.index_until.insert(local.store.now + INDEX_LIFETIME);
         if local.store.queues.index_scan_order(INDEX_SLOTS)
-            && let Some(PageRequest { node, question, after, count }) = self.deferred.pop_front()
+            && let Some(PageRequest { node, request_id, after, count }) = self.deferred.pop_front()
             && let Some(node) =
                 local.nodes.find_member(&node).or((node == local.nodes.me()).then_some(NodeIndex::MYSELF))
         {
             let page = page_of_statistics(&local.store, after, count as usize);
-            self.send_statistics(local, node, question, page, out);
+            self.send_statistics(local, node, request_id, page, out);
         }
         local.store.agenda.work_by(if self.deferred.is_empty() { until } else { local.store.now });
     }
@@ -151,14 +155,18 @@ impl Questions {
         &mut self,
         local: &mut Local,
         to: NodeIndex,
-        question: u64,
+        request_id: u64,
         (queues, whole): (Vec<QueueFigures>, bool),
         out: &mut Effects,
     ) {
         if to == NodeIndex::MYSELF {
-            return self.figures_message(local, to, question, whole, queues, out);
+            return self.figures_message(local, to, request_id, whole, queues, out);
         }
-        local.nodes.send(to, Outgoing::Other(Box::new(Message::Figures { question, whole, queues })), out);
+        local.nodes.send(
+            to,
+            Outgoing::Other(Box::new(Message::Figures { question: request_id, whole, queues })),
+            out,
+        );
     }
 
     /// Handles FIGURES, a node's answer.
@@ -171,7 +179,7 @@ impl Questions {
         queues: Vec<QueueFigures>,
         out: &mut Effects,
     ) {
-        if let Some(gathered) = self.asked.reply(number, sender, |question| question.take(queues, whole)) {
+        if let Some(gathered) = self.asked.reply(number, sender, |pending| pending.take(queues, whole)) {
             answer_request(local, gathered, out);
         }
     }
@@ -194,11 +202,11 @@ impl Questions {
 }
 
 fn answer_request(local: &mut Local, gathered: Gathered<PendingRequest>, out: &mut Effects) {
-    let (question, silent) = match gathered {
-        Gathered::Complete(question) => (question, 0),
-        Gathered::Partial(question, missing) => (question, missing.len()),
+    let (pending, silent) = match gathered {
+        Gathered::Complete(pending) => (pending, 0),
+        Gathered::Partial(pending, missing) => (pending, missing.len()),
     };
-    local.rt.blocked.answer(question.client, question.answer(silent, local.store.now), out);
+    local.rt.blocked.answer(pending.client, pending.answer(silent, local.store.now), out);
 }
 
 /// Returns the statistics of the next `count` queues after the scan position `after`, and whether these are the last.

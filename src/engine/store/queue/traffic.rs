@@ -61,7 +61,7 @@ pub(crate) struct Traffic {
     /// Nodes that sent or offered jobs, and when they last did.
     pub(crate) providers: Vec<(NodeIndex, UnixMillis)>,
     /// Nodes of version 0.1.0 whose requests found no job, and until when they are notified of new jobs.
-    pub(crate) askers: Vec<(NodeIndex, UnixMillis)>,
+    pub(crate) requesters: Vec<(NodeIndex, UnixMillis)>,
     current: Bucket,
     previous: Bucket,
     /// The supply and demand that is reported to nodes that support queue coordinators.
@@ -78,7 +78,7 @@ impl Traffic {
             pulls: Pulls::default(),
             providers_asked: Asked::default(),
             providers: Vec::new(),
-            askers: Vec::new(),
+            requesters: Vec::new(),
             current: bucket,
             previous: bucket,
             demand: Demand::new(now),
@@ -116,14 +116,14 @@ impl Traffic {
         }
     }
 
-    pub(crate) fn add_asker(&mut self, node: NodeIndex, until: UnixMillis) {
-        self.askers.retain(|(asker, _)| *asker != node);
-        self.askers.push((node, until));
+    pub(crate) fn add_requester(&mut self, node: NodeIndex, until: UnixMillis) {
+        self.requesters.retain(|(requester, _)| *requester != node);
+        self.requesters.push((node, until));
     }
 
     /// Whether any node must be notified of new jobs.
-    pub(crate) fn has_askers(&self) -> bool {
-        !self.askers.is_empty()
+    pub(crate) fn has_requesters(&self) -> bool {
+        !self.requesters.is_empty()
     }
 
     pub(crate) fn purge_providers(&mut self, now: UnixMillis) {

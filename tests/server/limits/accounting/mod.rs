@@ -187,15 +187,15 @@ fn a_scan_of_queues_has_the_limit_of_other_replies() {
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn unfinished_uploads_share_a_limit() {
     let http = Http::start(&["--http-commands", "yes", "--maxmemory-clients", "16mb"]);
-    let (before, piece) = (peak_rss_kib(&http.server), vec![b'x'; 15 << 20]);
+    let (before, chunk) = (peak_rss_kib(&http.server), vec![b'x'; 15 << 20]);
     let head = format!(
         "POST /addjob/q HTTP/1.1\r\nHost: 127.0.0.1\r\n{JSON}Content-Length: {}\r\n\r\n",
-        piece.len() + 1
+        chunk.len() + 1
     );
     let upload = |_| {
         let mut stream = http.stream();
         // The server may close a refused upload before all of it is sent.
-        let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&piece));
+        let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&chunk));
         stream
     };
     let mut uploads: Vec<_> = (0..8).map(upload).collect();

@@ -1,4 +1,4 @@
-//! Bytes as a file of the log: every reading ends where the file does, and says the same whatever the pieces.
+//! Bytes as a file of the log: every reading ends where the file does, and says the same whatever the chunks.
 
 use disque::aof::{FileHeader, FileKind, HEADER_LEN, Journal, Next, Reader, Record};
 use disque::types::{NodeId, UnixMillis};
@@ -73,7 +73,7 @@ fn check(file: &[u8]) {
     }
 }
 
-fn read(mut file: &[u8], piece: usize) -> Vec<Seen> {
+fn read(mut file: &[u8], chunk: usize) -> Vec<Seen> {
     let (mut reader, mut seen) = (Reader::new(), Vec::new());
     loop {
         match reader.advance() {
@@ -103,7 +103,7 @@ fn read(mut file: &[u8], piece: usize) -> Vec<Seen> {
             }
             Ok(Next::NeedMore) => {
                 let filled = reader.fill(|room| {
-                    let n = piece.min(file.len()).min(room.len());
+                    let n = chunk.min(file.len()).min(room.len());
                     room[..n].copy_from_slice(&file[..n]);
                     Ok(n)
                 });

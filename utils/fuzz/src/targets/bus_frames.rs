@@ -40,14 +40,14 @@ fn frame(message_type: u8, bits: u8, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Whole and in small pieces, the same frames come out.
+/// Whole and in small chunks, the same frames come out.
 fn stream(data: &[u8]) {
-    let (mut whole, mut pieces) = (FrameReader::new(MAX_FRAME_LEN), FrameReader::new(MAX_FRAME_LEN));
+    let (mut whole, mut chunks) = (FrameReader::new(MAX_FRAME_LEN), FrameReader::new(MAX_FRAME_LEN));
     whole.feed(data);
-    data.chunks(7).for_each(|piece| pieces.feed(piece));
+    data.chunks(7).for_each(|chunk| chunks.feed(chunk));
     loop {
         let outcome = whole.next_frame();
-        assert_eq!(pieces.next_frame(), outcome);
+        assert_eq!(chunks.next_frame(), outcome);
         match outcome {
             Ok(Some(frame)) => check(frame),
             Ok(None) => return,

@@ -1,4 +1,4 @@
-//! A stream of bytes in pieces, as sockets deliver it.
+//! A stream of bytes in chunks, as sockets deliver it.
 
 use super::Rng;
 
@@ -43,11 +43,11 @@ pub(super) enum Cuts {
     Seeded(u16),
 }
 
-/// Most pieces that a seed may cut a stream into.
-const MAX_PIECES: usize = 2048;
+/// Most chunks that a seed may cut a stream into.
+const MAX_CHUNKS: usize = 2048;
 
 impl Cuts {
-    /// The pieces of `bytes`, in order.
+    /// The chunks of `bytes`, in order.
     pub(super) fn of(self, bytes: &[u8]) -> Vec<&[u8]> {
         match self {
             Cuts::Nowhere => vec![bytes],
@@ -57,18 +57,18 @@ impl Cuts {
     }
 }
 
-/// Pieces of a few bytes up to all there are; small ones are as likely as large ones.
+/// Chunks of a few bytes up to all there are; small ones are as likely as large ones.
 fn seeded(mut bytes: &[u8], seed: u16) -> Vec<&[u8]> {
     let mut rng = Rng::new(u64::from(seed));
-    let least = 1 + bytes.len() / MAX_PIECES;
+    let least = 1 + bytes.len() / MAX_CHUNKS;
     let scale = 1 + rng.below(18);
-    let mut pieces = Vec::new();
+    let mut chunks = Vec::new();
     while !bytes.is_empty() {
         let bits = rng.below(scale);
         let len = least.max(1 + rng.below(1 << bits)).min(bytes.len());
-        let (piece, rest) = bytes.split_at(len);
-        pieces.push(piece);
+        let (chunk, rest) = bytes.split_at(len);
+        chunks.push(chunk);
         bytes = rest;
     }
-    pieces
+    chunks
 }

@@ -39,8 +39,8 @@ pub(super) fn run(data: &[u8]) {
     let mut world = World::new();
     let mut reader = RequestReader::new();
     let mut buffer = Vec::new();
-    for piece in Cuts::Seeded(u16::from_be_bytes([high, low])).of(&stream) {
-        buffer.extend_from_slice(piece);
+    for chunk in Cuts::Seeded(u16::from_be_bytes([high, low])).of(&stream) {
+        buffer.extend_from_slice(chunk);
         if !world.serve(&mut reader, &mut buffer) {
             break;
         }

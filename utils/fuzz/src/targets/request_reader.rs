@@ -7,7 +7,7 @@
 //! * a request that another implementation understands too has the same arguments in both.
 //!
 //! One thing depends on the cuts by design: a line is too long once that many bytes of it have come without its
-//! end. In one piece, the end is there.
+//! end. In one chunk, the end is there.
 
 use disque::resp::{LARGE_FROM, LargeArg, Next, ProtocolError, RequestReader};
 use redis_protocol::resp2;
@@ -91,9 +91,9 @@ fn read(stream: &[u8], cuts: Cuts, into: LargeInto) -> Outcome {
     let mut buffer = Vec::new();
     let mut outcome = Outcome::default();
     let mut arrived = 0;
-    for piece in cuts.of(stream) {
-        arrived += piece.len();
-        let rest = if into == LargeInto::Place { read_in_place(&mut reader, piece) } else { piece };
+    for chunk in cuts.of(stream) {
+        arrived += chunk.len();
+        let rest = if into == LargeInto::Place { read_in_place(&mut reader, chunk) } else { chunk };
         buffer.extend_from_slice(rest);
         if let Err(error) = run_requests(&mut reader, &mut buffer, arrived, &mut outcome) {
             outcome.error = Some(error);
@@ -103,20 +103,20 @@ fn read(stream: &[u8], cuts: Cuts, into: LargeInto) -> Outcome {
     outcome
 }
 
-/// Gives the large argument that is incomplete its bytes, and says what is left of the piece.
-fn read_in_place<'a>(reader: &mut RequestReader, mut piece: &'a [u8]) -> &'a [u8] {
+/// Gives the large argument that is incomplete its bytes, and says what is left of the chunk.
+fn read_in_place<'a>(reader: &mut RequestReader, mut chunk: &'a [u8]) -> &'a [u8] {
     while let Some(LargeArg { bytes, room }) = reader.large() {
         assert!(room > 0, "there is room for what is asked for");
         let capacity = bytes.capacity();
-        let (fits, rest) = piece.split_at(room.min(piece.len()));
+        let (fits, rest) = chunk.split_at(room.min(chunk.len()));
         bytes.extend_from_slice(fits);
         assert_eq!(bytes.capacity(), capacity, "reading within the room does not allocate");
-        piece = rest;
+        chunk = rest;
         if fits.len() < room {
             break;
         }
     }
-    piece
+    chunk
 }
 
 fn run_requests(

@@ -4,7 +4,7 @@ use disque::bus::{ClusterSecrets, FrameReader, FrameWriter, Header, MAX_FRAME_LE
 use disque::internals::{Message, decode};
 use disque::types::{NodeId, UnixMillis};
 
-use super::tampering::{meddle, plan_and_texts, untouched};
+use super::tampering::{plan_and_texts, tamper, untouched};
 
 const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
 
@@ -28,7 +28,7 @@ pub(super) fn run(data: &[u8]) {
         frames.push(take(&mut there));
     }
 
-    let stream = meddle(frames.concat(), plan);
+    let stream = tamper(frames.concat(), plan);
     let (mut reader, mut believed) = (FrameReader::new(MAX_FRAME_LEN), 0);
     reader.feed(&stream);
     while let Ok(Some(frame)) = reader.next_frame_mut()

@@ -1,7 +1,7 @@
 //! Somebody between two ends, who changes what passes as the input says.
 
 /// Changes a stream, five bytes of the plan at a time: what to do, where, and how much.
-pub(super) fn meddle(mut stream: Vec<u8>, plan: &[u8]) -> Vec<u8> {
+pub(super) fn tamper(mut stream: Vec<u8>, plan: &[u8]) -> Vec<u8> {
     for [what, at @ .., low, high] in plan.as_chunks::<5>().0.iter().take(4) {
         let Some(at) = usize::from(u16::from_le_bytes(*at)).checked_rem(stream.len()) else { break };
         let end = stream.len().min(at + usize::from(u16::from_le_bytes([*low, *high])));
@@ -16,9 +16,9 @@ pub(super) fn meddle(mut stream: Vec<u8>, plan: &[u8]) -> Vec<u8> {
     stream
 }
 
-/// How many of the pieces, from the first on, stand at the front of the stream as they were sent.
-pub(super) fn untouched(pieces: &[Vec<u8>], mut stream: &[u8]) -> usize {
-    pieces.iter().take_while(|piece| stream.split_off(..piece.len()) == Some(piece)).count()
+/// How many of the chunks, from the first on, stand at the front of the stream as they were sent.
+pub(super) fn untouched(chunks: &[Vec<u8>], mut stream: &[u8]) -> usize {
+    chunks.iter().take_while(|chunk| stream.split_off(..chunk.len()) == Some(chunk)).count()
 }
 
 /// The first line of the input is the plan, and the others are what is said.

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 
-use super::tampering::{meddle, plan_and_texts};
+use super::tampering::{plan_and_texts, tamper};
 
 /// A server, and a client for each version of TLS.
 static ENDS: LazyLock<(Arc<ServerConfig>, Vec<Arc<ClientConfig>>)> = LazyLock::new(ends);
@@ -38,12 +38,12 @@ fn ends() -> (Arc<ServerConfig>, Vec<Arc<ClientConfig>>) {
 struct Socket {
     input: VecDeque<u8>,
     output: Vec<u8>,
-    piece: usize,
+    chunk: usize,
 }
 
 impl Read for Socket {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let len = buf.len().min(self.piece);
+        let len = buf.len().min(self.chunk);
         if self.input.is_empty() {
             Err(io::ErrorKind::WouldBlock.into())
         } else {
@@ -54,7 +54,7 @@ impl Read for Socket {
 
 impl Write for Socket {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        self.output.write(&buf[..buf.len().min(self.piece)])
+        self.output.write(&buf[..buf.len().min(self.chunk)])
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -63,7 +63,7 @@ impl Write for Socket {
 }
 
 pub(super) fn run(data: &[u8]) {
-    let Some(([version, piece, room], data)) = data.split_first_chunk() else { return };
+    let Some(([version, chunk, room], data)) = data.split_first_chunk() else { return };
     let (plan, texts) = plan_and_texts(data);
     let (server, clients) = &*ENDS;
     let client = Arc::clone(&clients[usize::from(*version) % clients.len()]);
@@ -73,7 +73,7 @@ pub(super) fn run(data: &[u8]) {
     let [mut near, mut far] = [(); 2].map(|()| Socket {
         input: VecDeque::new(),
         output: Vec::new(),
-        piece: usize::from(*piece) + 1,
+        chunk: usize::from(*chunk) + 1,
     });
     let mut buf = vec![0; usize::from(*room) + 1];
     client.send(&mut near).expect("the socket takes all");
@@ -88,7 +88,7 @@ pub(super) fn run(data: &[u8]) {
     for text in &texts {
         assert_eq!(client.write(&mut near, &[IoSlice::new(text)]).ok(), Some(text.len()));
     }
-    far.input = meddle(near.output.clone(), plan).into();
+    far.input = tamper(near.output.clone(), plan).into();
     let is_untouched = far.input == near.output;
     let mut heard = Vec::new();
     // As the event loop does it, which no socket wakes for what a short read has left.

@@ -16,7 +16,7 @@ use super::log::{HeldMessage, RewriteEvent};
 use super::node::Node;
 use super::node_checks::{IdSet, Known, Seen};
 use super::plan::{MS, SECOND};
-use super::wire::{Piece, Purpose};
+use super::wire::{Chunk, Purpose};
 use super::world::{Event, Part, World};
 
 /// How a process ends.
@@ -240,7 +240,7 @@ impl World {
             server.hold = None;
             let (bytes, sent) = (std::mem::take(&mut server.held), server.held_since);
             // Direction 1 leads from the server to the client.
-            self.send(conn, 1, Piece { sent, ..Piece::of(bytes) });
+            self.send(conn, 1, Chunk { sent, ..Chunk::of(bytes) });
         }
     }
 

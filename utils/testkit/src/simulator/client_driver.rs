@@ -10,7 +10,7 @@ use disque::resp::RequestReader;
 use super::client::{Act, Role};
 use super::plan::SECOND;
 use super::resp::{self, Value};
-use super::wire::{Conn, Piece, Purpose, Serving};
+use super::wire::{Chunk, Conn, Purpose, Serving};
 use super::world::{Event, World};
 
 impl World {
@@ -61,7 +61,7 @@ impl World {
                 let conn = self.clients[client].conn.expect("it is connected");
                 self.clients[client].waits = true;
                 self.client_timer_in(client, patience);
-                self.send(conn, 0, Piece::of(bytes));
+                self.send(conn, 0, Chunk::of(bytes));
             }
         }
     }
@@ -117,11 +117,11 @@ impl World {
     }
 
     /// Handles bytes of a reply.
-    pub fn reply_bytes(&mut self, client: usize, conn: u64, piece: &Piece) {
+    pub fn reply_bytes(&mut self, client: usize, conn: u64, chunk: &Chunk) {
         if self.clients[client].conn != Some(conn) {
-            return piece.only_here.iter().for_each(|id| self.ledger.exempt(id));
+            return chunk.only_here.iter().for_each(|id| self.ledger.exempt(id));
         }
-        let (bytes, sent) = (&piece.bytes, piece.sent);
+        let (bytes, sent) = (&chunk.bytes, chunk.sent);
         let mut input = std::mem::take(&mut self.clients[client].input);
         input.extend_from_slice(bytes);
         let Some((value, len)) = resp::parse(&input) else {

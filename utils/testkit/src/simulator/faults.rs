@@ -67,8 +67,8 @@ impl World {
         let mut messages = 0;
         for conn in &self.nodes[fault.a].conns {
             if let Some(conn) = self.conns.get(conn) {
-                let pieces = conn.pipes.iter().flat_map(|pipe| &pipe.pieces);
-                messages |= pieces.fold(0, |kinds, piece| kinds | piece.kinds);
+                let chunks = conn.pipes.iter().flat_map(|pipe| &pipe.chunks);
+                messages |= chunks.fold(0, |kinds, chunk| kinds | chunk.kinds);
             }
         }
         self.coverage.struck(fault.kind, jobs, messages);

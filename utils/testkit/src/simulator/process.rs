@@ -22,7 +22,7 @@ use disque::types::{Args, JobId, UnixMillis};
 use super::checker::Id;
 use super::coverage::message_bit;
 use super::log::HeldMessage;
-use super::wire::{Piece, Purpose};
+use super::wire::{Chunk, Purpose};
 use super::world::{AUDIT_EVERY, Event, Part, World};
 
 /// What a step writes to one connection.
@@ -265,7 +265,7 @@ impl World {
                 let len = bytes.len();
                 writers[way].consume(len);
             }
-            self.send(conn, way, Piece { kinds, only_here, ..Piece::of(bytes) });
+            self.send(conn, way, Chunk { kinds, only_here, ..Chunk::of(bytes) });
         }
     }
 
@@ -424,7 +424,7 @@ impl World {
         match conn {
             None => self.operator_reply = Some(bytes),
             Some(conn) if self.hold_reply(node, conn, None, &bytes) => {}
-            Some(conn) => self.send(conn, 1, Piece::of(bytes)),
+            Some(conn) => self.send(conn, 1, Chunk::of(bytes)),
         }
     }
 

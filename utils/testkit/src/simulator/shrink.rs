@@ -31,19 +31,19 @@ pub fn shrink(outcome: &Outcome) -> Plan {
             break;
         }
     }
-    let mut piece = best.faults.len().div_ceil(2);
-    while piece > 0 {
+    let mut chunk = best.faults.len().div_ceil(2);
+    while chunk > 0 {
         let mut at = 0;
         while at < best.faults.len() {
             let mut fewer = best.clone();
-            fewer.faults.drain(at..(at + piece).min(best.faults.len()));
+            fewer.faults.drain(at..(at + chunk).min(best.faults.len()));
             if fails(&fewer) {
                 best = fewer;
             } else {
-                at += piece;
+                at += chunk;
             }
         }
-        piece /= 2;
+        chunk /= 2;
     }
     for simpler in [
         |plan: &mut Plan| plan.rc1 = 0,

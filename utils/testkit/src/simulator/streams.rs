@@ -1,6 +1,6 @@
 //! Moves segments through the simulated network, and opens and closes connections.
 //!
-//! A *segment* (`Piece`) is a run of bytes on a TCP connection; `wire.rs` describes the model. End 0 opened the
+//! A *segment* (`Chunk`) is a run of bytes on a TCP connection; `wire.rs` describes the model. End 0 opened the
 //! connection and end 1 accepted it, and direction `way` leads from end `way` to the other. To *exempt* a job tells
 //! the checker that, if it is an at-most-once job, its loss is allowed.
 
@@ -10,7 +10,7 @@ use disque::internals::Input;
 
 use super::checker::Id;
 use super::plan::{MS, OLDEST_BYTES, SECOND};
-use super::wire::{Conn, Piece, Purpose};
+use super::wire::{Chunk, Conn, Purpose};
 use super::world::{Event, World};
 
 /// The number of connection attempts after which the kernel gives up. They take about two minutes.
@@ -35,45 +35,45 @@ impl World {
     }
 
     /// Sends bytes on a connection, and schedules their arrival.
-    pub fn send(&mut self, conn: u64, way: usize, mut piece: Piece) {
-        let Some(state) = self.conns.get(&conn) else { return self.lose(piece) };
+    pub fn send(&mut self, conn: u64, way: usize, mut chunk: Chunk) {
+        let Some(state) = self.conns.get(&conn) else { return self.lose(chunk) };
         let (hosts, broken) = (state.hosts, state.broken);
         // A reply to a client: the jobs that it names are lost with it.
         if way == 1 && matches!(state.purpose, Purpose::Client { .. }) {
-            piece.only_here = ids_in(&piece.bytes);
-            piece.only_here.iter().for_each(|id| self.ledger.history.add_holders(*id, 1 << hosts[1]));
+            chunk.only_here = ids_in(&chunk.bytes);
+            chunk.only_here.iter().for_each(|id| self.ledger.history.add_holders(*id, 1 << hosts[1]));
         }
         if broken {
-            return self.lose(piece);
+            return self.lose(chunk);
         }
         let latency = self.latency(hosts[way], hosts[1 - way]);
-        self.trace.mix_bytes(&piece.bytes);
+        self.trace.mix_bytes(&chunk.bytes);
         let pipe = &mut self.conns.get_mut(&conn).expect("it was just there").pipes[way];
-        if piece.sent == 0 {
-            piece.sent = self.now;
+        if chunk.sent == 0 {
+            chunk.sent = self.now;
         }
-        piece.at = (self.now + latency).max(pipe.last_at + 1);
+        chunk.at = (self.now + latency).max(pipe.last_at + 1);
         // Sometimes the kernel splits a write into two segments.
-        let cut = piece.bytes.len() > 1 && self.net_chance.permille(15);
+        let cut = chunk.bytes.len() > 1 && self.net_chance.permille(15);
         if cut {
-            let at = self.net_chance.between(1, piece.bytes.len() as u64 - 1) as usize;
-            let rest = piece.bytes.split_off(at);
+            let at = self.net_chance.between(1, chunk.bytes.len() as u64 - 1) as usize;
+            let rest = chunk.bytes.split_off(at);
             // The delay counts from now. Otherwise the splits on a busy link would add up to a latency that no fault explains.
-            let later = piece.at.max(self.now + latency + self.net_chance.below(latency + 1)) + 1;
-            let first = Piece { kinds: piece.kinds, only_here: Vec::new(), fin: false, ..piece };
-            let rest = Piece { at: later, bytes: rest, only_here: piece.only_here, ..first };
+            let later = chunk.at.max(self.now + latency + self.net_chance.below(latency + 1)) + 1;
+            let first = Chunk { kinds: chunk.kinds, only_here: Vec::new(), fin: false, ..chunk };
+            let rest = Chunk { at: later, bytes: rest, only_here: chunk.only_here, ..first };
             self.put(conn, way, first);
             self.put(conn, way, rest);
         } else {
-            self.put(conn, way, piece);
+            self.put(conn, way, chunk);
         }
     }
 
-    fn put(&mut self, conn: u64, way: usize, piece: Piece) {
-        let at = piece.at;
+    fn put(&mut self, conn: u64, way: usize, chunk: Chunk) {
+        let at = chunk.at;
         let pipe = &mut self.conns.get_mut(&conn).expect("it is there").pipes[way];
         pipe.last_at = at;
-        pipe.pieces.push_back(piece);
+        pipe.chunks.push_back(chunk);
         self.at(at, Event::Arrive { conn, way });
     }
 
@@ -81,7 +81,7 @@ impl World {
     pub fn arrive(&mut self, conn: u64, way: usize) {
         let now = self.now;
         let Some(state) = self.conns.get_mut(&conn) else { return };
-        if state.pipes[way].pieces.front().is_none_or(|piece| piece.at > now) {
+        if state.pipes[way].chunks.front().is_none_or(|chunk| chunk.at > now) {
             return;
         }
         if state.pipes[way].stalled_since.is_some() {
@@ -99,27 +99,27 @@ impl World {
             self.nodes[node].held.push_back(Event::Arrive { conn, way });
             return;
         }
-        let piece = state.pipes[way].pieces.pop_front().expect("it was just looked at");
+        let chunk = state.pipes[way].chunks.pop_front().expect("it was just looked at");
         if !state.open[end] {
-            return self.lose(piece);
+            return self.lose(chunk);
         }
-        if piece.fin {
+        if chunk.fin {
             return self.gone(conn, end);
         }
-        self.receive(conn, end, piece);
+        self.receive(conn, end, chunk);
     }
 
-    fn receive(&mut self, conn: u64, end: usize, piece: Piece) {
+    fn receive(&mut self, conn: u64, end: usize, chunk: Chunk) {
         let purpose = &self.conns[&conn].purpose;
         match (purpose, end) {
-            (Purpose::Bus { .. }, end) => self.bus_bytes(conn, end, &piece.bytes),
-            (Purpose::Client { .. }, 1) => self.request_bytes(conn, &piece.bytes),
+            (Purpose::Bus { .. }, end) => self.bus_bytes(conn, end, &chunk.bytes),
+            (Purpose::Client { .. }, 1) => self.request_bytes(conn, &chunk.bytes),
             (Purpose::Client { client, .. }, _) => {
                 let client = *client;
-                self.reply_bytes(client, conn, &piece);
+                self.reply_bytes(client, conn, &chunk);
             }
         }
-        self.recycle(piece.bytes);
+        self.recycle(chunk.bytes);
     }
 
     /// Keeps a buffer for reuse, unless it is large or enough are kept.
@@ -131,9 +131,9 @@ impl World {
     }
 
     /// Discards a segment, and exempts the at-most-once jobs that only it carried.
-    pub fn lose(&mut self, piece: Piece) {
-        piece.only_here.iter().for_each(|id| self.ledger.exempt(id));
-        self.recycle(piece.bytes);
+    pub fn lose(&mut self, chunk: Chunk) {
+        chunk.only_here.iter().for_each(|id| self.ledger.exempt(id));
+        self.recycle(chunk.bytes);
     }
 
     /// Exempts the jobs that are named in a reply which never reaches its client.
@@ -172,11 +172,11 @@ impl World {
         let wait = self.net_chance.below((now - since + RETRANSMIT).min(60 * SECOND));
         let mut at = now + wait;
         let Some(pipe) = self.conns.get_mut(&conn).map(|conn| &mut conn.pipes[way]) else { return };
-        let mut times = Vec::with_capacity(pipe.pieces.len());
-        for piece in &mut pipe.pieces {
-            piece.at = piece.at.max(at);
-            at = piece.at + 1;
-            times.push(piece.at);
+        let mut times = Vec::with_capacity(pipe.chunks.len());
+        for chunk in &mut pipe.chunks {
+            chunk.at = chunk.at.max(at);
+            at = chunk.at + 1;
+            times.push(chunk.at);
         }
         pipe.last_at = pipe.last_at.max(at);
         for time in times {
@@ -285,8 +285,8 @@ impl World {
             return;
         }
         state.open[end] = false;
-        let lost: Vec<Piece> = state.pipes[1 - end].pieces.drain(..).collect();
-        lost.into_iter().for_each(|piece| self.lose(piece));
+        let lost: Vec<Chunk> = state.pipes[1 - end].chunks.drain(..).collect();
+        lost.into_iter().for_each(|chunk| self.lose(chunk));
         self.end_is_gone(conn, end);
         self.forget_if_closed(conn);
     }
@@ -342,7 +342,7 @@ impl World {
             self.nodes[node].conns.remove(&conn);
         }
         if state.up && state.open[1 - end] {
-            let fin = Piece { fin: true, ..Piece::of(Vec::new()) };
+            let fin = Chunk { fin: true, ..Chunk::of(Vec::new()) };
             self.send(conn, end, fin);
         }
         self.forget_if_closed(conn);
@@ -356,10 +356,10 @@ impl World {
             state.pipes[way].stalled_since = None;
             self.stalled.remove(&(conn, way));
             let state = self.conns.get_mut(&conn).expect("it was just there");
-            let mut pieces = std::mem::take(&mut state.pipes[way].pieces);
+            let mut chunks = std::mem::take(&mut state.pipes[way].chunks);
             let end = 1 - way;
             let hears = state.open[end] && state.node_at(end).is_none_or(|node| !self.nodes[node].is_busy());
-            if let Some(mut first) = pieces.pop_front() {
+            if let Some(mut first) = chunks.pop_front() {
                 if hears && first.bytes.len() > 1 && self.net_chance.permille(500) {
                     let len = self.net_chance.between(1, first.bytes.len() as u64 - 1) as usize;
                     self.coverage.mark("frame cut off");
@@ -367,13 +367,13 @@ impl World {
                     let kept = std::mem::take(&mut first.only_here);
                     kept.iter().for_each(|id| self.ledger.exempt(id));
                     self.lose(first);
-                    let piece = Piece { at: self.now, sent: self.now, ..Piece::of(heard) };
-                    self.receive(conn, end, piece);
+                    let chunk = Chunk { at: self.now, sent: self.now, ..Chunk::of(heard) };
+                    self.receive(conn, end, chunk);
                 } else {
                     self.lose(first);
                 }
             }
-            pieces.into_iter().for_each(|piece| self.lose(piece));
+            chunks.into_iter().for_each(|chunk| self.lose(chunk));
         }
         for end in 0..2 {
             let wait = self.net_chance.below(5 * MS);
@@ -389,8 +389,8 @@ impl World {
             let mut state = self.conns.remove(&conn).expect("it was just there");
             for way in 0..2 {
                 self.stalled.remove(&(conn, way));
-                let pieces: Vec<Piece> = state.pipes[way].pieces.drain(..).collect();
-                pieces.into_iter().for_each(|piece| self.lose(piece));
+                let chunks: Vec<Chunk> = state.pipes[way].chunks.drain(..).collect();
+                chunks.into_iter().for_each(|chunk| self.lose(chunk));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Simulated TCP connections. Bytes arrive in order, late or not at all, but never corrupted or twice.
 //!
-//! What one step of a node writes to one connection travels as one segment (`Piece`), or sometimes as two that are split at a
+//! What one step of a node writes to one connection travels as one segment (`Chunk`), or sometimes as two that are split at a
 //! random byte. A segment arrives after the latency between its hosts, and never before the previous one. During a partition,
 //! segments are retransmitted at growing intervals, so they arrive some time after it has healed. A reset destroys what has not
 //! arrived, possibly in the middle of a frame. A close delivers what was written, so the bytes of an old connection may arrive
@@ -21,7 +21,7 @@ use super::checker::Id;
 
 /// A segment of a stream that is in transit.
 #[derive(Debug)]
-pub struct Piece {
+pub struct Chunk {
     /// When it arrives.
     pub at: u64,
     /// When the node produced these bytes. 0 stands for the time at which they are sent.
@@ -35,17 +35,17 @@ pub struct Piece {
     pub only_here: Vec<Id>,
 }
 
-impl Piece {
+impl Chunk {
     /// A segment without further metadata.
-    pub fn of(bytes: Vec<u8>) -> Piece {
-        Piece { at: 0, sent: 0, bytes, fin: false, kinds: 0, only_here: Vec::new() }
+    pub fn of(bytes: Vec<u8>) -> Chunk {
+        Chunk { at: 0, sent: 0, bytes, fin: false, kinds: 0, only_here: Vec::new() }
     }
 }
 
 /// One direction of a connection.
 #[derive(Debug, Default)]
 pub struct Pipe {
-    pub pieces: VecDeque<Piece>,
+    pub chunks: VecDeque<Chunk>,
     /// The arrival time of the last segment. No later one may arrive before it.
     pub last_at: u64,
     /// Since when the first segment has been waiting for a partition to heal.
