@@ -46,7 +46,7 @@ class ServerTest(unittest.TestCase):
 
     def keep_getjob_open(self):
         """Kombu's transport waits only a second in each GETJOB, which a slow test could miss."""
-        self.enter(mock.patch("disque._celery_fetcher.WAIT", 3 * PATIENCE))
+        self.enter(mock.patch("disque._celery._fetcher.WAIT", 3 * PATIENCE))
 
     def fork(self, function):
         """Call `function` in a child process. Return a function that waits for its result."""

@@ -8,9 +8,9 @@ from programs import CommandTest, is_alive
 from servers import PATIENCE, eventually, free_port
 
 BLOCKERS = """
-import disque._frozen
+import disque._supervision._frozen
 # This reaches a supervisor that forks.
-disque._frozen.KILL_AFTER = 1.5
+disque._supervision._frozen.KILL_AFTER = 1.5
 
 @task(time_limit=120)
 def compute(name):
@@ -74,7 +74,11 @@ class Threads(CommandTest):
         self.assertEqual(self.matching("hook "), ["hook hang JobAborted"])
 
     def test_the_newest_process_keeps_working_while_too_many_retire(self):
-        self.command("--max-tasks", "1", code="import disque._supervisor\ndisque._supervisor.FEWEST_RETIRING = 1")
+        self.command(
+            "--max-tasks",
+            "1",
+            code="import disque._supervision._supervisor\ndisque._supervision._supervisor.FEWEST_RETIRING = 1",
+        )
         jobs = {name: self.start_job("report", name) for name in "abc"}
         self.assertNotEqual(jobs["a"][1], jobs["b"][1])
         self.assertEqual(jobs["b"][1], jobs["c"][1])
@@ -87,7 +91,7 @@ class Threads(CommandTest):
 
     def test_a_job_that_holds_the_gil_within_its_limit_finishes_and_so_do_the_others(self):
         # The supervisor needs to watch the threads for a while to tell which one blocks.
-        self.command(code=BLOCKERS + "disque._frozen.WARN_AFTER = 2")
+        self.command(code=BLOCKERS + "disque._supervision._frozen.WARN_AFTER = 2")
         computation, _ = self.start_job("compute", "sum", lease=3)
         mail, _ = self.start_job("mail", "mail", lease=3)
         self.assert_ran_once(computation, "sum")

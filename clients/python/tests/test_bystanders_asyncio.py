@@ -21,7 +21,7 @@ class Asyncio(test_bystanders.Threads):
 
     def test_a_job_whose_lease_ends_unread_behind_a_blocked_loop_runs_only_elsewhere(self):
         # The open GETJOB outlasts a slow test.
-        self.command(code=BLOCKER + "disque._async_slots.WAIT = 15\ndisque._process.WAIT = 0.5")
+        self.command(code=BLOCKER + "disque._worker._async_slots.WAIT = 15\ndisque._worker._process.WAIT = 0.5")
         blocker = self.enqueue("block", "a")
         self.line("waiting")
         eventually(lambda: (self.disque.queue("report") or {}).get("blocked"), "GETJOB is open")

@@ -98,8 +98,8 @@ class Callbacks(WorkerTest):
         self.assertEqual([round(self.disque.show(each.id)["ttl"] / 86_400) for each in callbacks], [70, 1])
 
     def test_a_worker_waits_where_the_server_cannot(self):
-        self.enter(mock.patch.multiple("disque._after", MAX_MEMBERS=2, MAX_MEMBERS_PER_COMMAND=3))
-        self.enter(mock.patch("disque._batches.CHUNK", 2))
+        self.enter(mock.patch.multiple("disque._client._after", MAX_MEMBERS=2, MAX_MEMBERS_PER_COMMAND=3))
+        self.enter(mock.patch("disque._tasks._batches.CHUNK", 2))
         member, forgotten = self.member.enqueue(), self.member.handle(FORGOTTEN)
         task = self.report.after([member, forgotten])
         at_the_limit, *callbacks = [
@@ -174,7 +174,7 @@ class InACluster(WorkerTest):
         self.assertEqual((commands(self.disque, "waitjob"), callback.result()), (1, 1))
 
     def test_a_callback_that_was_released_early_waits_for_a_member_on_another_node(self):
-        self.enter(mock.patch("disque._status.UNKNOWN_AFTER", 0.05))
+        self.enter(mock.patch("disque._client._status.UNKNOWN_AFTER", 0.05))
         elsewhere = self.client(self.nodes[1])
         member = self.report.handle(elsewhere.add("member", "x", replicate=1))
         callback = self.report.after([self.forgotten[0], member, self.forgotten[1]]).enqueue()

@@ -3,7 +3,7 @@
 import celery
 import celery.signals
 from celery.app.task import Context
-from disque._protocol import to_fields
+from disque._connection._protocol import to_fields
 from support import ServerTest
 
 HOUR = 3600

@@ -79,7 +79,7 @@ class Workers(CeleryTest):
         apps = [self.app(f"disque://{node.address}", broker_transport_options={"replicate": 2}) for node in nodes]
         ids = [app.send_task("echo", [1], countdown=600).id for app in apps]
         # The first worker's claim must last until the second has answered.
-        code = "from disque import _celery_scheduled\n_celery_scheduled.CLAIM_TTL = 600\n"
+        code = "from disque._celery import _scheduled\n_scheduled.CLAIM_TTL = 600\n"
         for name in ("one", "two"):
             self.start_worker("-n", name, code=code)
         replies = apps[0].control.inspect(timeout=PATIENCE, limit=2).scheduled()

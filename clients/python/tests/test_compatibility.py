@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import disque
 from disque import asyncio as aio
-from disque._slots import Slots
+from disque._worker._slots import Slots
 from servers import PATIENCE, eventually
 from support import ServerTest, statistic
 

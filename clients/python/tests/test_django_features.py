@@ -235,7 +235,7 @@ class Backend(WorkerTest):
         self.assertEqual([error.exception_class for error in result.errors], [disque.JobAborted])
 
     def test_an_unknown_task_waits_for_a_newer_worker(self):
-        self.enter(mock.patch("disque._rules.DEPLOY_PAUSES", (0.01, 0.01)))
+        self.enter(mock.patch("disque._tasks._rules.DEPLOY_PAUSES", (0.01, 0.01)))
         result = repeat.enqueue("a", 2)
         with mock.patch.dict(globals(), repeat=None):
             self.start()

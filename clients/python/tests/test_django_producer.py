@@ -11,7 +11,7 @@ from unittest import mock
 
 import disque.django
 import django
-from disque import _task_options
+from disque._tasks import _task_options
 from disque.testing import capture
 from django.conf import settings
 from django.db import transaction
@@ -186,7 +186,7 @@ class Results(BackendTest):
 
     def test_a_key_lasts_a_minute_and_a_task_that_is_cancelled_later_has_failed_all_the_same(self):
         self.assertEqual(self.disque.show(echo.enqueue(1).id)["window"], 60)
-        self.enter(mock.patch("disque._resending.WINDOW", 0.001))
+        self.enter(mock.patch("disque._client._resending.WINDOW", 0.001))
         id = echo.enqueue(1).id
         eventually(lambda: self.disque.show(id)["ctime"] < time.time_ns() - 10**7, "the window has passed")
         self.backend.cancel(id)

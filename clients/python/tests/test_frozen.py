@@ -4,9 +4,9 @@ import math
 import os
 import unittest
 
-from disque._frozen import Freeze
-from disque._job_table import JobTable, Record
-from disque._supervised import Child
+from disque._supervision._frozen import Freeze
+from disque._supervision._supervised import Child
+from disque._worker._job_table import JobTable, Record
 
 
 class Verdicts(unittest.TestCase):

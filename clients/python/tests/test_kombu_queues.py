@@ -78,13 +78,13 @@ class DeleteIfEmpty(KombuTest):
 class PartialPurge(KombuTest):
     def setUp(self):
         """Each CANCEL IN takes effect, and is then answered as if a node were down."""
-        in_state = disque._features.in_state
+        in_state = disque._client._features.in_state
 
         def partial(*arguments):
             yield from in_state(*arguments)
             raise disque.Refused("PARTIAL a node is down", "PARTIAL")
 
-        self.enter(mock.patch("disque._features.in_state", partial))
+        self.enter(mock.patch("disque._client._features.in_state", partial))
         server = self.server()
         self.connection, self.disque = self.connect(server), self.client(server)
         self.publish(self.connection)

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import disque
 import redis
 from disque import asyncio as aio
-from disque._lease import Lease
+from disque._worker._lease import Lease
 from servers import PATIENCE, eventually
 from support import ServerTest, pem, statistic
 

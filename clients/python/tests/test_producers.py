@@ -69,7 +69,7 @@ class Threads(ServerTest):
         task = self.task(node.address)
         node.kill()
         self.addCleanup(may_probe.set)
-        with mock.patch("disque._outage._answers", lambda _: not may_probe.wait()):
+        with mock.patch("disque._connection._outage._answers", lambda _: not may_probe.wait()):
             self.assertRaises(disque.Unreachable, self.enqueue, task)
             self.assertRaisesRegex(disque.Unreachable, "not answered lately: .*onnect", self.enqueue, task)
 
@@ -88,9 +88,9 @@ class Threads(ServerTest):
         task, observer = self.task(nodes[0].address, replicate=3), self.client(nodes[0])
         self.enqueue(task)
         freeze(nodes[2])
-        self.enter(mock.patch("disque._deadline.SLACK", PATIENCE))
+        self.enter(mock.patch("disque._connection._deadline.SLACK", PATIENCE))
         # The client asks as early as ever whether the node is alive, but waits longer for the answer.
-        self.enter(mock.patch("disque._pool.SILENCE", 2 * PATIENCE))
+        self.enter(mock.patch("disque._connection._pool.SILENCE", 2 * PATIENCE))
         self.assertRaisesRegex(disque.NotEnoughCopies, "Timeout", self.enqueue, task.using(enqueue_timeout=2))
         self.assertEqual(observer.length("q"), 1)
 
@@ -129,8 +129,8 @@ class Asyncio(Threads):
 
     def test_a_burst_of_calls_outlasts_its_deadline_while_replies_arrive(self):
         task = self.task(self.server().address, enqueue_timeout=0.01)
-        self.enter(mock.patch("disque._deadline.SLACK", 0))
-        self.enter(mock.patch("disque._pool.LEAST_SILENCE", PATIENCE))
+        self.enter(mock.patch("disque._connection._deadline.SLACK", 0))
+        self.enter(mock.patch("disque._connection._pool.LEAST_SILENCE", PATIENCE))
 
         async def main():
             await task.aenqueue()
@@ -185,7 +185,7 @@ class CutOffNode(ServerTest):
 
     def setUp(self):
         # NOREPL comes only shortly before a call's deadline, which is not the subject here.
-        self.enter(mock.patch("disque._pool.LEAST_SILENCE", PATIENCE))
+        self.enter(mock.patch("disque._connection._pool.LEAST_SILENCE", PATIENCE))
         self.nodes = self.cluster("--cluster-secret", "a" * 32)
         self.nodes[0].kill()
         self.nodes[0].options += ("--cluster-secret", "b" * 32)

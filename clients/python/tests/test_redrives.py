@@ -4,8 +4,8 @@ import json
 import urllib.request
 
 import disque
-from disque import _ids
 from disque import asyncio as aio
+from disque._client import _ids
 from servers import PATIENCE, eventually, free_port
 from workers import WorkerTest
 

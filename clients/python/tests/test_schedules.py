@@ -4,7 +4,7 @@ from unittest import mock
 
 import disque
 from disque import asyncio as aio
-from disque._reconciler import Reconciler
+from disque._worker._reconciler import Reconciler
 from servers import eventually
 from support import statistic
 from workers import WorkerTest
@@ -56,12 +56,12 @@ class Rounds(SchedulesTest):
     def test_a_rollback_takes_effect_once_the_newer_version_is_silent(self):
         old = self.started(kept="1")
         new = self.started(kept="2", added="2")
-        with mock.patch("disque._schedule_owner.TAKE_OVER_AFTER", 0):
+        with mock.patch("disque._worker._schedule_owner.TAKE_OVER_AFTER", 0):
             old()
         self.assertEqual(self.texts(), {"kept": "1"})
         new(), old()
         self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
-        with mock.patch("disque._schedule_owner.TAKE_OVER_AFTER", 0):
+        with mock.patch("disque._worker._schedule_owner.TAKE_OVER_AFTER", 0):
             self.started()
         self.assertEqual((self.texts(), self.disque.command("SHOW", "KEY", "q.schedules", "owner")), ({}, None))
 
@@ -90,7 +90,7 @@ class Rounds(SchedulesTest):
         self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_cron"), before + 1)
 
     def test_versions_do_not_flap_while_their_record_is_refused(self):
-        self.enter(mock.patch("disque._schedule_owner.RENEW_AFTER", 0))
+        self.enter(mock.patch("disque._worker._schedule_owner.RENEW_AFTER", 0))
         old = self.started(kept="1")
         self.disque.set_policy("q.schedules", pause="in")
         new = self.started(kept="2", added="2")
@@ -109,7 +109,7 @@ class Rounds(SchedulesTest):
 
 class Threads(SchedulesTest):
     def test_a_running_worker_restores_its_schedules(self):
-        self.enter(mock.patch("disque._reconciler.INTERVAL", 0.05))
+        self.enter(mock.patch("disque._worker._reconciler.INTERVAL", 0.05))
         self.worker = self.declare(kept="1")
         stop = self.start()
         eventually(self.texts, "it is set")

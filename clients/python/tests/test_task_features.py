@@ -15,8 +15,8 @@ from unittest import mock
 
 import disque
 import pydantic
-from disque import _ids
 from disque import asyncio as aio
+from disque._client import _ids
 from disque.testing import capture
 from servers import PATIENCE, eventually
 from support import ServerTest, statistic
@@ -273,7 +273,7 @@ class Threads(WorkerTest):
         eventually(lambda: self.disque.show(id)["next-requeue-within"] > 3_600_000, "the delay is the task's")
 
     def test_an_unknown_argument_waits_for_a_newer_worker_for_a_bounded_time(self):
-        self.enter(mock.patch("disque._rules.DEPLOY_PAUSES", (0.01, 0.01)))
+        self.enter(mock.patch("disque._tasks._rules.DEPLOY_PAUSES", (0.01, 0.01)))
         newer = self.package.Worker(self.node.address)
         self.worker.task(queue="q")(lambda: "old")
         task = newer.task(queue="q", max_attempts=1)(lambda colour=None: colour)
@@ -290,7 +290,7 @@ class Threads(WorkerTest):
         self.assertRaisesRegex(disque.JobFailed, "unexpected argument 'colour'", task.enqueue("red").result, PATIENCE)
 
     def test_a_worker_that_may_only_consume_also_waits_for_a_newer_one(self):
-        self.enter(mock.patch("disque._rules.DEPLOY_PAUSES", (0.01, 0.01)))
+        self.enter(mock.patch("disque._tasks._rules.DEPLOY_PAUSES", (0.01, 0.01)))
         self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@consume", "+@connection")
         handle = self.worker.task(queue="q", max_attempts=1)(lambda colour: None).enqueue("red")
         self.worker = self.package.Worker(f"disque://worker:secret@{self.node.address}", deploy_window=0.03)
@@ -330,12 +330,12 @@ class Threads(WorkerTest):
         eventually(lambda: self.has_logged("room for its successor"), "it is refused")
         self.disque.cancel(blocker)
         self.assertEqual((self.disque.wait(first, timeout=PATIENCE)[0].reason, runs), ("acknowledged", [0]))
-        self.enter(mock.patch.multiple("disque._delivery", SHORTAGE_PATIENCE=0, SHORTAGE_PAUSE=0.01))
+        self.enter(mock.patch.multiple("disque._worker._delivery", SHORTAGE_PATIENCE=0, SHORTAGE_PAUSE=0.01))
         self.disque.add("q", "x", max_deliveries=1)
         eventually(lambda: runs[:3] == [0, 0, 0], "it runs again")
 
     def test_a_long_task_without_a_time_limit_is_logged(self):
-        self.enter(mock.patch("disque._process.LONG_RUN", 0))
+        self.enter(mock.patch("disque._worker._process.LONG_RUN", 0))
         release = threading.Event()
         handle = self.worker.task(queue="q")(lambda: release.wait()).enqueue()
         self.start()
@@ -343,7 +343,7 @@ class Threads(WorkerTest):
         eventually(lambda: self.has_logged(f"job {handle.id} of q has run for"), "it is logged")
 
     def test_a_callback_runs_after_its_batch(self):
-        self.enter(mock.patch("disque._batches.CHUNK", 2))
+        self.enter(mock.patch("disque._tasks._batches.CHUNK", 2))
         release = threading.Event()
         quick = self.worker.task(queue="quick", max_attempts=1)(lambda n: 1 / n)
         slow = self.worker.task(queue="slow")(lambda: release.wait())

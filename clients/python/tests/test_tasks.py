@@ -11,7 +11,7 @@ from unittest import mock
 import disque
 import disque.opentelemetry
 from disque import asyncio as aio
-from disque._protocol import Request
+from disque._connection._protocol import Request
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -91,8 +91,8 @@ class Threads(WorkerTest):
         self.assertEqual(self.disque.length("retried"), 1)
 
     def test_a_task_without_retries_that_arrives_during_a_shutdown_runs(self):
-        self.enter(mock.patch("disque._slots.WAIT", PATIENCE))
-        self.enter(mock.patch("disque._async_slots.WAIT", PATIENCE))
+        self.enter(mock.patch("disque._worker._slots.WAIT", PATIENCE))
+        self.enter(mock.patch("disque._worker._async_slots.WAIT", PATIENCE))
         self.worker.threads = self.worker.tasks = 1
         task = self.worker.task(queue="q", retry=0)(lambda: 7)
         self.start()

@@ -7,13 +7,14 @@ from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _features, _results
+from . import _results
 from ._async_wire import AsyncWire
+from ._client import _features
+from ._client._options import AddOptions, Duration
+from ._connection._protocol import Word, to_text
 from ._core import ROUNDS, Core
 from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
-from ._options import AddOptions, Duration
-from ._protocol import Word, to_text
 from ._results import Then
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Policy, Schedule

@@ -17,9 +17,9 @@ from redis.asyncio import Connection, SSLConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from ._deadline import SILENCE, STEP
+from ._connection._deadline import SILENCE, STEP
+from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
-from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._wire import discard_unsent, take_batch
 
 T = TypeVar("T")

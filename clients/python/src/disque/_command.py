@@ -16,10 +16,11 @@ from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from . import _child, _inherited, _starters
 from . import asyncio as aio
-from ._registry import Functions
-from ._supervisor import Supervisor
+from ._supervision import _starters
+from ._supervision._supervisor import Supervisor
+from ._worker import _child, _inherited
+from ._worker._registry import Functions
 from .errors import DisqueError
 from .worker import Worker
 

@@ -13,13 +13,14 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from . import _deadline, _reach, _resending, _tracing
-from ._after import AfterSupport
+from ._client import _resending, _tracing
+from ._connection import _deadline, _reach
+from ._client._after import AfterSupport
 from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
-from ._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
-from ._pool import Pool, Wire
-from ._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
+from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
+from ._connection._pool import Pool, Wire
+from ._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
 from ._results import Then
 from .errors import BadJobId, JobFailed, NotEnoughCopies, Refused, ReplyLost, Unsupported, is_unavailable
 from .jobs import End, Job

@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 
-from ._options import parse_duration
-from ._protocol import Call, to_text
+from ._client._options import parse_duration
+from ._connection._protocol import Call, to_text
 from .errors import Refused, ReplyLost
 
 Options = TypeVar("Options", bound=Mapping[str, Any])

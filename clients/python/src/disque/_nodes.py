@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import urlsplit
 
-from . import _urls
+from ._connection import _urls
 
 DEFAULT_PORT = 7711
 #: For this many seconds after a failure, a node is tried last.

@@ -7,9 +7,10 @@ import json
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from . import _markers, _tracing
-from ._options import AddOptions, Duration, add_timeout, check_options
-from ._protocol import Call
+from . import _markers
+from ._client import _tracing
+from ._client._options import AddOptions, Duration, add_timeout, check_options
+from ._connection._protocol import Call
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

@@ -19,9 +19,9 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from ._deadline import SILENCE
+from ._connection._deadline import SILENCE
+from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
-from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 
 T = TypeVar("T")
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
 from typing import TypeVar
 
-from . import _ids
-from ._options import Duration
+from ._client import _ids
+from ._client._options import Duration
 from .jobs import Job
 
 T = TypeVar("T")

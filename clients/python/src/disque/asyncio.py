@@ -8,18 +8,21 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
-from . import _fork, _handlers, _signals, _starters
+from ._connection import _fork
+from ._supervision import _starters
+from ._tasks import _handlers
+from ._worker import _signals
 from ._async_client import Disque
-from ._async_slots import AsyncSlots
-from ._background import ReportingExecutor
-from ._child import StopRequests, enable_loggers
-from ._delivery import Outcome
+from ._worker._async_slots import AsyncSlots
+from ._worker._background import ReportingExecutor
+from ._worker._child import StopRequests, enable_loggers
+from ._worker._delivery import Outcome
 from ._nodes import Tls
-from ._options import Duration
-from ._overrides import WorkerCore
-from ._process import WorkerProcess
-from ._registry import DEPLOY_WINDOW, Functions
-from ._supervisor import Supervisor
+from ._client._options import Duration
+from ._worker._overrides import WorkerCore
+from ._worker._process import WorkerProcess
+from ._worker._registry import DEPLOY_WINDOW, Functions
+from ._supervision._supervisor import Supervisor
 from ._work import IDLE_POLL, POLL, GiveUp, Snooze, TryAgain, log
 from .cancellation import JobAborted
 from .jobs import Job

@@ -23,15 +23,17 @@ from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
 from kombu.utils.scheduling import cycle_by_name, priority_cycle
 
-from . import _celery_messages, _celery_queues, _celery_settings, _fork, _resending, _urls
-from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
-from ._celery_cluster import log, open_client, replication_timeout
+from ._celery import _messages as _celery_messages, _queues as _celery_queues, _settings as _celery_settings
+from ._client import _resending
+from ._connection import _fork, _urls
+from ._celery._bindings import FORGET_AFTER, FRESH, Bindings, Route
+from ._celery._cluster import log, open_client, replication_timeout
 from ._celery_errors import operational_errors
-from ._celery_fetcher import WAIT, Fetcher
-from ._celery_leases import Leases, is_shutting_down, pooled_tasks, running_tasks, survivors
-from ._celery_messages import Message, Revocations
-from ._pool import process_name
-from ._protocol import ConnectionFailed
+from ._celery._fetcher import WAIT, Fetcher
+from ._celery._leases import Leases, is_shutting_down, pooled_tasks, running_tasks, survivors
+from ._celery._messages import Message, Revocations
+from ._connection._pool import process_name
+from ._connection._protocol import ConnectionFailed
 from .client import Disque
 from .errors import OUTAGES, AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
@@ -528,7 +530,7 @@ class Transport(virtual.Transport):
 def _extend_worker() -> None:
     """Does nothing in a process that has not loaded Celery's worker."""
     if mingle := getattr(sys.modules.get("celery.worker.consumer.mingle"), "Mingle", None):
-        from . import _celery_scheduled
+        from ._celery import _scheduled as _celery_scheduled
 
         _celery_scheduled.install()
         # With mingle, a starting worker learns the revoked tasks from the others. Celery allows it by the name of the driver.

@@ -8,7 +8,8 @@ import logging
 import os
 import sys
 
-from . import _child, _command
+from . import _command
+from ._worker import _child
 from . import asyncio as disque_asyncio
 from .errors import DisqueError
 from .worker import Worker

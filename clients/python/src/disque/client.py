@@ -7,11 +7,12 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _features, _results
+from . import _results
+from ._client import _features
 from ._core import ROUNDS, Core
-from ._options import AddOptions, Duration
+from ._client._options import AddOptions, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
-from ._protocol import Word, to_text
+from ._connection._protocol import Word, to_text
 from ._results import Then
 from ._wire import BlockingWire
 from .jobs import End, Job

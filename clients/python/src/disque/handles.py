@@ -6,10 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, cast
 
-from . import _capture, _markers, _status
-from ._options import Duration, seconds
-from ._producer import Producer, deadline
-from ._status import Snapshot, State
+from . import _markers
+from ._client import _status
+from ._client._options import Duration, seconds
+from ._client._status import Snapshot, State
+from ._tasks import _capture
+from ._tasks._producer import Producer, deadline
 from .errors import JobFailed, NoResult, ResultExpired
 
 __all__ = ["TaskHandle", "TaskStatus"]

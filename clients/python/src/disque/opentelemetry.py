@@ -8,7 +8,7 @@ from typing import Any
 
 from opentelemetry import context, propagate, trace
 
-from . import _tracing
+from ._client import _tracing
 from ._work import TryAgain
 from .jobs import Job
 

@@ -22,11 +22,12 @@ from celery.exceptions import TimeoutError
 from celery.result import GroupResult
 from kombu.utils.functional import retry_over_time
 
-from . import _celery_settings, _deadline, _urls
-from ._celery_chords import Chord
-from ._celery_cluster import log, open_client, replication_timeout
-from ._options import duration, milliseconds
-from ._protocol import Word, to_fields
+from ._celery import _settings as _celery_settings
+from ._connection import _deadline, _urls
+from ._celery._chords import Chord
+from ._celery._cluster import log, open_client, replication_timeout
+from ._client._options import duration, milliseconds
+from ._connection._protocol import Word, to_fields
 from .errors import Leaving, Loading, NotEnoughCopies, OutOfMemory, ReplyLost, Unreachable
 
 QUEUE = "celery.results"

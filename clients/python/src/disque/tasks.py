@@ -11,16 +11,18 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 from weakref import WeakKeyDictionary
 
-from . import _batches, _capture, _markers, _resending, _rules, _task_options
-from ._batches import Batch, Member
-from ._conversion import Conversion, Direction, UnknownField, signature
+from . import _markers
+from ._client import _resending
+from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions
+from ._connection._protocol import Call
 from ._core import Core
-from ._options import ADD_TIMEOUT, AddOptions, JobOptions
-from ._producer import Producer, deadline
-from ._protocol import Call
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
-from ._task_options import DEFAULTS, TaskOptions
-from ._threads import threads
+from ._tasks import _batches, _capture, _rules, _task_options
+from ._tasks._batches import Batch, Member
+from ._tasks._conversion import Conversion, Direction, UnknownField, signature
+from ._tasks._producer import Producer, deadline
+from ._tasks._task_options import DEFAULTS, TaskOptions
+from ._tasks._threads import threads
 from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
 from .cancellation import Cancellation
 from .handles import TaskHandle

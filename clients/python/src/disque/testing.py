@@ -13,7 +13,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from ._capture import Capture, EnqueuedTask, capture
+from ._tasks._capture import Capture, EnqueuedTask, capture
 
 __all__ = ["Capture", "EnqueuedTask", "TemporaryServer", "capture"]
 

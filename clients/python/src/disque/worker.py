@@ -9,15 +9,17 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from typing import Any
 
-from . import _fork, _handlers, _starters
-from ._child import StartInterrupted, StopRequests, enable_loggers
-from ._delivery import Outcome
+from ._connection import _fork
+from ._supervision import _starters
+from ._tasks import _handlers
+from ._worker._child import StartInterrupted, StopRequests, enable_loggers
+from ._worker._delivery import Outcome
 from ._nodes import Tls
-from ._options import Duration
-from ._slots import Slots
-from ._supervisor import Supervisor
-from ._process import WorkerProcess
-from ._registry import DEPLOY_WINDOW, Functions
+from ._client._options import Duration
+from ._worker._slots import Slots
+from ._supervision._supervisor import Supervisor
+from ._worker._process import WorkerProcess
+from ._worker._registry import DEPLOY_WINDOW, Functions
 from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, log
 from .cancellation import JobAborted
 from .client import Disque

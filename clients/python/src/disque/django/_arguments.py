@@ -10,7 +10,7 @@ from typing import Any
 from django.tasks import Task
 from django.utils.json import normalize_json
 
-from .._conversion import Conversion, Direction, signature
+from .._tasks._conversion import Conversion, Direction, signature
 
 Arguments = tuple[list[Any], dict[str, Any]]
 

@@ -19,15 +19,17 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from .. import _batches, _capture, _ids, _markers, _resending, _status
-from .._batches import Batch, Member
+from .. import _markers
+from .._client import _ids, _resending, _status
+from .._client._options import seconds
+from .._client._status import Snapshot
 from .._defaults import Default
 from .._nodes import Tls
-from .._options import seconds
-from .._periodic import Periodic
-from .._producer import Producer, deadline
-from .._status import Snapshot
-from .._task_options import warn
+from .._tasks import _batches, _capture
+from .._tasks._batches import Batch, Member
+from .._tasks._periodic import Periodic
+from .._tasks._producer import Producer, deadline
+from .._tasks._task_options import warn
 from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus

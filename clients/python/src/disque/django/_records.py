@@ -12,9 +12,11 @@ from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.utils.module_loading import import_string
 
-from .. import _batches, _capture, _ids, _markers
-from .._protocol import Word, to_fields, to_text
+from .. import _markers
+from .._client import _ids
+from .._connection._protocol import Word, to_fields, to_text
 from .._results import LONGEST_RESULT
+from .._tasks import _batches, _capture
 from ..client import Disque
 from ..errors import DisqueError
 

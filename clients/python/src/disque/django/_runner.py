@@ -17,15 +17,15 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from .. import _rules
-from .._conversion import UnknownField
+from .._client._options import seconds
+from .._connection._pool import process_name
+from .._connection._protocol import Call
 from .._core import Core
-from .._options import seconds
-from .._pool import process_name
-from .._protocol import Call
 from .._results import LONGEST_RESULT
-from .._rules import Shown, TaskRules, Verdict
-from .._task_options import warn
+from .._tasks import _rules
+from .._tasks._conversion import UnknownField
+from .._tasks._rules import Shown, TaskRules, Verdict
+from .._tasks._task_options import warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
 from ..client import Disque

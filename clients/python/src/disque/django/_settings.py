@@ -10,11 +10,11 @@ from typing import Any, TypeVar
 
 from django.tasks import Task
 
+from .._client._options import Duration, check_options, seconds
 from .._defaults import Default
 from .._nodes import Tls
-from .._options import Duration, check_options, seconds
-from .._retry_rule import ExceptionTypes, RetryRule
-from .._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, warn_of_retry
+from .._tasks._retry_rule import ExceptionTypes, RetryRule
+from .._tasks._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, warn_of_retry
 
 F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str

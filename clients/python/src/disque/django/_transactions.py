@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from django.db import connections
 from django.tasks import TaskResult
 
-from .._capture import UntilCommit
+from .._tasks._capture import UntilCommit
 from ..errors import DisqueError
 
 #: Seconds after which the prepared job of a process that died in its transaction gets a status check.

@@ -9,8 +9,8 @@ from asgiref.sync import sync_to_async  # type: ignore[import-not-found, unused-
 from django.conf import settings
 from django.tasks import Task, TaskResult, task_backends
 
-from .. import _batches, _periodic
-from .._periodic import Periodic, Timing
+from .._tasks import _batches, _periodic
+from .._tasks._periodic import Periodic, Timing
 from .._work import current_job
 from . import _records
 from ._backend import DisqueBackend, ResultBatch, schedules

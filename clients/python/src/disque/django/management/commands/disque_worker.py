@@ -12,7 +12,8 @@ from django.core.management.base import BaseCommand, CommandError
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, task_backends
 from django.tasks.exceptions import InvalidTaskBackend
 
-from .... import _child, _command
+from .... import _command
+from ...._worker import _child
 from ....errors import DisqueError
 from ... import DisqueBackend
 

@@ -1,0 +1,1 @@
+"""The commands of both clients, and their options."""

@@ -1,0 +1,77 @@
+"""Asks the server to hold a callback until its members have ended, and leaves the wait to workers where it cannot."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+
+from .._connection._protocol import Call, T
+from .._defaults import Default, Fallback
+from ..errors import Refused
+from . import _ids
+from ._options import AddOptions
+
+#: The attribute of a callback that was added with AFTER.
+HELD_BY_SERVER = "disque-after"
+#: The server's limits for the IDs of one job, and for those of all jobs of one command.
+MAX_MEMBERS = 10_000
+MAX_MEMBERS_PER_COMMAND = 100_000
+#: Seconds for which a refusal is remembered. The nodes may be upgraded, and the user may get the permission.
+REFUSAL_CACHE = 60.0
+
+
+class CallbackBody(str):
+    """The body of a callback. It carries the members' IDs, so that an override of `Disque.add` sees no new option."""
+
+    member_ids: Sequence[str] = ()
+
+
+class AfterSupport:
+    """Remembers the queues for which AFTER was refused, so that each further callback takes one command."""
+
+    def __init__(self) -> None:
+        self._refused_until: dict[str, float] = {}
+
+    def add(
+        self, queue: str, bodies: Sequence[str | bytes], options: AddOptions, send: Callable[[AddOptions], Call[T]]
+    ) -> Call[T]:
+        """Add jobs with `send`. If they are callbacks, which all have the same members, try AFTER first."""
+        if not isinstance(body := bodies[0], CallbackBody):
+            return (yield from _send_plainly(send, options))
+        # An application may pass on the attributes of another callback.
+        if HELD_BY_SERVER in (attributes := options.get("attributes") or {}):
+            attributes = {name: text for name, text in attributes.items() if name != HELD_BY_SERVER}
+            options = {**options, "attributes": attributes}
+        ids = list(dict.fromkeys([*(options.get("after") or ()), *body.member_ids]))
+        if isinstance(ttl := options.get("ttl"), Fallback | Default):  # The default TTL must outlast the members.
+            options = {**options, "ttl": ttl + 60 * max(map(_ids.ttl_minutes, filter(_ids.is_id, ids)), default=0)}
+        if not _can_hold(ids, len(bodies), options) or time.monotonic() < self._refused_until.get(queue, 0):
+            return (yield from _send_plainly(send, options))
+        try:
+            return (yield from send({**options, "after": ids, "attributes": {**attributes, HELD_BY_SERVER: "server"}}))
+        except Refused as error:
+            is_lasting = error.code == "NOPERM" or "syntax error" in str(error) or "AFTER" in str(error)
+            # The job's own attributes may leave no room for ours.
+            if not (is_lasting or "attributes" in str(error)):
+                raise
+        # If the refusal had another cause, it comes again here.
+        added = yield from _send_plainly(send, options)
+        if is_lasting:
+            self._refused_until[queue] = time.monotonic() + REFUSAL_CACHE
+        return added
+
+
+def _can_hold(ids: Sequence[str], jobs: int, options: AddOptions) -> bool:
+    has_conflict = options.get("group") is not None or options.get("prepared") is not None
+    fits = 0 < len(ids) <= MAX_MEMBERS and jobs * len(ids) <= MAX_MEMBERS_PER_COMMAND
+    return fits and not has_conflict and all(map(_ids.is_id, ids))
+
+
+def _send_plainly(send: Callable[[AddOptions], Call[T]], options: AddOptions) -> Call[T]:
+    """The option `after` has no fallback, because no worker checks those jobs."""
+    try:
+        return (yield from send(options))
+    except Refused as error:
+        if options.get("after") and "syntax error" in str(error):
+            raise Refused(f"{error}; the option after needs servers of version 0.7.0 or newer") from None
+        raise

@@ -1,0 +1,278 @@
+"""Bulk add, prepared jobs, schedules, queue policy, topics and dead letters, for both clients."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from .._connection._protocol import Call, Word, to_fields, to_text
+from .._core import Core, plain
+from .._nodes import Address
+from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
+from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
+from . import _status, _tracing
+from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
+
+log = logging.getLogger("disque")
+
+#: Extra seconds for a command that visits every job on every node.
+SCAN_TIMEOUT = 60.0
+
+
+def add_many(
+    core: Core, queue: str, bodies: Iterable[str | bytes], timeout: float, options: AddOptions
+) -> Call[list[str]]:
+    if isinstance(bodies, (str, bytes)):
+        raise TypeError("bodies must be a list of bodies, not one body")
+    if not (bodies := list(bodies)):
+        return []
+    timeout = add_timeout(timeout)
+
+    def send(options: AddOptions) -> Call[Any]:
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
+        return core.command(words, patience=timeout)
+
+    span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
+    with core.deadline_of_add(timeout), span as sending:
+        options = {**(yield from core.policies.apply(queue, options)), "attributes": sending.attributes}
+        return [to_text(id) for id in (yield from core.after.add(queue, bodies, options, send))]
+
+
+def prepare(
+    core: Core, queue: str, body: str | bytes, check_after: float, timeout: Duration | None, options: AddOptions
+) -> Call[str]:
+    # A rollback would cancel the earlier job with the same key, and a commit queues the job at once.
+    for name in ("key", "delay", "at"):
+        if options.get(name) is not None:
+            raise ValueError(f"a prepared job cannot have the option {name}")
+    if options.get("prepared") is not None:
+        raise ValueError("give the time until the status check as check_after")
+    return (yield from core.add(queue, body, add_timeout(timeout), {**options, "prepared": check_after}))
+
+
+def commit(core: Core, id: str) -> Call[None]:
+    try:
+        if not (yield from core.on_jobs("ENQUEUE", [id])):
+            yield from _warn_if_ended(core, id)
+    except DisqueError as error:
+        raise CommitUnconfirmed(id) from error
+
+
+def _warn_if_ended(core: Core, id: str) -> Call[None]:
+    """ENQUEUE also returns 0 if it was forwarded or repeated. Only a job with `keep` shows how it has ended."""
+    try:
+        fields, _ = yield from _status.find(core, id, any_replica=True)
+    except DisqueError:  # The user may not run SHOW.
+        return
+    if not fields or fields.get("ended") in (b"expired", b"unanswered", b"cancelled"):
+        log.warning("prepared job %s had already ended at its commit, and may not have run", id)
+
+
+def roll_back(core: Core, id: str) -> Call[None]:
+    try:
+        yield from core.on_jobs("CANCEL", [id])
+    except DisqueError as error:
+        log.warning("prepared job %s is left to its status check: %s", id, error)
+
+
+def set_schedule(
+    core: Core,
+    name: str,
+    queue: str,
+    body: str | bytes,
+    cron: str | None,
+    every: float | None,
+    tz: str | None,
+    missed: Missed | None,
+    options: AddOptions,
+) -> Call[None]:
+    if (cron is None) == (every is None):
+        raise ValueError("a schedule needs either cron or every")
+    words: list[Word] = ["CRON", "SET", name]
+    words += [cron] if cron is not None else []
+    words += ["EVERY", duration(every)] if every is not None else []
+    words += ["TZ", tz] if tz is not None else []
+    words += ["MISSED", missed] if missed is not None else []
+    yield from core.command([*words, "QUEUE", queue, "BODY", body, *option_words(**options)], repeatable=True)
+
+
+def schedule(core: Core, name: str) -> Call[Schedule | None]:
+    reply = yield from core.command(["CRON", "GET", name], repeatable=True)
+    return _schedule(reply) if reply else None
+
+
+def schedules(core: Core) -> Call[list[Schedule]]:
+    return [_schedule(row) for row in (yield from core.command(["CRON", "LIST"], repeatable=True))]
+
+
+def _schedule(reply: Sequence[Any]) -> Schedule:
+    raw = to_fields(reply)
+    body = raw.pop("body")
+    fields = {name: plain(value) for name, value in raw.items()}
+    times = [fields.pop(name) for name in ("next-run", "last-run")]
+    next_run, last_run = (datetime.fromisoformat(text) if text else None for text in times)
+    return Schedule(
+        name=fields.pop("name"),
+        paused=fields.pop("state") == "paused",
+        schedule=fields.pop("schedule"),
+        tz=fields.pop("tz"),
+        missed=fields.pop("missed"),
+        queue=fields.pop("queue"),
+        body=body,
+        next_run=next_run,
+        last_run=last_run,
+        last_job=fields.pop("last-job"),
+        options=fields,
+    )
+
+
+def set_policy(core: Core, queue: str, policy: Mapping[str, object]) -> Call[None]:
+    words = [word for name, value in policy.items() for word in (name.replace("_", "-"), _policy_value(value))]
+    yield from core.command(["QCONF", "SET", queue, *words], repeatable=True)
+
+
+def _policy_value(value: object) -> str:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, (tuple, list)):
+        return "..".join(map(_policy_value, value))
+    if isinstance(value, (int, float, timedelta)):
+        return duration(value)
+    if not isinstance(value, str):
+        raise TypeError(f"a policy value cannot be of type {type(value).__name__}")
+    return value
+
+
+def policy(core: Core, queue: str) -> Call[dict[str, str]]:
+    rows = yield from core.command(["QCONF", "GET", queue], repeatable=True)
+    return {to_text(name).replace("-", "_"): to_text(value) for name, value, *_ in rows}
+
+
+def delete_policy(core: Core, queue: str, fields: Sequence[str]) -> Call[int]:
+    names = [name.replace("_", "-") for name in fields]
+    return int((yield from core.command(["QCONF", "DEL", queue, *names], repeatable=True)))
+
+
+def pause_for(core: Core, queue: str, span: Duration, direction: PauseDirection) -> Call[None]:
+    yield from core.command(["PAUSE", queue, direction, "BCAST", "FOR", duration(span)], repeatable=True)
+
+
+def bind(core: Core, topic: str, queue: str, where: str | None) -> Call[None]:
+    yield from core.command(["QBIND", topic, queue, *([] if where is None else ["WHERE", where])], repeatable=True)
+
+
+def bindings(core: Core, topic: str | None) -> Call[list[Binding]]:
+    rows = yield from core.command(["QBINDINGS", *([] if topic is None else [topic])], repeatable=True)
+    return [Binding(to_text(name), to_text(queue), to_text(where) or None) for name, queue, where in rows]
+
+
+def in_state(core: Core, command: str, queue: str, state: str, find: str | None = None) -> Call[int]:
+    """ENQUEUE IN or CANCEL IN."""
+    words = [command, "IN", queue, "STATE", state, *([] if find is None else ["FIND", find])]
+    return int((yield from core.command(words, patience=SCAN_TIMEOUT, exclusive=True)))
+
+
+def history(core: Core, id: str) -> Call[list[FailedAttempt] | None]:
+    """Only the holders of a job know it, so the nodes are asked in turn."""
+
+    def nodes() -> Iterator[Address | None]:
+        yield None
+        # The first command has connected, and so learned of them.
+        yield from core.pool.topology.holders()
+
+    refusal = None
+    for node in nodes():
+        try:
+            shown = yield from core.command(["SHOW", id, "HISTORY"], repeatable=True, node=node)
+        except (Loading, ReplyLost, Unreachable) as error:
+            if node is None:
+                raise
+            log.warning("one node could not be asked for job %s: %s", id, error)
+        except Refused as error:
+            # A node of an earlier release refuses HISTORY.
+            refusal = error
+        else:
+            if shown is not None:
+                return [_failed_attempt(to_fields(entry)) for entry in to_fields(shown)["history"]]
+    if refusal is not None:
+        raise refusal
+    return None
+
+
+def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
+    return FailedAttempt(
+        attempt=int(fields["attempt"]),
+        failed_at=datetime.fromtimestamp(int(fields["failed-at"]) / 1000, timezone.utc),
+        cause=to_text(fields["cause"]),
+        reason=None if fields["reason"] is None else to_text(fields["reason"]),
+    )
+
+
+def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
+    if count < 1:
+        raise ValueError("count must be at least 1")
+    dead_queue = (yield from policy(core, queue))["dead_queue"]
+    dead_queue = f"{queue}.dead" if dead_queue == "default" else dead_queue
+    found: dict[str, DeadLetter] = {}
+    nodes = core.pool.topology.holders()
+    failures = 0
+    for node in nodes:
+        try:
+            found |= yield from _newest_letters(core, node, queue, dead_queue, count)
+        except (Loading, ReplyLost, Unreachable) as error:
+            if (failures := failures + 1) == len(nodes):
+                raise
+            log.warning("the dead letters of one node may be missing: %s", error)
+    if core.pool.topology.is_proxied and len(nodes) - failures < len(core.pool.topology.nodes):
+        found |= yield from _replicated_letters(core, queue, dead_queue)
+    return sorted(found.values(), key=lambda letter: letter.failed_at, reverse=True)[:count]
+
+
+def _newest_letters(
+    core: Core, node: Address | None, queue: str, dead_queue: str, count: int
+) -> Call[dict[str, DeadLetter]]:
+    """Several queues can share a dead-letter queue, so this looks deeper until it has enough of one."""
+    found: dict[str, DeadLetter] = {}
+    seen: set[bytes] = set()
+    depth = count
+    while True:
+        rows = (yield from core.command(["QPEEK", dead_queue, -depth], repeatable=True, node=node)) or []
+        for id in [row[1] for row in rows if row[1] not in seen]:
+            seen.add(id)
+            letter = _dead_letter(to_fields((yield from core.command(["SHOW", id], repeatable=True, node=node))))
+            if letter and letter.queue == queue:
+                found[letter.id] = letter
+        if len(found) >= count or len(rows) < depth:
+            return found
+        depth *= 4
+
+
+def _replicated_letters(core: Core, queue: str, dead_queue: str) -> Call[dict[str, DeadLetter]]:
+    """A load balancer may always choose the same node. That has replicas of the dead letters that wait on others."""
+    found: dict[str, DeadLetter] = {}
+    node = core.pool.topology.members()[0]
+    # The node's own dead letters are included, because the balancer may have sent QPEEK to another node.
+    options: list[Word] = ["COUNT", 1000, "QUEUE", dead_queue, "STATE", "active", "STATE", "queued", "REPLY", "all"]
+    cursor = None
+    while cursor != b"0":
+        cursor, rows = yield from core.command(["JSCAN", cursor or 0, *options], repeatable=True, node=node)
+        letters = (_dead_letter(to_fields(row)) for row in rows)
+        found |= {letter.id: letter for letter in letters if letter and letter.queue == queue}
+    return found
+
+
+def _dead_letter(fields: Mapping[str, Any]) -> DeadLetter | None:
+    if not (origin := to_fields(fields.get("dead-letter"))):
+        return None
+    return DeadLetter(
+        id=to_text(fields["id"]),
+        queue=to_text(origin["from"]),
+        body=fields["body"],
+        attributes={name: to_text(value) for name, value in to_fields(fields.get("attributes")).items()},
+        reason=to_text(origin["reason"]),
+        deliveries=int(origin["deliveries"]),
+        last_error=to_text(fields.get("last-error") or "") or None,
+        failed_at=datetime.fromtimestamp(int(fields["ctime"]) / 1e9, timezone.utc),
+    )

@@ -1,0 +1,147 @@
+"""The options of a job, and how they are sent."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from datetime import datetime, timedelta
+from typing import Any, TypedDict
+
+from .._connection._protocol import Word
+
+#: How long the replication of a new job may take by default.
+ADD_TIMEOUT = 5.0
+_UNITS = {"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
+
+#: Seconds, or a `timedelta`.
+Duration = float | timedelta
+
+
+class AddOptions(TypedDict, total=False):
+    """What may be said about a job when it is added. `Disque.add` explains it."""
+
+    delay: Duration | None
+    at: datetime | None
+    retry: Duration | None
+    ttl: Duration | None
+    replicate: int | None
+    max_len: int | None
+    asynchronous: bool
+    sync: bool
+    attributes: Mapping[str, str] | None
+    key: str | None
+    window: Duration | None
+    replace: bool
+    keep: Duration | None
+    priority: int | None
+    group: str | None
+    barrier: bool
+    max_deliveries: int | None
+    backoff: tuple[Duration, Duration] | Duration | str | None
+    prepared: Duration | None
+    after: Collection[str] | None
+
+
+class JobOptions(AddOptions, total=False):
+    """All options of `Disque.add`."""
+
+    timeout: Duration | None
+
+
+def option_words(
+    *,
+    delay: Duration | None = None,
+    at: datetime | None = None,
+    retry: Duration | None = None,
+    ttl: Duration | None = None,
+    replicate: int | None = None,
+    max_len: int | None = None,
+    asynchronous: bool = False,
+    sync: bool = False,
+    attributes: Mapping[str, str] | None = None,
+    key: str | None = None,
+    window: Duration | None = None,
+    replace: bool = False,
+    keep: Duration | None = None,
+    priority: int | None = None,
+    group: str | None = None,
+    barrier: bool = False,
+    max_deliveries: int | None = None,
+    backoff: tuple[Duration, Duration] | Duration | str | None = None,
+    prepared: Duration | None = None,
+    after: Collection[str] | None = None,
+    **unknown: object,
+) -> list[Word]:
+    """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
+    if unknown:
+        raise TypeError(f"a job has no option {min(unknown)!r}")
+    words: list[Word] = ["DEDUP", key] if key is not None else []
+    words += ["REPLACE"] if replace else []
+    words += ["GROUP", group] if group is not None else []
+    words += ["BARRIER"] if barrier else []
+    words += ["AT", _instant(at)] if at is not None else []
+    durations = {"DELAY": delay, "RETRY": retry, "TTL": ttl, "WINDOW": window, "KEEP": keep, "PREPARED": prepared}
+    for name, value in durations.items():
+        if value is not None:
+            words += [name, duration(value)]
+    for name, number in (
+        ("REPLICATE", replicate),
+        ("MAXLEN", max_len),
+        ("PRIORITY", priority),
+        ("MAXDELIVERIES", max_deliveries),
+    ):
+        if number is not None:
+            words += [name, number]
+    if backoff is not None:
+        spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
+        words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
+    words += _after_words(after) if after is not None else []
+    words += ["ASYNC"] if asynchronous else []
+    words += ["SYNC"] if sync else []
+    for name, text in (attributes or {}).items():
+        words += ["ATTR", name, text] if text is not None else []
+    return words
+
+
+def _after_words(ids: Collection[str]) -> list[Word]:
+    """An iterator is refused, because the options are read more than once."""
+    if isinstance(ids, str) or not isinstance(ids, Collection) or not all(isinstance(id, str) for id in ids):
+        raise TypeError("after must be a list of job IDs; for the handles of tasks, use task.after(handles)")
+    return ["AFTER", len(ids), *ids] if ids else []
+
+
+def seconds(span: Duration) -> float:
+    return span.total_seconds() if isinstance(span, timedelta) else span
+
+
+def add_timeout(timeout: Duration | None) -> float:
+    return ADD_TIMEOUT if timeout is None else seconds(timeout)
+
+
+def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
+    """Raise the mistakes in `JobOptions` that need no server to find."""
+    duration(add_timeout(timeout))
+    option_words(**options)
+
+
+def duration(span: Duration) -> str:
+    """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
+    if (length := seconds(span)) < 0:
+        raise ValueError(f"{length} is no duration")
+    return str(int(length)) if length == int(length) else f"{milliseconds(length)}ms"
+
+
+def _instant(at: datetime) -> str:
+    if not isinstance(at, datetime) or at.utcoffset() is None:
+        raise ValueError("at must be a datetime with a time zone")
+    return at.isoformat()
+
+
+def milliseconds(seconds: float) -> int:
+    return 0 if seconds == 0 else max(1, round(seconds * 1000))
+
+
+def parse_duration(text: str) -> float:
+    """The seconds of a duration as the server writes it, such as `90`, `250ms` or `1h30m`."""
+    parts = re.findall(r"([\d.]+)([a-z]*)", text.lower())
+    return sum(float(number) * (0.001 if unit == "ms" else _UNITS.get(unit[:1], 1)) for number, unit in parts)

@@ -1,0 +1,126 @@
+"""Adds a task's job with a generated key, so that it can be sent again if its reply is lost."""
+
+from __future__ import annotations
+
+import math
+import secrets
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from typing import Any, Protocol
+
+from .._connection import _deadline, _reach
+from .._connection._pool import Pool
+from .._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text
+from ..errors import DisqueError, NotEnoughCopies, Refused, ReplyLost, is_unavailable
+from ._options import duration, milliseconds, parse_duration, seconds
+
+#: The server looks a key with this prefix up only if the command has WITHSTATE. A first sending needs no lookup.
+PREFIX = "disque-resend:"
+#: Seconds for which the key outlasts a job that ends early.
+WINDOW = 60
+#: No resend begins in the last so many seconds of the window, since the key may be free when it arrives.
+MARGIN = 5
+
+#: Set while a task is being enqueued, to the label for its key. It passes through an override of `Disque.add`.
+label: ContextVar[str | None] = ContextVar("label", default=None)
+
+
+class Sender(Protocol):
+    pool: Pool
+
+    def send(self, words: Sequence[Word], *, patience: float = 0.0, repeatable: bool = False) -> Call[Request]: ...
+
+
+@contextmanager
+def enabled(text: str = "") -> Iterator[None]:
+    """Resend the jobs that are added in the block. `text` becomes part of their keys."""
+    previous = label.set(text)
+    try:
+        yield
+    finally:
+        with suppress(ValueError):  # The garbage collector closes an abandoned coroutine in another context.
+            label.reset(previous)
+
+
+def label_of(key: str) -> str:
+    """The text that `enabled` has put into a key. A key that was not generated is returned whole."""
+    return key.removeprefix(PREFIX).partition(":")[2] if key.startswith(PREFIX) else key
+
+
+def window_for(options: Mapping[str, Any], policy: Mapping[str, str]) -> float | None:
+    """The window of a generated key. `None` unless one finds the job of a lost command, and changes nothing else.
+
+    A prepared job takes its key only at the commit. The only replica of an at-most-once job may be on the lost node.
+    An outcome lasts as long as its window, so that must not be longer than the job's `keep`.
+    """
+
+    def span(name: str) -> float | None:
+        if options.get(name) is not None:
+            return seconds(options[name])
+        return None if policy.get(name, "default") == "default" else parse_duration(policy[name])
+
+    if any(options.get(name) is not None for name in ("key", "window", "prepared")) or options.get("replace"):
+        return None
+    keep = span("keep") or math.inf
+    return min(WINDOW, keep) if span("retry") != 0 and keep > MARGIN else None
+
+
+def add(
+    core: Sender, queue: str, body: str | bytes, timeout: float, window: float, options: Sequence[Word]
+) -> Call[str | None]:
+    """Return the job's ID. `None` means that nothing was added, and that the key may be the reason."""
+    key, is_resend, began = _new_key(), False, time.monotonic()
+    lost: ConnectionFailed | None = None
+    refusal: DisqueError | None = None
+    for _ in range(SENDINGS):
+        words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), "DEDUP", key, "WINDOW", duration(window)]
+        words += ["WITHSTATE", *options] if is_resend else options
+        sent_at = time.monotonic()
+        request = yield from core.send(words, patience=timeout, repeatable=True)
+        try:
+            return to_text(request.result()[0] if is_resend else request.result())
+        except ConnectionFailed as error:
+            lost, is_resend = error, True
+        except DisqueError as error:
+            refusal, is_resend = error, True
+            if isinstance(error, NotEnoughCopies) and _reach.was_admitted(error):
+                # NOREPL means that the job was not added, but a server keeps one that has a key.
+                yield from core.send(["CANCEL", "KEY", queue, key], repeatable=True)
+                key, is_resend = _new_key(), False  # The old key now names the cancelled job.
+            if not (yield from _has_other_node(core.pool, error, sent_at)) or (lost and not is_resend):
+                break
+        if lost and time.monotonic() - began > window - MARGIN:
+            break
+        timeout = _time_left(timeout)
+    if lost or refusal is None:
+        raise ReplyLost(f"no reply to ADDJOB: {lost}; the job may have been added or not") from refusal
+    if _may_be_due_to_key(refusal):
+        return None
+    raise refusal
+
+
+def _new_key() -> str:
+    return PREFIX + secrets.token_urlsafe(12) + (f":{text}" if (text := label.get()) else "")
+
+
+def _time_left(timeout: float) -> float:
+    """The replication timeout of a resend, with which the server's refusal still arrives before the call ends."""
+    deadline = _deadline.current.get()
+    left = max(deadline.remaining(), _deadline.LEAST_SILENCE) - _deadline.SLACK if deadline else timeout
+    return min(timeout, left)
+
+
+def _has_other_node(pool: Pool, error: DisqueError, sent_at: float) -> Call[bool]:
+    """Whether the next sending goes to a node that may accept what this one has refused."""
+    if isinstance(error, NotEnoughCopies):
+        return (yield from _reach.has_moved_since(pool, sent_at))
+    return is_unavailable(error)
+
+
+def _may_be_due_to_key(error: DisqueError) -> bool:
+    """Nodes before 0.2.0 refuse the option, and take no replicas of jobs with keys."""
+    if isinstance(error, NotEnoughCopies):
+        return not _reach.was_admitted(error)
+    return isinstance(error, Refused) and "syntax error" in str(error)

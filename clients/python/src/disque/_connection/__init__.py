@@ -1,0 +1,1 @@
+"""Finds nodes, keeps connections to them, and sends requests within a deadline."""

@@ -1,0 +1,128 @@
+"""Requests and replies, without I/O."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import redis
+
+from .._nodes import Address
+from ..errors import AccessDenied, Loading, refusal
+from ._deadline import LEAST_SILENCE, Deadline
+
+Word = str | bytes | int | float
+T = TypeVar("T")
+#: An operation that yields the name of a method of the client's `Wire` with its arguments, and is sent the outcome.
+Call = Generator[tuple[Any, ...], Any, T]
+
+#: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
+SENDINGS = 3
+#: What redis-py raises for an error reply. The connection stays usable.
+ERROR_REPLIES = (redis.ResponseError, redis.BusyLoadingError, redis.AuthenticationError)
+
+
+class ConnectionFailed(Exception):
+    """No connection could be made, or it ended, or no reply came in time."""
+
+
+class Request:
+    """One command. It is encoded at once, so that a bad argument cannot fail the pipeline that it would share."""
+
+    __slots__ = (
+        "address", "blocks", "deadline", "error", "is_finished", "is_repeatable", "limit", "payload", "reply", "words"
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        words: Sequence[Word],
+        limit: float,
+        deadline: Deadline | None = None,
+        *,
+        is_repeatable: bool = False,
+        blocks: float = 0.0,
+    ) -> None:
+        self.words = words
+        self.payload = encode(words)
+        #: Seconds to wait for the reply.
+        self.limit = limit
+        #: That of the call to which it belongs.
+        self.deadline = deadline
+        self.is_repeatable = is_repeatable
+        #: Seconds for which a healthy node may withhold the reply.
+        self.blocks = blocks
+        #: Where it was sent.
+        self.address: Address | None = None
+        self.reply: Any = None
+        self.error: BaseException | None = None
+        self.is_finished = False
+
+    def finish(self, reply: Any = None, error: BaseException | None = None) -> None:
+        """Only the first outcome counts."""
+        if not self.is_finished:
+            self.reply, self.error, self.is_finished = reply, error, True
+
+    def result(self) -> Any:
+        if self.error:
+            raise self.error
+        return self.reply
+
+
+#: Sends requests in one pipeline, and finishes each.
+Exchange = Callable[[Sequence[Request]], Call[None]]
+
+
+@dataclass(frozen=True)
+class Watch:
+    """What ends the wait for the replies of a call with a deadline, besides the limit of each request."""
+
+    #: On the monotonic clock. After the first reply, each further one has `LEAST_SILENCE` seconds at least.
+    until: float
+    #: Asks the node, on another connection, whether it still answers. `None` if the requests must stay with it anyway.
+    is_alive: Callable[[], Call[bool]] | None = None
+
+    def limit(self, request: Request, *, is_first: bool) -> float:
+        least = 0.0 if is_first else LEAST_SILENCE + request.blocks
+        return min(request.limit, max(least, self.until - time.monotonic()))
+
+
+def encode(words: Sequence[Word]) -> bytes:
+    # As in redis-py, the name may include a subcommand.
+    name = words[0]
+    all_words: list[object] = [*(name.split() if isinstance(name, (str, bytes)) else [name]), *words[1:]]
+    parts = [b"*%d\r\n" % len(all_words)]
+    for word in all_words:
+        if isinstance(word, str):
+            data = word.encode()
+        elif isinstance(word, (bytes, bytearray, memoryview)):
+            data = bytes(word)
+        elif isinstance(word, (int, float)) and not isinstance(word, bool):
+            data = repr(word if isinstance(word, float) else int(word)).encode()
+        else:
+            raise redis.DataError(f"cannot send a value of type {type(word).__name__}: use bytes, text or a number")
+        parts += (b"$%d\r\n" % len(data), data, b"\r\n")
+    return b"".join(parts)
+
+
+def translate(error: redis.RedisError) -> Exception:
+    """Our exception for one of `ERROR_REPLIES`."""
+    text = str(error)
+    if isinstance(error, redis.BusyLoadingError):
+        return Loading(text)
+    if isinstance(error, redis.AuthenticationError):
+        return AccessDenied(text)
+    # redis-py strips the codes that it knows.
+    stripped: dict[type, str] = {redis.OutOfMemoryError: "OOM", redis.exceptions.NoPermissionError: "NOPERM"}
+    code = stripped.get(type(error)) or text.partition(" ")[0]
+    return refusal(code if code.isupper() and code.isalpha() else "ERR", text)
+
+
+def to_text(value: object) -> str:
+    return value.decode(errors="surrogateescape") if isinstance(value, bytes) else str(value)
+
+
+def to_fields(reply: Sequence[Any] | None) -> dict[str, Any]:
+    """A reply of alternating names and values. The values stay as they are."""
+    return {to_text(name): value for name, value in zip(reply[::2], reply[1::2], strict=True)} if reply else {}

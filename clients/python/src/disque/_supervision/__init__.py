@@ -1,0 +1,1 @@
+"""The supervisor, which starts, watches and replaces worker processes."""

@@ -1,0 +1,121 @@
+"""A worker process, as its supervisor sees it."""
+
+from __future__ import annotations
+
+import math
+import os
+import signal
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Literal
+
+from .._tasks._rules import RUN_ALONE
+from .._worker._child import Channel
+from .._worker._job_table import JobTable, Key, Record
+from .._worker._orphans import Orphan
+
+State = Literal["starting", "serving", "retiring", "isolator"]
+
+
+@dataclass(eq=False)
+class Child:
+    pid: int
+    channel: Channel
+    table: JobTable
+    #: It runs suspects, and fetches nothing.
+    is_isolator: bool
+    #: It was started while the configured number of processes were running.
+    is_extra: bool
+
+    has_loaded: bool = False
+    #: Its start hooks have run.
+    is_ready: bool = False
+    #: Whether a node has answered its last fetch. `None` before the first.
+    is_connected: bool | None = None
+    #: Signals for the application, held until the process reports that it has loaded.
+    pending_signals: set[int] = field(default_factory=set)
+
+    #: It should retire, and whether it has stopped fetching for that.
+    needs_replacement: bool = False
+    is_paused: bool = False
+    #: Another process is started in its place.
+    is_being_replaced: bool = False
+    #: It fetches no more jobs, and will exit.
+    is_retiring: bool = False
+
+    #: The last stop signal that it was sent, and when.
+    signalled: int | None = None
+    signalled_at: float = math.inf
+    grace: float = math.inf
+
+    #: The stacks of the jobs that run on after their time limit.
+    hung: dict[Key, str] = field(default_factory=dict)
+    #: If it was killed for being frozen, the jobs that may have been the cause.
+    blockers: list[Record] | None = None
+    #: The jobs of dead processes that it is giving back.
+    orphans: dict[Key, Orphan] = field(default_factory=dict)
+    #: Suspects that it was sent and has not confirmed, and those that an isolator has taken from it.
+    incoming: dict[Key, Record] = field(default_factory=dict)
+    handed_over: set[Key] = field(default_factory=set)
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether it fetches jobs, or will once it is ready."""
+        return not (self.is_retiring or self.is_isolator)
+
+    @property
+    def state(self) -> State:
+        if self.is_isolator:
+            return "isolator"
+        return "retiring" if self.is_retiring else "serving" if self.is_ready else "starting"
+
+    def jobs(self) -> dict[Key, Record]:
+        """The jobs whose leases it holds."""
+        own = {record.key: record for record in self.table.records() if record.key not in self.handed_over}
+        return self.incoming | own
+
+    def retire(self) -> None:
+        self.is_retiring = True
+        self.channel.send("retire")
+
+    def stop(self, number: int) -> None:
+        """Send a signal that ends the process, once."""
+        if self.signalled not in (number, signal.SIGKILL):
+            self.signalled, self.signalled_at = number, time.monotonic()
+            self.send_signal(number)
+
+    def send_signal(self, number: int) -> None:
+        with suppress(ProcessLookupError):
+            os.kill(self.pid, number)
+
+    def signal_group(self, number: int) -> None:
+        """Send a signal to the process and the subprocesses of its tasks."""
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.pid, number)
+
+    def clean_up(self) -> None:
+        """Once the process has ended, end the subprocesses of its tasks too."""
+        self.signal_group(signal.SIGKILL)
+        self.channel.close()
+
+    def leave_orphans(self, how: str) -> list[Orphan]:
+        """The jobs of the process, which has ended in this way."""
+        death, jobs = f"worker process {self.pid} {how}", self.jobs()
+        blockers = [record.key for record in self.blockers or ()]
+        suspects = blockers if self.blockers else self._crash_suspects(list(jobs.values()))
+        orphans = list(self.orphans.values())
+        for key, record in jobs.items():
+            if key in self.hung:
+                orphans.append(Orphan(record, death, hung_at=self.hung[key], have_hooks_seen=True))
+            elif blockers == [key]:
+                orphans.append(Orphan(record, death, hung_at=""))
+            else:
+                is_new_suspect = key in suspects and not record.is_suspect
+                orphans.append(Orphan(record, f"{death}; {RUN_ALONE}" if is_new_suspect else death))
+        return orphans
+
+    def _crash_suspects(self, jobs: list[Record]) -> list[Key]:
+        """Most crashes come soon after their job has begun, so the newest job is a suspect at once."""
+        running = [record for record in jobs if record.is_running] or jobs
+        return [max(running, key=lambda record: record.fetched_at).key] if running else []

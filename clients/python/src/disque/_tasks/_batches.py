@@ -1,0 +1,148 @@
+"""Callbacks of batches. A callback's body lists the batch's jobs, and its worker checks that they have ended.
+
+The server has usually held the callback until then (see `_after`). Otherwise the worker snoozes it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from .. import _markers
+from .._client import _status
+from .._client._after import HELD_BY_SERVER, CallbackBody
+from .._connection._protocol import Call
+from .._core import Core
+from .._work import GiveUp, Snooze
+from ..errors import AccessDenied
+from ..jobs import Job
+from . import _redrives
+
+#: The body of a job that only marks the end of a group in one queue.
+BARRIER = '{"$barrier":true}'
+#: Follows the envelope. The body is then no JSON, so a worker that lacks the option fails instead of running it.
+ONLY_IF_SUCCEEDED = " only-if-succeeded"
+#: How many jobs one WAITJOB asks about.
+CHUNK = 500
+#: Seconds that a check waits for a job that is about to end.
+CHECK = 0.05
+#: The pause between two checks grows by the first number of seconds, up to the second.
+PAUSES = (0.2, 5.0)
+
+
+class Member(NamedTuple):
+    queue: str
+    id: str
+
+
+class Batch(NamedTuple):
+    """What a callback waits for."""
+
+    members: Sequence[Member] = ()
+    only_if_succeeded: bool = False
+
+
+_NO_BATCH = Batch()
+
+
+def extend(batch: Batch | None, members: Sequence[Member], *, only_if_succeeded: bool = False) -> Batch:
+    batch = batch or _NO_BATCH
+    return Batch([*batch.members, *members], batch.only_if_succeeded or only_if_succeeded)
+
+
+def wrap(batch: Batch | None, body: str) -> str:
+    if batch is None:
+        return body
+    envelope = f'{{"$after":{json.dumps(batch.members, separators=(",", ":"))},"$body":{body}}}'
+    wrapped = CallbackBody(envelope + ONLY_IF_SUCCEEDED if batch.only_if_succeeded else envelope)
+    wrapped.member_ids = [member.id for member in batch.members]
+    return wrapped
+
+
+def unwrap(body: bytes) -> tuple[Batch, bytes]:
+    """Return the batch, which is empty unless this is the body of a callback, and the task's own body."""
+    if b'"$after"' not in body:
+        return _NO_BATCH, body
+    try:
+        envelope = _markers.loads(text := body.removesuffix(ONLY_IF_SUCCEEDED.encode()))
+        members = [Member(str(queue), str(id)) for queue, id in envelope["$after"]]
+        return Batch(members, len(text) < len(body)), _markers.dumps(envelope["$body"]).encode()
+    except (KeyError, TypeError, ValueError):
+        return _NO_BATCH, body
+
+
+def is_marked_as_typed(body: bytes) -> bool:
+    if body.startswith(b'{"$after":'):
+        body = body.removesuffix(ONLY_IF_SUCCEEDED.encode()).removesuffix(b"}")
+    return body.endswith(_markers.TYPED.encode())
+
+
+def is_barrier(body: bytes) -> bool:
+    return len(body) < 32 and body.replace(b" ", b"") == BARRIER.encode()
+
+
+def check(core: Core, job: Job, batch: Batch) -> Call[Exception | None]:
+    """Return the error that keeps a callback from running now, if there is one."""
+    # The jobs that were added last usually end last, so they are checked first.
+    ids = [member.id for member in reversed(batch.members)]
+    reasons: dict[str, str] = {}
+    for start in range(0, len(ids), CHUNK):
+        if not (yield from _have_ended(core, job, batch, ids[start : start + CHUNK], reasons)):
+            return Snooze(delay=pause(job._turn))
+    latest = yield from _redrives.follow(core, job.id, ids[::-1], reasons, needs_success=batch.only_if_succeeded)
+    if latest is None:
+        return Snooze(delay=pause(job._turn))
+    members = job.__dict__["_members"] = [Member(queue, latest.get(id, id)) for queue, id in batch.members]
+    return failure(batch._replace(members=members), reasons)
+
+
+def members_of(job: Job) -> Sequence[Member]:
+    """The members of a running callback, with the latest job of each redriven one."""
+    return job.__dict__.get("_members") or unwrap(job.body)[0].members
+
+
+def failure(batch: Batch, reasons: Mapping[str, str]) -> GiveUp | None:
+    """Why a callback gives up. `reasons` says how each member has ended, and is empty for one that is not known."""
+    if not batch.only_if_succeeded:
+        return None
+    for queue, id in batch.members:
+        if (reason := reasons[id]) and reason not in _redrives.SUCCESSES:
+            return GiveUp(f"the member {id} of {queue} has not succeeded: {reason}")
+    for queue, id in batch.members:
+        if not reasons[id]:
+            return GiveUp(f"the outcome of the member {id} of {queue} is not known; its keep time may have passed")
+    return None
+
+
+def pause(attempt: int) -> float:
+    return min(PAUSES[0] * attempt, PAUSES[1])
+
+
+def _have_ended(core: Core, job: Job, batch: Batch, ids: Sequence[str], reasons: dict[str, str]) -> Call[bool]:
+    """In a cluster, WAITJOB needs most of a second to tell a forgotten job from an open one. SHOW is quicker."""
+    if not (pending := (yield from _wait(core, ids, CHECK, reasons))):
+        return True
+    was_held = HELD_BY_SERVER in job.attributes
+    # When the server releases a callback, the end of the last member may still be on its way to this node.
+    if not (was_held and job._turn == 1) and (yield from _is_shown_unfinished(core, pending[0])):
+        return False
+    # SHOW can miss a job that moves between nodes, so it only confirms what the server has concluded.
+    if was_held and not batch.only_if_succeeded:
+        pending = yield from _status.possibly_unfinished(core, pending)
+    return not (yield from _wait(core, pending, _status.UNKNOWN_AFTER, reasons))
+
+
+def _wait(core: Core, ids: Sequence[str], timeout: float, reasons: dict[str, str]) -> Call[list[str]]:
+    """Record in `reasons` how these jobs have ended, and return those that are open."""
+    ends = dict(zip(ids, (yield from core.wait(ids, timeout)), strict=True))
+    reasons.update({id: end.reason for id, end in ends.items()})
+    return [id for id, end in ends.items() if end.state == "open"]
+
+
+def _is_shown_unfinished(core: Core, id: str) -> Call[bool]:
+    try:
+        fields, _ = yield from _status.find(core, id, any_replica=True)
+    except AccessDenied:
+        return False
+    return _status.is_unfinished(fields)

@@ -1,0 +1,165 @@
+"""Converts the arguments and results of tasks to plain JSON and back, by their annotations.
+
+A value whose annotation is missing, unknown or a JSON type is neither converted nor validated. Pydantic does the rest.
+"""
+
+from __future__ import annotations
+
+import collections.abc
+import contextlib
+import functools
+import inspect
+import json
+import sys
+import types
+import typing
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Literal
+
+from .. import _markers
+from .._work import NeedsNewerWorker, log
+from ._changes import MeaningChanged
+
+if TYPE_CHECKING:
+    from .._models import Converter
+
+#: `load` raises `UnknownField` for a field that the annotation lacks, and `load-known` drops that field.
+Direction = Literal["dump", "load", "load-known"]
+
+_JSON_SCALARS = (type(None), bool, int, float, str)
+_JSON_ARRAYS = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
+_JSON_OBJECTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+
+
+class UnknownField(NeedsNewerWorker):
+    """An argument fits its annotation, but has a field that this version of its type lacks."""
+
+
+def signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Python 3.14 evaluates annotations here, and would raise for a name that is not defined yet, or never is."""
+    options: dict[str, Any] = {"follow_wrapped": follow_wrapped}
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        options["annotation_format"] = annotationlib.Format.FORWARDREF
+    return inspect.signature(function, **options)
+
+
+class Conversion:
+    """For one function. Annotations are read at first use, when the names that they refer to are defined."""
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        self.signature = signature(function)
+        #: Whether a decorator stands before the function, and may supply some of its arguments.
+        self.is_decorated = hasattr(function, "__wrapped__")
+        self._function = function
+        self._has_warned = False
+
+    def parse(self, text: bytes) -> Any:
+        """Parse a body. Only the arguments that are converted keep the markers of their unset fields."""
+        named = _markers.loads_plain(text)
+        if _markers.has_unset(text) and isinstance(named, dict):
+            named.update((name, each) for name, each in _markers.loads(text).items() if name in self._converters)
+        return named
+
+    @functools.cached_property
+    def has_fields(self) -> bool:
+        """Whether the annotation of some argument selects the fields of an object."""
+        return any(each.has_fields for name, each in self._converters.items() if name != "return")
+
+    def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
+        """Convert `BoundArguments.arguments`, or raise `TypeError`."""
+        converted = dict(named)
+        for name in self._converters.keys() & named.keys():
+            kind, value = self.signature.parameters[name].kind, named[name]
+            convert = functools.partial(self._convert, direction, name)
+            if kind is inspect.Parameter.VAR_POSITIONAL:
+                converted[name] = [convert(each) for each in value]
+            elif kind is inspect.Parameter.VAR_KEYWORD:
+                converted[name] = {key: convert(each) for key, each in dict(value).items()}
+            else:
+                converted[name] = convert(value)
+        return converted
+
+    def dump_result(self, value: Any) -> Any:
+        """Return the result as its annotation filters it, or raise `TypeError`."""
+        if (converter := self._converters.get("return")) is None:
+            return value
+        try:
+            return self._dump("return", value)
+        except MeaningChanged as error:
+            raise TypeError(f"the result cannot be sent: {error}") from None
+        except (TypeError, ValueError) as error:
+            if not converter.has_fields or isinstance(value, _JSON_SCALARS):
+                return value  # There are no fields to filter out.
+            with contextlib.suppress(TypeError, ValueError):
+                return converter.filter_json(value)
+            raise TypeError(f"the result does not fit its annotation: {error}") from None
+
+    def load_result(self, data: Any) -> Any:
+        """A result that does not fit, as one of another version of the task, is returned as plain JSON."""
+        with contextlib.suppress(TypeError, ValueError):
+            if converter := self._converters.get("return"):
+                return converter.load(data)
+        return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
+
+    def _convert(self, direction: Direction, name: str, value: Any) -> Any:
+        try:
+            if direction == "dump":
+                return self._dump(name, value)
+            loaded = self._converters[name].load(value)
+        except MeaningChanged as error:
+            raise TypeError(f"the argument {name!r} cannot be sent: {error}") from None
+        except ValueError as error:
+            raise TypeError(f"the argument {name!r} does not fit its annotation: {error}") from None
+        if direction == "load" and (field := self._converters[name].unknown_field(loaded, value)):
+            raise UnknownField(f"the argument {name!r} has the unexpected field {field!r}")
+        return loaded
+
+    def _dump(self, name: str, value: Any) -> Any:
+        data, changes = self._converters[name].dump(value, is_result=name == "return")
+        if changes and not self._has_warned:
+            self._has_warned = True
+            task = getattr(self._function, "__name__", self._function)
+            what = "the result" if name == "return" else f"the argument {name!r}"
+            log.warning("task %s: %s is sent as pydantic converts it, although %s", task, what, changes[0])
+        return data
+
+    @functools.cached_property
+    def _converters(self) -> dict[str, Converter]:
+        annotations = {name: parameter.annotation for name, parameter in self.signature.parameters.items()}
+        annotations["return"] = self.signature.return_annotation
+        namespace = getattr(inspect.unwrap(self._function), "__globals__", {})
+        return {name: found for name, each in annotations.items() if (found := _converter(each, namespace))}
+
+
+def _converter(annotation: object, namespace: dict[str, Any]) -> Converter | None:
+    try:
+        holder: Any = types.SimpleNamespace(__annotations__={"value": annotation})
+        resolved = typing.get_type_hints(holder, namespace, include_extras=True)["value"]
+        if _is_json(resolved, frozenset()):
+            return None
+        from .._models import Converter
+
+        return Converter(resolved)
+    except (AttributeError, NameError, RuntimeError, SyntaxError, TypeError):
+        return None  # Its name exists only for type checkers, or pydantic does not support the type.
+
+
+def _is_json(annotation: Any, enclosing: frozenset[int]) -> bool:
+    if annotation in (Any, object, inspect.Parameter.empty, *_JSON_SCALARS) or id(annotation) in enclosing:
+        return True
+    origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    if origin is Literal:
+        return all(type(part) in _JSON_SCALARS for part in parts)
+    if origin in _JSON_OBJECTS and parts and parts[0] not in (str, Any):
+        return False
+    if origin is typing.Annotated:
+        parts = parts[:1]
+    elif inspect.isclass(origin) and issubclass(origin, dict) and hasattr(origin, "__total__"):  # A TypedDict.
+        parts = tuple(typing.get_type_hints(origin).values())
+    elif aliased := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
+        parts = (aliased, *parts)  # A NewType, or an alias of the `type` statement.
+    elif origin not in (typing.Union, types.UnionType, *_JSON_ARRAYS, *_JSON_OBJECTS):
+        return isinstance(origin, (typing.TypeVar, typing.ForwardRef))
+    return all(_is_json(part, enclosing | {id(annotation)}) for part in parts)

@@ -1,0 +1,121 @@
+"""The clients with which tasks are enqueued: the one that their worker makes, and one of the other kind."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, TypeVar
+
+from .. import _async_client as aio
+from .. import client
+from .._client import _features, _resending
+from .._client._options import Duration, add_timeout
+from .._connection import _deadline
+from . import _capture
+from ._capture import Runnable
+from ._task_options import warn
+
+C = TypeVar("C", client.Disque, aio.Disque)
+
+#: For so many recent groups, a producer remembers in which queues they have jobs.
+GROUPS = 1000
+
+
+def deadline(enqueue_timeout: Duration | None, waiting: float = 0.0) -> AbstractContextManager[None]:
+    """The one deadline of a call for a task, which may also be `waiting` so many seconds for its job.
+
+    A capture runs the code of tasks within such a call, so there is none then.
+    """
+    timeout = add_timeout(enqueue_timeout)
+    return _deadline.within(timeout + max(0, waiting) if timeout and not _capture.active else 0, is_of_task=True)
+
+
+class Producer:
+    """It takes no lock, so it is safe across a fork. Clients connect on first use, so a spare one costs nothing."""
+
+    def __init__(self, open: Callable[[], Any]) -> None:
+        self._open = open
+        self._clients: dict[type | None, Any] = {}
+        self._queues_of_group: Callable[[str], set[str]] = functools.lru_cache(GROUPS)(lambda group: set())
+
+    def blocking(self) -> client.Disque:
+        return self._client(client.Disque)
+
+    def asyncio(self) -> aio.Disque:
+        return self._client(aio.Disque)
+
+    def add(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any], label: str = "") -> str:
+        """`label` becomes part of the key with which the job can be sent again."""
+        if capture := _capture.active:
+            id = capture._add(task, queue, body, options)
+            if capture._eager:
+                capture.run()
+            return id
+        with _resending.enabled(label):
+            return self.blocking().add(queue, body, **options)
+
+    async def aadd(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
+        if capture := _capture.active:
+            id = capture._add(task, queue, body, options)
+            if capture._eager:
+                await capture.arun()
+            return id
+        with _resending.enabled():
+            return await self.asyncio().add(queue, body, **options)
+
+    def add_many(self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]) -> list[str]:
+        if _capture.active:
+            return [self.add(task, queue, body, options) for body in bodies]
+        return self.blocking().add_many(queue, bodies, **options)
+
+    async def aadd_many(
+        self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]
+    ) -> list[str]:
+        if _capture.active:
+            return [await self.aadd(task, queue, body, options) for body in bodies]
+        return await self.asyncio().add_many(queue, bodies, **options)
+
+    def commit(self, id: str) -> None:
+        """Queue a prepared job."""
+        if capture := _capture.active:
+            return capture._commit(id)
+        blocking = self.blocking()
+        return blocking._run(_features.commit(blocking._core, id))
+
+    def other_queues_of_group(
+        self, queue: str, options: Mapping[str, Any], predecessor: str | None = None
+    ) -> list[str]:
+        """Note the group of a job. For a barrier, return the other queues in which its group has been used.
+
+        `predecessor` is the queue of the grouped job that returns this one. Another process may have enqueued that.
+        """
+        if (group := options.get("group")) is None or _capture.active:
+            return []
+        queues = self._queues_of_group(group)
+        if not options.get("barrier"):
+            queues.add(queue)
+            return []
+        if predecessor:
+            queues.add(predecessor)
+        if not queues:
+            warn(queue, "a barrier does not wait for other tasks that another process has enqueued. Use after()")
+        return sorted(queues - {queue})
+
+    def _client(self, kind: type[C]) -> C:
+        own = self._clients.get(None) or self._clients.setdefault(None, self._open())
+        if isinstance(own, kind):
+            return own
+        if kind not in self._clients:
+            pool = own._core.pool
+            other = kind(
+                pool.topology,
+                connect_timeout=pool.wire.connect_timeout,
+                reply_timeout=pool.reply_timeout,
+                rounds=pool.rounds,
+                refresh=pool.refresh,
+                pool_size=pool.connections,
+            )
+            self._clients.setdefault(kind, other)
+        found: C = self._clients[kind]
+        return found

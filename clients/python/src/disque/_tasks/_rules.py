@@ -1,0 +1,214 @@
+"""What a worker enforces for every job of a task, whoever has added it."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Mapping
+from datetime import datetime, timezone
+from typing import Any, NamedTuple
+
+from .._client import _ids, _resending, _status
+from .._client._options import JobOptions, parse_duration, seconds
+from .._connection._protocol import Call, to_fields
+from .._core import Core
+from .._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
+from ..errors import OUTAGES, AccessDenied, DisqueError, ProcessDied, Refused
+from ..jobs import Job
+from . import _batches
+from ._retry_rule import RetryRule
+from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS, warn
+
+#: The fields of SHOW. Empty if the job could not be shown.
+Shown = Mapping[str, Any]
+
+#: The shortest and the longest pause of a job that waits for a newer worker.
+DEPLOY_PAUSES = (1.0, 30.0)
+#: Ends the last error of a job that is a suspect whatever the number of its delivery.
+RUN_ALONE = "the job is to run alone"
+_WAITING_SINCE = re.compile(rb"NeedsNewerWorker: since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)")
+
+
+class Verdict(NamedTuple):
+    """What follows from a failed attempt."""
+
+    is_final: bool
+    #: Seconds until the next attempt. `None` leaves them to the server.
+    delay: float | None = None
+    #: The failure reaches the server's limit, so a plain NACK dead-letters the job.
+    is_last: bool = False
+
+
+class TaskRules:
+    #: Whether `may_succeed` and `on_success` do anything.
+    records_results = False
+
+    def __init__(self, declared: JobOptions, retry_rule: RetryRule | None = None) -> None:
+        self._declared = declared
+        self._retry_rule = retry_rule or RetryRule()
+
+    def gives_up(self, job: Job, error: BaseException) -> bool:
+        """Whether the type of the error rules out another attempt."""
+        return self._retry_rule.gives_up(error)
+
+    def time_limit(self, job: Job) -> float | None:
+        """A limit for this job that takes precedence over the queue's and the worker's."""
+        return None
+
+    def lease(self, job: Job) -> float | None:
+        """The lease for a job that has only the server's default."""
+        lease = None if OWN_OPTIONS in job.attributes else self._declared.get("retry")
+        return seconds(lease) if lease else None
+
+    def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
+        """How many attempts the job may still have, with the current one. `None` is no limit."""
+        limit = yield from self._attempt_limit(core, job, shown)
+        return limit - job.nacks - expired_leases(shown) if limit else None
+
+    def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
+        """Called once for an attempt that has raised, passed its time limit, or lost its process."""
+        if is_final or not is_counted(error):
+            return Verdict(is_final)
+        if not (shown := (yield from show(core, job))):
+            return Verdict(False)
+        left = yield from self.attempts_left(core, job, shown)
+        if left is not None and left <= 1:
+            # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
+            is_last = yield from _reaches_server_limit(core, job, shown)
+            return Verdict(is_final=not is_last, is_last=is_last)
+        has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
+        return Verdict(False, None if has_backoff else self._backoff(job.nacks))
+
+    def may_succeed(self, core: Core, job: Job) -> Call[bool]:
+        """Whether to acknowledge a job whose function has returned."""
+        yield from ()
+        return True
+
+    def on_success(self, job: Job) -> Call[None]:
+        """Called after the acknowledgement."""
+        yield from ()
+
+    def _attempt_limit(self, core: Core, job: Job, shown: Shown) -> Call[int]:
+        own = int(shown["max-deliveries"]) if "max-deliveries" in shown else None
+        if OWN_OPTIONS in job.attributes or own not in (None, DEFAULT_ATTEMPTS):
+            return own or 0
+        if (lease := self._declared.get("retry")) is not None and not lease:
+            return 1
+        if "max_deliveries" in self._declared:
+            declared = self._declared["max_deliveries"] or 0
+            return min(own or declared, declared)
+        if own:
+            return own
+        return int((yield from core.policies.of(job.queue)).get("max-deliveries", DEFAULT_ATTEMPTS))
+
+    def _backoff(self, earlier_failures: int) -> float | None:
+        """The delay that the server would compute from the task's `backoff`."""
+        if (backoff := self._declared.get("backoff")) in (None, "default"):
+            return None
+        spans: Any = backoff.split("..") if isinstance(backoff, str) else backoff
+        spans = spans if isinstance(spans, (list, tuple)) else [spans]
+        first, longest = (
+            parse_duration(each) if isinstance(each, str) else seconds(each) for each in (spans[0], spans[-1])
+        )
+        return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
+
+
+def is_last_delivery(core: Core, job: Job) -> Call[bool]:
+    """Whether the server dead-letters a handler's job at its next counted failure, as far as this user may know."""
+    if "SHOW" in core.lacking:
+        return False
+    try:
+        shown = yield from core.command(["SHOW", job.id], repeatable=True)
+        return bool(shown) and (yield from _reaches_server_limit(core, job, to_fields(shown)))
+    except DisqueError:
+        return False
+
+
+def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:
+    policy = yield from core.policies.of(job.queue)
+    failures = job.nacks + expired_leases(shown) if "history" in shown else job.failures
+    return 0 < int(shown.get("max-deliveries", policy.get("max-deliveries", 0))) <= failures + 1
+
+
+def is_counted(error: BaseException) -> bool:
+    """Whether the failure uses up an attempt."""
+    return error.is_counted if isinstance(error, ProcessDied) else not isinstance(error, Snooze)
+
+
+def show(core: Core, job: Job) -> Call[Shown]:
+    """The job with its history, if the user may see it."""
+    if "SHOW" in core.lacking:
+        return {}
+    try:
+        fields, _ = yield from _status.find(core, job.id, any_replica=True)
+    except AccessDenied:
+        core.lacking.add("SHOW")
+        log.warning("without the ACL category @inspect, this worker cannot single out a job that kills its process")
+        return {}
+    except OUTAGES:
+        raise
+    except Refused:  # An old server has no history.
+        return {}
+    return fields
+
+
+def expired_leases(shown: Shown) -> int:
+    return sum(to_fields(entry)["cause"] == b"timeout" for entry in shown.get("history", ()))
+
+
+def has_lost_its_process(shown: Shown) -> bool:
+    """Whether a supervisor has reported that the job's process died."""
+    return bool(shown.get("last-error", b"").startswith(b"ProcessDied:"))
+
+
+def is_marked_to_run_alone(shown: Shown) -> bool:
+    return has_lost_its_process(shown) and bool(shown["last-error"].endswith(RUN_ALONE.encode()))
+
+
+def has_lost_its_lease(job: Job, shown: Shown) -> bool:
+    """Whether the worker of the previous attempt fell silent."""
+    history = [to_fields(entry) for entry in shown.get("history", ())]
+    # A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
+    return bool(history and history[-1]["cause"] == b"timeout" and history[-1]["attempt"] >= job.failures - 1)
+
+
+def allow_unknown_field(
+    core: Core, job: Job, error: NeedsNewerWorker, window: float, *, is_typed: bool = False
+) -> Call[None]:
+    """Raise `Snooze` while a newer worker may come that knows the field. Otherwise the job is to run without it."""
+    try:
+        is_typed = is_typed or _batches.is_marked_as_typed(job.body) or (yield from _has_generated_key(core, job))
+        verdict = (yield from leave_for_newer_worker(core, job, error, window)) if is_typed else None
+    except OUTAGES:
+        raise Snooze from None
+    if isinstance(verdict, Snooze):
+        raise verdict
+    warn(job.queue, "a job runs without a field of its body, because the annotation lacks that field")
+
+
+def _has_generated_key(core: Core, job: Job) -> Call[bool]:
+    """If the job cannot be shown, the long default TTL of tasks stands for the key."""
+    shown = yield from show(core, job)
+    return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode())) if shown else _ids.has_long_ttl(job.id)
+
+
+def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:
+    """Return what to treat the error as: a snooze, or a final failure once the job has waited for `window` seconds."""
+    if is_at_most_once(job) or not window:
+        return GiveUp(str(error))
+    if not (shown := (yield from show(core, job))):
+        # The time of the first refusal is unknown, so the earlier deliveries stand for it.
+        is_over = job.additional_deliveries * DEPLOY_PAUSES[1] >= window
+        return GiveUp(str(error)) if is_over else Snooze(f"NeedsNewerWorker: {error}", delay=DEPLOY_PAUSES[1])
+    now = datetime.now(timezone.utc)
+    match = _WAITING_SINCE.match(shown.get("last-error", b""))
+    since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
+    waited = (now - since).total_seconds()
+    # A job that no task has enqueued comes from no newer version of that task.
+    has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
+    if waited >= window or not (has_limit or shown["ttl"] > 86_400):
+        return GiveUp(str(error))
+    if not match:
+        log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)
+    delay = max(DEPLOY_PAUSES[0], min(waited / 10, DEPLOY_PAUSES[1]))
+    return Snooze(f"NeedsNewerWorker: since {since:%Y-%m-%dT%H:%M:%S}Z: {error}", delay=delay)

@@ -1,0 +1,98 @@
+"""The options of tasks: their defaults, and clear names for those that mean something else in other task queues."""
+
+from __future__ import annotations
+
+import functools
+import logging
+from collections.abc import Mapping
+from typing import Any, cast
+
+from .._client._options import Duration, JobOptions, add_timeout, check_options, seconds
+from .._defaults import Default, Fallback
+
+log = logging.getLogger("disque")
+
+#: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
+DEFAULT_ATTEMPTS = 5
+DEFAULTS: JobOptions = {"max_deliveries": Default(DEFAULT_ATTEMPTS), "keep": Default(3600)}
+#: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
+DEFAULT_TTL = 30 * 86_400
+#: Seconds until the job of a dead worker goes to another, unless the task or the queue's policy sets `retry`.
+DEFAULT_LEASE = 60
+#: The lease that the server gives a job without one.
+SERVER_LEASE = 300
+#: The attribute of a job whose options were chosen for it, although they look like defaults.
+OWN_OPTIONS = "disque-options"
+_ALIASES = {"max_attempts": "max_deliveries", "lease": "retry", "enqueue_timeout": "timeout"}
+
+
+class TaskOptions(JobOptions, total=False):
+    """The options of `Disque.add`, and clearer names for three of them."""
+
+    #: `max_deliveries`: how often the task is tried before it is dead-lettered.
+    max_attempts: int | None
+    #: `retry`: how long after the death of its worker the task goes to another.
+    lease: Duration | None
+    #: `timeout`: how long `enqueue` may take, and so may `status` and `cancel` of its handle.
+    enqueue_timeout: Duration | None
+
+
+def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
+    """Check the options that a user has given, and return them under the names of `Disque.add`."""
+    for clear, name in _ALIASES.items():
+        if clear in options and name in options:
+            raise TypeError(f"{clear} and {name} are the same option")
+    renamed = {_ALIASES.get(name, name): value for name, value in options.items()}
+    check_options(**renamed)
+    if options.get("timeout") is not None:
+        warn(queue, "timeout= does not stop the task. Use time_limit= for that, or else write enqueue_timeout=")
+    warn_of_retry(queue, options.get("retry"), "max_attempts")
+    return cast(JobOptions, renamed)
+
+
+def check_concurrency(concurrency: object) -> None:
+    if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
+        raise ValueError(f"concurrency must be a whole number of at least 1, not {concurrency!r}")
+
+
+def warn_of_retry(queue: str, retry: object, attempts_option: str) -> None:
+    if isinstance(retry, int) and 1 <= retry <= 20:
+        warn(queue, f"retry={retry} is a lease in seconds. For retries use {attempts_option}, or else write lease")
+
+
+@functools.cache
+def warn(queue: str, text: str) -> None:
+    """Each warning is logged once. `warnings.warn` would fail programs that turn warnings into errors."""
+    log.warning("task %s: %s", queue, text)
+
+
+def merge(defaults: JobOptions, options: JobOptions) -> JobOptions:
+    """The server accepts `retry=0` only with one replica."""
+    merged: JobOptions = {**defaults, **options}
+    retry = merged.get("retry")
+    if retry is not None and not retry and merged.get("replicate") is None:
+        merged["replicate"] = 1
+    return merged
+
+
+def for_add(options: JobOptions, declared: JobOptions) -> dict[str, Any]:
+    """The keyword arguments of `Disque.add` for a job with these options, of a task that has `declared` its own."""
+    ttl = options.get("ttl")
+    added: dict[str, Any] = {"ttl": Fallback(DEFAULT_TTL + seconds(options.get("delay") or 0))}
+    # With a short TTL, the server's default of a tenth of it leaves time for another attempt.
+    if ttl is None or seconds(ttl) >= 10 * DEFAULT_LEASE:
+        added["retry"] = Fallback(DEFAULT_LEASE)
+    added |= options
+    if "timeout" in options:
+        added["timeout"] = add_timeout(options["timeout"])
+    if _looks_like_default(options, declared):
+        added["attributes"] = {**(options.get("attributes") or {}), OWN_OPTIONS: "own"}
+    return added
+
+
+def _looks_like_default(options: JobOptions, declared: JobOptions) -> bool:
+    """Whether the worker would mistake an option of this job for a producer's default, and apply the task's."""
+    attempts, lease = options.get("max_deliveries"), options.get("retry")
+    if attempts in (None, DEFAULT_ATTEMPTS) and attempts != declared.get("max_deliveries", DEFAULT_ATTEMPTS):
+        return True
+    return (lease is None or seconds(lease) == SERVER_LEASE) and lease != declared.get("retry", lease)

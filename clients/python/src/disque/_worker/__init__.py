@@ -1,0 +1,1 @@
+"""One worker process: it fetches jobs, runs them, renews their leases and reports their outcomes."""

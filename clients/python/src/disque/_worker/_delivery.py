@@ -1,0 +1,407 @@
+"""One job in a worker, from its fetch until the server is told the outcome."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import os
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Literal, NamedTuple
+
+from .. import _results
+from .._client._options import seconds
+from .._connection._protocol import Call, Request
+from .._core import Core, ack_words
+from .._results import Then
+from .._tasks import _batches, _rules
+from .._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
+from ..cancellation import JobAborted
+from ..errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
+from ..jobs import Job
+from . import _procfs, _tracebacks
+from ._job_table import Key
+from ._lease import Lease
+from ._overrides import WorkerCore
+from ._registry import Functions
+
+#: Shorter jobs need no renewal.
+FIRST_RENEWAL = 0.4
+#: Renewals are at least this frequent, because they also detect CANCEL.
+RENEWAL_INTERVAL = 2.0
+#: New progress brings a renewal forward, to this long after the last one.
+PROGRESS_INTERVAL = 0.4
+#: The server's limit for NACK's REASON.
+LONGEST_REASON = 4096
+#: Seconds between attempts to settle a job during an outage.
+SETTLE_RETRY = 0.25
+#: Seconds for a `Snooze` without a delay. With none, the job would spin, since no limit ends it.
+DEFAULT_SNOOZE = 1.0
+#: Seconds before a job of a dead process starts again. The others of that process arrive meanwhile, so that the
+#: supervisor knows of them if it dies again.
+CRASH_PAUSE = 0.5
+#: Refusals of a successor that show a lack of memory, disk, room or replicas, and no fault of the job.
+SHORTAGES = ("OOM", "MISCONF", "FULL", "NOREPL")
+#: Seconds for which such a successor is offered again, and the longest pause in between.
+SHORTAGE_PATIENCE = 60.0
+SHORTAGE_PAUSE = 5.0
+
+_discarded_types: set[type] = set()
+
+
+@dataclass
+class Outcome:
+    """What a handler returned or raised."""
+
+    result: object = None
+    error: BaseException | None = None
+    #: Another process has the job, and settles it.
+    is_elsewhere: bool = False
+
+    def discard_error(self) -> None:
+        """Free the local variables of a failed handler, unless the application still has its exception."""
+        error, self.error = self.error, None
+        _tracebacks.break_cycles(error)
+
+
+class Nack(NamedTuple):
+    """How a job is given back."""
+
+    kind: Literal["failure", "uncounted", "dead"]
+    reason: str | None
+    delay: float | None = None
+    #: The server dead-letters the job, since this failure reaches its limit.
+    is_last: bool = False
+
+
+class Delivery:
+    """The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again."""
+
+    def __init__(self, job: Job, functions: Functions[Any]) -> None:
+        self.job = job
+        #: The job as it was last fetched, which has the current token.
+        self.latest = job
+        self.fetched_at = self._last_renewal = time.monotonic()
+        #: The reply to GETJOB may have waited for so long, unread, that the lease has run out.
+        self.may_have_expired = False
+        self._functions = functions
+        self._rules = functions._rules.get(job.queue)
+        wanted = self._rules.lease(job) if self._rules else None
+        self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
+        #: When its code has started, and when the time limit passes, on the monotonic clock.
+        self.started_at = self.deadline = math.inf
+        self.is_running = False
+        #: Its unfinished calls in asyncio's default executor.
+        self.executor_calls: set[Future[Any]] = set()
+        #: The system's ID of the thread that runs its code, and the CPU time that the thread had used before.
+        self.thread_id = 0
+        self._earlier_cpu_time = 0.0
+        #: Seconds for which its coroutine has occupied the event loop.
+        self.loop_time = 0.0
+        #: Seconds for which the process was frozen while it ran, and by which its time limit was extended for that.
+        self._frozen_time = self._extension = 0.0
+        #: The stack of the job's code at its time limit.
+        self.hung_at = ""
+        #: Whether no other job may run beside it, and whether the death of its process would count as its failure.
+        self.runs_alone = self.is_suspect = False
+        #: For metrics, once the server has confirmed the outcome.
+        self.settled_as: Literal["succeeded", "failed", "dead_lettered", "returned"] | None = None
+        self._has_judged = self._has_logged = False
+        self._nack: Nack | None = None
+        self._has_warned = False
+
+    @property
+    def key(self) -> Key:
+        return self.latest.id, self.latest.token
+
+    def redelivered(self, job: Job) -> None:
+        """Replies on different connections can arrive in any order, so `job` may be the earlier delivery."""
+        if job._turn >= self.latest._turn:
+            self.latest = job
+            self.lease.redelivered(job)
+
+    def inspect(self, core: Core) -> Call[Outcome | None]:
+        """Return an outcome if the job's code is not to run now."""
+        job = self.job
+        if self.may_have_expired and not (yield from self._has_lease(core)):
+            return Outcome(is_elsewhere=True)
+        if self._rules and _batches.is_barrier(job.body):
+            return Outcome("null")
+        batch = _batches.unwrap(job.body)[0] if self._rules else None
+        try:
+            if batch and batch.members and (obstacle := (yield from _batches.check(core, job, batch))):
+                return Outcome(error=obstacle)
+            if job.additional_deliveries:
+                return (yield from self._inspect_redelivery(core))
+        except DisqueError as error:
+            if batch and batch.members:
+                return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if isinstance(error, OUTAGES) else error)
+        return None
+
+    def _has_lease(self, core: Core) -> Call[bool]:
+        while (job := self.latest).token and (yield from self.lease.renew(core)):
+            if job is self.latest:
+                return False
+        return True
+
+    def _inspect_redelivery(self, core: Core) -> Call[Outcome | None]:
+        job, shown = self.job, (yield from _rules.show(core, self.job))
+        left = (yield from self._rules.attempts_left(core, job, shown)) if self._rules and shown else None
+        has_lost_lease = _rules.has_lost_its_lease(job, shown)
+        if left is not None and left <= 0 and has_lost_lease:
+            return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
+        # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
+        is_repeat = (has_lost_lease and job.failures >= 2) or (_rules.has_lost_its_process(shown) and job._turn >= 3)
+        self.runs_alone = is_repeat or (has_lost_lease and left == 1) or _rules.is_marked_to_run_alone(shown)
+        if _rules.has_lost_its_process(shown) and not self.runs_alone:
+            yield "sleep", CRASH_PAUSE
+        # Without SHOW the job cannot be singled out, and uncounted crashes would repeat forever.
+        self.is_suspect = self.runs_alone or (job._turn >= 3 and not shown)
+        return None
+
+    def start(self) -> None:
+        now = time.monotonic()
+        self.deadline = now + (self._functions._time_limit(self.job) or math.inf)
+        self.started_at, self.is_running = now, True
+
+    def enter_thread(self) -> None:
+        """Call this in the thread that runs the job's code."""
+        self.thread_id, self._earlier_cpu_time = threading.get_native_id(), time.thread_time()
+
+    def extend_limit(self, frozen_since: float, now: float) -> None:
+        """Extend the time limit by the time for which the process was frozen, less what this job may have caused."""
+        self._frozen_time += max(0, now - max(frozen_since, self.started_at))
+        cpu_time = _procfs.cpu_time(os.getpid(), self.thread_id) - self._earlier_cpu_time if self.thread_id else 0
+        extension = min(self._frozen_time - self.loop_time - max(0, cpu_time), LONGEST_FREEZE)
+        if extension > self._extension and self.deadline > frozen_since:
+            self.deadline, self._extension = self.deadline + extension - self._extension, extension
+
+    @property
+    def due(self) -> float:
+        """When to call `renew`, on the monotonic clock."""
+        if self.job.last_progress == self.lease.progress or self.lease.due == math.inf:
+            return self.lease.due
+        return min(self.lease.due, self._last_renewal + PROGRESS_INTERVAL)
+
+    def renew(self, core: Core) -> Call[None]:
+        self.lease.progress, self._last_renewal = self.job.last_progress, time.monotonic()
+        if reason := (yield from self.lease.renew(core)):
+            self.job.cancellation.set(reason)
+
+    def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
+        """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
+        if outcome.is_elsewhere:
+            return None
+        for attempt in itertools.count():
+            try:
+                if outcome.error is None:
+                    return (yield from self._succeed(core, outcome.result, is_closed))
+                return (yield from self._fail(core, outcome.error))
+            except Cancelled:
+                return log.info("the outcome of job %s is discarded, since the job was cancelled", self.job.id)
+            except Exception as error:
+                # Without a token, a second NACK could take the job from its next worker.
+                is_safe = outcome.error is None or self.lease.token or not isinstance(error, ReplyLost)
+                if not (isinstance(error, OUTAGES) and is_safe) or is_closed():
+                    return self.warn_unrecorded(error)
+                if attempt == 0:
+                    log.warning("the outcome of job %s is recorded once a node answers: %s", self.job.id, error)
+            yield "sleep", SETTLE_RETRY
+
+    def plain_acknowledgement(self, core: WorkerCore, outcome: Outcome) -> Request | None:
+        """An ACKJOB that does all that `settle` would, if there is one. The job must be too young for a renewal."""
+        is_plain = outcome.error is None and not outcome.is_elsewhere and not isinstance(outcome.result, Then)
+        is_young = self.latest is self.job and time.monotonic() < self.fetched_at + FIRST_RENEWAL
+        if not (is_plain and is_young) or (self._rules and self._rules.records_results) or core.has_own_ack():
+            return None
+        words = ack_words([self.job.id], self.lease.token, self._result(outcome.result))
+        return Request(words, core.pool.reply_timeout, is_repeatable=True)
+
+    def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("job %s may be delivered again, since its outcome was not recorded: %s", self.job.id, why)
+
+    def put_back(self, core: Core) -> Call[None]:
+        """Queue the job again, whose handler has not started."""
+        if is_at_most_once(self.job):  # It cannot be queued again.
+            return (yield from self.settle(core, Outcome(error=JobAborted("shutdown")), lambda: True))
+        try:
+            yield from core.put_back(self.job.id, self.job.token)
+        except DisqueError as error:
+            log.warning("job %s waits for its retry time: %s", self.job.id, error)
+
+    def _succeed(self, core: Core, returned: object, is_closed: Callable[[], bool]) -> Call[None]:
+        if self._rules and not (yield from self._rules.may_succeed(core, self.job)):
+            return
+        if not isinstance(returned, Then):
+            yield from self._acknowledge(core, returned)
+            if self._rules:
+                yield from self._rules.on_success(self.job)
+            return
+        yield from self._chain(core, returned, is_closed)
+
+    def _chain(self, core: Core, then: Then, is_closed: Callable[[], bool]) -> Call[None]:
+        """Acknowledging alone would break the chain, so the job runs again if its successor is refused."""
+        send = partial(core.chain, self.job.id, result=self._result(then.result), then=then)
+        until, pause = time.monotonic() + SHORTAGE_PATIENCE, SETTLE_RETRY
+        while True:
+            try:
+                return (yield from self._complete(send))
+            except (Cancelled, Stale, *OUTAGES):
+                raise
+            except Refused as error:
+                if error.code not in SHORTAGES:
+                    return (yield from self._fail(core, error))
+                if time.monotonic() >= until or is_closed() or self.job.cancellation.is_set():
+                    snooze = Snooze(f"the successor was refused: {error}", delay=SHORTAGE_PAUSE)
+                    return (yield from self._fail(core, snooze))
+                if pause == SETTLE_RETRY:
+                    log.warning("job %s is acknowledged once there is room for its successor: %s", self.job.id, error)
+            yield from self._pause(core, pause, is_closed)
+            pause = min(2 * pause, SHORTAGE_PAUSE)
+
+    def _pause(self, core: Core, length: float, is_closed: Callable[[], bool]) -> Call[None]:
+        """Sleep, and keep the lease meanwhile."""
+        until = time.monotonic() + length
+        while time.monotonic() < until and not is_closed():
+            if self.lease.due <= time.monotonic():
+                yield from self.renew(core)
+            yield "sleep", POLL
+
+    def _acknowledge(self, core: Core, returned: object) -> Call[None]:
+        if (result := self._result(returned)) is not None:
+            try:
+                return (yield from self._complete(partial(core.ack, [self.job.id], result=result)))
+            except (Cancelled, Stale, *OUTAGES):
+                raise
+            except Refused as error:
+                log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
+        yield from self._complete(partial(core.ack, [self.job.id]))
+
+    def _result(self, returned: object) -> bytes | None:
+        try:
+            result = _results.encode(returned)
+            _results.check_length(result or b"")
+        except Exception as error:
+            if isinstance(returned, (str, bytes, bytearray, memoryview)):
+                log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
+            # Many handlers return an object by accident, for every job.
+            elif type(returned) not in _discarded_types:
+                _discarded_types.add(type(returned))
+                log.warning("results like that of job %s of %s are discarded: %s", self.job.id, self.job.queue, error)
+            return None
+        return result
+
+    def _complete(self, send: Callable[[int], Call[object]]) -> Call[None]:
+        """A late success counts too, or a job that always outlasts its lease would run forever."""
+        try:
+            yield from send(self.lease.token)
+        except Stale:
+            # A group needs the refusal to keep its order. Only there is the token more than the number of the attempt.
+            if self.job.token > self.job._turn:
+                raise
+            yield from send(0)
+        self.settled_as = "succeeded"
+
+    def _fail(self, core: Core, error: BaseException) -> Call[None]:
+        # During an outage this is called again, and only the command is repeated.
+        if not self._has_judged:
+            self._nack = yield from self._judge(core, error)
+            self._has_judged = True
+        if (nack := self._nack) is None:
+            return
+        if nack.kind == "dead":
+            yield from self._dead_letter(core, nack.reason or "")
+        elif nack.kind == "uncounted":
+            yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
+        else:
+            yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
+        self.settled_as = "returned" if nack.kind == "uncounted" else "failed"
+        if nack.kind == "dead" or nack.is_last:
+            self.settled_as = "dead_lettered"
+            summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
+            log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
+        elif "NACK" in core.lacking:
+            yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
+
+    def _judge(self, core: Core, error: BaseException) -> Call[Nack | None]:
+        job = self.job
+        if isinstance(error, NeedsNewerWorker):
+            error = yield from _rules.leave_for_newer_worker(core, job, error, self._functions.deploy_window)
+        if not self._has_logged:
+            self._has_logged = True
+            _log_failure(job, error)
+        reason = _describe(error, self.hung_at)
+        # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
+        is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
+        gives_up = isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(job, error))
+        verdict = _rules.Verdict(is_final=gives_up or is_only_attempt)
+        if job.cancellation.reason in ("cancelled", "lease-lost"):
+            # NACK would take the job from the worker that has it now.
+            return Nack("dead", reason) if verdict.is_final else None
+        if isinstance(error, JobAborted) and error.reason == "shutdown" and not verdict.is_final:
+            return Nack("uncounted", reason)
+        if self._rules:
+            verdict = yield from self._rules.on_failure(core, job, error, is_final=verdict.is_final)
+        if verdict.is_final:
+            return Nack("dead", reason)
+        delay = _delay(job, error) if isinstance(error, TryAgain) else None
+        text = _one_line(str(error)) or None if isinstance(error, TryAgain) else reason
+        if _rules.is_counted(error):
+            is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
+            return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
+        return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay)
+
+    def _dead_letter(self, core: Core, reason: str) -> Call[None]:
+        job = self.job
+        try:
+            yield from core.nack([job.id], None, reason, True, self.lease.token)
+        except Unsupported:
+            yield from core.add(f"{job.queue}.dead", job.body, 5.0, {"attributes": job.attributes})
+            yield from core.ack([job.id], self.lease.token)
+
+
+def _log_failure(job: Job, error: BaseException) -> None:
+    if isinstance(error, JobAborted):
+        log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
+    elif isinstance(error, ProcessDied):
+        log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
+    elif not isinstance(error, (TryAgain, GiveUp)):
+        log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
+
+
+def _delay(job: Job, again: TryAgain) -> float | None:
+    """A delay that is computed from a deadline can be slightly negative."""
+    if again.delay is None:
+        return None
+    with suppress(TypeError):
+        if math.isfinite(delay := seconds(again.delay)):
+            return max(0, delay)
+    log.error("job %s of %s is retried after the default delay, since %r is no delay", job.id, job.queue, again.delay)
+    return None
+
+
+def _describe(error: BaseException, hung_at: str) -> str:
+    """One line, and for an unexpected error the end of its stack trace."""
+    summary = _one_line(f"{type(error).__name__}: {error}")
+    if isinstance(error, (GiveUp, JobAborted, ProcessDied, TryAgain)):
+        if error.__cause__ is None:
+            return f"{summary}\n{hung_at}".rstrip("\n")
+        error = error.__cause__
+    # The first frame is the worker's.
+    frames = error.__traceback__ and (error.__traceback__.tb_next or error.__traceback__)
+    lines = traceback.format_exception(type(error), error, frames)
+    trace = "".join(line if len(line) <= 500 else f"{line[:500]}\n" for line in lines).rstrip()
+    room = max(1, LONGEST_REASON - len(summary.encode()) - 1)
+    return f"{summary}\n{trace.encode(errors='backslashreplace')[-room:].decode(errors='ignore')}"
+
+
+def _one_line(text: str) -> str:
+    return text.replace("\n", " ")[:500].encode(errors="backslashreplace").decode()

@@ -1,0 +1,110 @@
+"""Decides when a worker process sends GETJOB, for which queues and for how many jobs.
+
+It leases no job that it cannot start: an open fetch reserves its slots, and its places within the limits of its queues.
+One fetch is open at a time, and the slots that become free meanwhile share the next. A second one opens only for queues
+that the first has left out.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from ..jobs import Job
+from ._delivery import Delivery
+from ._registry import Functions
+
+#: The most jobs of one GETJOB. If the process dies before it has read the reply, they wait for their leases to end.
+LARGEST_BATCH = 16
+
+
+class Limit(NamedTuple):
+    """How many jobs may run at once: of one queue, or with `None`, of all tasks that need a thread."""
+
+    queue: str | None
+    size: int
+
+
+@dataclass(eq=False)
+class Fetch:
+    queues: list[str]
+    count: int
+    limits: set[Limit]
+    #: The queues for which no other fetch is needed while this one is open.
+    covered: list[str]
+    #: In an isolator, the suspect that takes the place of the GETJOB.
+    jobs: list[Job] = field(default_factory=list)
+    began_at: float = field(default_factory=time.monotonic)
+
+
+class Fetches:
+    """The caller holds a lock."""
+
+    def __init__(self, functions: Functions[Any]) -> None:
+        self._functions = functions
+        self.slots = 0
+        #: In an asyncio worker, how many of the slots may run plain functions, if not all.
+        self.threads: int | None = None
+        self.open: set[Fetch] = set()
+        #: The jobs that take a slot, with the limits that they count against.
+        self._holders: dict[Delivery, list[Limit]] = {}
+        #: The places that jobs have taken or fetches have reserved.
+        self._taken: Counter[Limit] = Counter()
+        #: It grows only while there is a backlog, so that a few jobs spread over all processes.
+        self._batch = 1
+
+    @property
+    def reserved(self) -> int:
+        return sum(fetch.count for fetch in self.open)
+
+    def plan(self, most: float) -> Fetch | None:
+        """A fetch for at most so many jobs, if one could start that no open fetch would get."""
+        has_limits = self.threads or self._functions._concurrency
+        if self.open and not has_limits:
+            return None
+        if (wanted := int(min(self._batch, self.slots - len(self._holders) - self.reserved, most))) < 1:
+            return None
+        queues = self._functions._fetch_order()
+        if not has_limits:
+            return Fetch(queues, wanted, set(), queues)
+        by_queue = {queue: self._limits_of(queue) for queue in queues}
+        queues = [queue for queue in queues if all(self._room(limit) > 0 for limit in by_queue[queue])]
+        if not set(queues).difference(*(fetch.covered for fetch in self.open)):
+            return None
+        limits = {limit for queue in queues for limit in by_queue[queue]}
+        count = min([wanted, *map(self._room, limits)])
+        # A small limit must not slow down the other queues, so they get another fetch.
+        return Fetch(queues, count, limits, [queue for queue in queues if count == wanted or by_queue[queue]])
+
+    def begin(self, fetch: Fetch) -> None:
+        self.open.add(fetch)
+        for limit in fetch.limits:
+            self._taken[limit] += fetch.count
+
+    def end(self, fetch: Fetch, deliveries: list[Delivery]) -> None:
+        self.open.remove(fetch)
+        for limit in fetch.limits:
+            self._taken[limit] -= fetch.count
+        for delivery in deliveries:
+            self._holders[delivery] = self._limits_of(delivery.job.queue) if fetch.limits else []
+            for limit in self._holders[delivery]:
+                self._taken[limit] += 1
+        if len(deliveries) < fetch.count:
+            self._batch = 1
+        else:
+            self._batch = min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
+
+    def release(self, delivery: Delivery) -> None:
+        """Free the job's slot, if it still has one."""
+        for limit in self._holders.pop(delivery, ()):
+            self._taken[limit] -= 1
+
+    def _room(self, limit: Limit) -> int:
+        return limit.size - self._taken[limit]
+
+    def _limits_of(self, queue: str) -> list[Limit]:
+        concurrency, task = self._functions._concurrency.get(queue), self._functions._tasks.get(queue)
+        limits = [Limit(queue, concurrency)] if concurrency else []
+        return [*limits, Limit(None, self.threads)] if self.threads and task and task._needs_thread else limits

@@ -1,0 +1,59 @@
+"""The jobs of a worker process that has ended. Another process gives them back, since that takes the application."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from .._connection._protocol import Call, to_fields, to_text
+from .._core import Core
+from .._tasks import _rules
+from .._work import log
+from ..cancellation import JobAborted
+from ..errors import DisqueError, ProcessDied
+from ..jobs import Job
+from ._delivery import Delivery, Outcome
+from ._job_table import Record
+from ._registry import Functions
+
+
+class Orphan(NamedTuple):
+    record: Record
+    #: How the process has ended.
+    death: str
+    #: If the job has passed its time limit: the stack of its code, as far as it is known.
+    hung_at: str | None = None
+    have_hooks_seen: bool = False
+
+    @property
+    def error(self) -> Exception:
+        if self.hung_at is not None:
+            return JobAborted("time-limit")
+        return ProcessDied(self.death, is_counted=self.record.is_suspect)
+
+
+def job_of(record: Record) -> Job:
+    """The job without its body."""
+    return Job(record.id, record.queue, b"", record.nacks, record.additional_deliveries, token=record.token)
+
+
+def give_back(
+    core: Core, orphan: Orphan, functions: Functions[Any], is_stopping: Callable[[], bool]
+) -> Call[Delivery | None]:
+    """Return the delivery if it was still unsettled. The token keeps this from affecting a later one."""
+    job = job_of(orphan.record)
+    try:
+        shown = yield from _rules.show(core, job)
+        # The process may have settled the job just before it died.
+        is_requeued = 1 + shown.get("nacks", 0) + shown.get("additional-deliveries", 0) > job._turn
+        if is_requeued or shown.get("state") in (b"done", b"acked"):
+            return None
+        attributes = {name: to_text(value) for name, value in to_fields(shown.get("attributes")).items()}
+        delivery = Delivery(replace(job, body=shown.get("body", b""), attributes=attributes), functions)
+        delivery.hung_at = orphan.hung_at or ""
+        yield from delivery.settle(core, Outcome(error=orphan.error), is_stopping)
+    except DisqueError as failure:
+        log.warning("job %s of a dead process waits for its lease to end: %s", job.id, failure)
+        return None
+    return delivery

@@ -1,0 +1,256 @@
+"""What both workers have in common: their handlers, tasks and hooks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
+from weakref import WeakSet
+
+from .._client import _tracing
+from .._client._options import Duration, seconds
+from .._tasks import _handlers, _periodic
+from .._tasks._periodic import Periodic, Timing
+from .._tasks._producer import Producer
+from .._tasks._retry_rule import ExceptionTypes, RetryRule
+from .._tasks._rules import TaskRules
+from .._tasks._task_options import TaskOptions, check_concurrency
+from .._work import _current_job, log
+from ..cancellation import Cancellation
+from ..jobs import Job
+from ..tasks import Task, TaskDecorator
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+#: Seconds that a job waits for a worker that knows its task and arguments.
+DEPLOY_WINDOW = 3600.0
+
+Hook = TypeVar("Hook", bound=Callable[[], object])
+F = TypeVar("F", bound=Callable[[Job], Any])
+P = ParamSpec("P")
+R = TypeVar("R")
+Around = Callable[[Job], AbstractContextManager[Any]]
+
+
+class Functions(Generic[F]):
+    """Which function does the jobs of which queue."""
+
+    _open: Callable[[], Any]
+    #: The method of `Task` that is a handler for this kind of worker.
+    _task_handler = "_run"
+
+    def __init__(
+        self,
+        time_limit: float | None = None,
+        *,
+        grace: float = 30.0,
+        max_tasks: int | None = None,
+        max_memory: int | None = None,
+        deploy_window: Duration = DEPLOY_WINDOW,
+        queue_prefix: str = "",
+    ) -> None:
+        if not isinstance(queue_prefix, str):
+            raise TypeError("queue_prefix must be a string")
+        _check_time_limit(time_limit)
+        if any(limit is not None and limit < 1 for limit in (max_tasks, max_memory)):
+            raise ValueError("max_tasks and max_memory must be at least 1")
+        self.time_limit = time_limit
+        self.grace = grace
+        self.max_tasks = max_tasks
+        self.max_memory = max_memory
+        self.deploy_window = seconds(deploy_window)
+        self._queue_prefix = queue_prefix
+        self._time_limits: dict[str, float | None] = {}
+        #: By queue, how many of its jobs may run at once in a process.
+        self._concurrency: dict[str, int] = {}
+        self.by_queue: dict[str, F] = {}
+        self._around: list[Around] = []
+        #: The jobs whose time limit the hooks have seen. A job is not hashable, so its signal stands for it.
+        self._reported: WeakSet[Cancellation] = WeakSet()
+        self._start_hooks: list[Callable[[], object]] = []
+        self._stop_hooks: list[Callable[[], object]] = []
+        #: The queues that take turns, each with the time of its last turn.
+        self._turns: dict[str, float] = {}
+        #: By the queues of typed tasks and of Django's.
+        self._rules: dict[str, TaskRules] = {}
+        self._tasks: dict[str, Task[..., Any]] = {}
+        self._schedules: dict[str, Periodic] = {}
+        self._excluded: set[str] = set()
+        self._task_producer: Producer | None = None
+
+    def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
+        """Makes the function below do the jobs of these queues. Queues that were named first are served first.
+
+        `time_limit` overrides the worker's.
+        """
+        _check_time_limit(time_limit)
+
+        def register(function: F) -> F:
+            _handlers.check(function)
+            for queue in queues:
+                if queue in self.by_queue:
+                    raise ValueError(f"two functions for the queue {queue!r}")
+                self.by_queue[queue] = function
+                self._time_limits[queue] = time_limit
+            return function
+
+        return register
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+    @overload
+    def task(
+        self,
+        *,
+        queue: str | None = None,
+        time_limit: Duration | None = None,
+        concurrency: int | None = None,
+        retry_on: ExceptionTypes | None = None,
+        give_up_on: ExceptionTypes | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> TaskDecorator: ...
+
+    def task(  # type: ignore[misc]
+        self,
+        function: Any = None,
+        /,
+        *,
+        queue: str | None = None,
+        time_limit: Duration | None = None,
+        concurrency: int | None = None,
+        retry_on: ExceptionTypes | None = None,
+        give_up_on: ExceptionTypes | None = None,
+        **options: Any,
+    ) -> Any:
+        """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
+
+        `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result
+        is kept for an hour. An exception dead-letters it at once if its type is in `give_up_on`, or if `retry_on` is
+        given and lacks it. `concurrency`: how many of its jobs each worker process runs at once.
+        """
+        check_concurrency(concurrency)
+        retry_rule = RetryRule(retry_on, give_up_on)
+
+        def register(function: Callable[..., Any]) -> Task[..., Any]:
+            if not callable(function):
+                raise TypeError("a task must be a function; name its queue with queue=")
+            _handlers.check(function)
+            self._task_producer = self._task_producer or Producer(self._open)
+            name = self._queue_prefix + (queue or function.__name__)
+            task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
+            self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
+                getattr(task, self._task_handler)
+            )
+            self._turns[task.queue] = 0
+            if concurrency:
+                self._concurrency[task.queue] = concurrency
+            self._rules[task.queue] = TaskRules(task._declared, retry_rule)
+            self._tasks[task.queue] = task
+            task._siblings, task._deploy_window = self._tasks, lambda: self.deploy_window
+            return task
+
+        return register if function is None else register(function)
+
+    def around(self, hook: Around) -> Around:
+        """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
+
+        If it suppresses an exception, the job is acknowledged. It also sees a time limit as `JobAborted` and a crash as
+        `ProcessDied`, and cannot suppress those. If the job's code has not returned, it is entered again for that.
+        """
+        self._around.append(hook)
+        return hook
+
+    def on_start(self, hook: Hook) -> Hook:
+        """Calls the function below in each worker process, before its first job. Open connections there."""
+        self._start_hooks.append(hook)
+        return hook
+
+    def on_stop(self, hook: Hook) -> Hook:
+        """Calls the function below in each worker process, after its last job. The last one registered is first."""
+        self._stop_hooks.insert(0, hook)
+        return hook
+
+    def schedule(
+        self,
+        task: Task[..., Any],
+        *,
+        args: Sequence[object] = (),
+        kwargs: Mapping[str, object] | None = None,
+        **timing: Unpack[Timing],
+    ) -> None:
+        """Declares a periodic task. Give `cron`, such as `"0 9 * * mon-fri"` in the time zone `tz`, or `every`.
+
+        The worker keeps the schedule set in the server while it runs. `name` tells several of one task apart.
+        Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
+        `missed` says how many jobs make up for ticks that the cluster has missed.
+        """
+        if not isinstance(task, Task) or task.queue not in self._tasks:
+            raise TypeError("only a task of this worker can be scheduled")
+        body, options = task._body(tuple(args), dict(kwargs or {})), task._add_options()
+        _periodic.declare(self._schedules, Periodic(task.queue, body, options, **timing))
+
+    def select(self, only: Collection[str] = (), *, exclude: Collection[str] = ()) -> None:
+        """Restricts the worker to some of its tasks and queues, by name. A task's name may omit `queue_prefix`."""
+        full_names = {queue.removeprefix(self._queue_prefix): queue for queue in self._tasks}
+        full_names |= {queue: queue for queue in self.by_queue}
+        only, exclude = ([full_names.get(name, name) for name in names] for names in (only, exclude))
+        if unknown := {*only, *exclude} - self.by_queue.keys():
+            raise ValueError(f"there is no task or queue {min(unknown)!r}, only {', '.join(self.by_queue)}")
+        self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}
+
+    def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
+        stack.callback(_current_job.reset, _current_job.set(job))
+        stack.enter_context(_tracing.tracer.process(job))
+        for hook in self._around:
+            stack.enter_context(hook(job))
+
+    def _has_unreported_time_limit(self, job: Job) -> bool:
+        """True only once, so that the hooks see each time limit once."""
+        if job.cancellation.reason != "time-limit" or job.cancellation in self._reported:
+            return False
+        self._reported.add(job.cancellation)
+        return True
+
+    def _report_to_hooks(self, job: Job, error: Exception) -> None:
+        """Show the hooks the end of an attempt whose code has not returned."""
+        if job.cancellation in self._reported:
+            return
+        self._reported.add(job.cancellation)
+        try:
+            with ExitStack() as stack:
+                self._enter_hooks(stack, job)
+                raise error
+        except BaseException as raised:
+            if raised is not error and raised.__context__ is not error:
+                log.exception("a hook has failed for job %s of %s", job.id, job.queue)
+
+    def _fetch_order(self) -> list[str]:
+        """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""
+        turns = self._turns.copy()
+        return sorted(self._queues(), key=lambda queue: turns.get(queue, -1))
+
+    def _record_turn(self, queue: str) -> None:
+        if queue in self._turns:
+            self._turns[queue] = time.monotonic()
+
+    def _time_limit(self, job: Job) -> float | None:
+        own = rules.time_limit(job) if (rules := self._rules.get(job.queue)) else None
+        return own or self._time_limits.get(job.queue) or self.time_limit
+
+    def _queues(self) -> list[str]:
+        if not self.by_queue:
+            raise ValueError("there is no function: register one with @worker.on(queue)")
+        if not (queues := [queue for queue in self.by_queue if queue not in self._excluded]):
+            raise ValueError("every task and queue is excluded")
+        return queues
+
+
+def _check_time_limit(seconds: float | None) -> None:
+    if seconds is not None and not seconds > 0:
+        raise ValueError("time_limit must be a positive number of seconds")
