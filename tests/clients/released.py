@@ -184,6 +184,19 @@ def unpack(release, old):
     for path, line, replacement in REPLACED_LINES.get(release, []):
         before, after = (old / path).read_text().split(line)
         (old / path).write_text(before + replacement + after)
+    for path in (old / PYTHON_TESTS).glob("*.py"):
+        path.write_text(with_todays_private_modules(path.read_text()))
+
+
+def with_todays_private_modules(source):
+    """Tests shorten waits by patching private modules, which were all in one folder up to 0.7.0."""
+    for path in (ROOT / "clients/python/src/disque").glob("_[a-z]*/_[a-z]*.py"):
+        package, name = f"disque.{path.parent.name}", path.stem
+        old = f"_celery{name}" if package == "disque._celery" else name
+        source = re.sub(rf"disque\.{old}\b", f"{package}.{name}", source)
+        imported = name if name == old else f"{name} as {old}"
+        source = re.sub(rf"from disque import {old}\b", f"from {package} import {imported}", source)
+    return source
 
 
 def reformat(old, module=None):
