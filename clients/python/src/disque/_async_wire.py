@@ -17,6 +17,7 @@ from redis.asyncio import Connection, SSLConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
+from ._connection import _sockets
 from ._connection._deadline import SILENCE, STEP
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
@@ -77,8 +78,9 @@ class ReplyTimer:
         self, connection: Connection, limit: float, is_alive: Callable[[], Awaitable[bool]] | None, blocks: float
     ) -> None:
         """`is_alive` is asked while the reply is late, and ends the wait early if the node does not answer that."""
-        assert connection._writer is not None and connection._reader is not None
-        self._transport, self._reader = connection._writer.transport, connection._reader
+        reader, writer = _sockets.reader_of(connection), _sockets.writer_of(connection)
+        assert reader is not None and writer is not None
+        self._transport, self._reader = writer.transport, reader
         self._limit = limit
         self._loop = asyncio.get_running_loop()
         self._has_received = False
@@ -163,6 +165,7 @@ class AsyncWire:
             retry=Retry(NoBackoff(), 0),
             **address.arguments(),
         )
+        _sockets.check(connection)
         try:
             await _within_steps(connection.connect(), self.connect_timeout)  # type: ignore[no-untyped-call]
         except BaseException as error:
@@ -198,18 +201,18 @@ class AsyncWire:
         await asyncio.sleep(seconds)
 
     def is_stale(self, connection: Connection) -> bool:
-        reader = connection._reader
+        reader = _sockets.reader_of(connection)
         return reader is None or reader.at_eof() or reader.exception() is not None
 
     def drop(self, connection: Connection) -> None:
         # This cannot wait, since a cancelled task calls it too.
-        if connection._writer is not None:
+        if writer := _sockets.writer_of(connection):
             try:
-                connection._writer.close()
+                writer.close()
             except RuntimeError:  # Its event loop is closed, so only the garbage collector releases the descriptor.
                 with suppress(AttributeError, OSError):
-                    connection._writer.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
-            connection._reader = connection._writer = None
+                    writer.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
+            _sockets.mark_closed(connection)
 
 
 async def _within_steps(work: Awaitable[None], seconds: float) -> None:

@@ -19,6 +19,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from ._connection import _sockets
 from ._connection._deadline import SILENCE
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
@@ -185,6 +186,7 @@ class BlockingWire:
             retry=Retry(NoBackoff(), 0),
             **address.arguments(),
         )
+        _sockets.check(connection)
         try:
             connection.connect()  # type: ignore[no-untyped-call]
         except (redis.AuthenticationError, redis.ResponseError):
@@ -194,7 +196,7 @@ class BlockingWire:
         return connection
 
     def exchange(self, connection: redis.Connection, requests: Sequence[Request], watch: Watch | None = None) -> None:
-        payload, stream = b"".join(request.payload for request in requests), connection._sock
+        payload, stream = b"".join(request.payload for request in requests), _sockets.socket_of(connection)
         try:
             if watch and stream and len(payload) > BUFFERED_BYTES:
                 stream.settimeout(max(0.001, watch.limit(requests[0], is_first=True)))
@@ -257,7 +259,7 @@ class BlockingWire:
     def is_stale(self, connection: redis.Connection) -> bool:
         # No reply is due, so anything readable is the end of the stream.
         try:
-            return _may_be_readable(connection._sock) and bool(connection.can_read(timeout=0))
+            return _may_be_readable(_sockets.socket_of(connection)) and bool(connection.can_read(timeout=0))
         except (redis.RedisError, OSError):
             return True
 

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from .._connection import _reach
+from .._connection import _reach, _sockets
 from .._connection._pool import Link
 from .._connection._protocol import ConnectionFailed, Request
 from .._core import to_job
@@ -73,7 +73,7 @@ class Fetcher:
         while self._request is None:
             if self._link is None:
                 self._link = self._disque._run(self._pool.acquire())
-                self.descriptor = self._link.connection._sock.fileno()
+                self.descriptor = _sockets.descriptor_of(self._link.connection)
                 if self._failures:
                     self._on_failover()
             try:
@@ -118,8 +118,10 @@ class Fetcher:
         """Closing the socket could discard a reply. After a half-close, the server sends the reply or hangs up."""
         try:
             with suppress(ConnectionFailed, DisqueError, OSError):
+                stream = _sockets.socket_of(link.connection)
+                assert stream is not None
                 # `SSLSocket.shutdown` would also turn decryption off.
-                socket.socket.shutdown(link.connection._sock, socket.SHUT_WR)
+                socket.socket.shutdown(stream, socket.SHUT_WR)
                 if self._disque._wire.receive(link.connection, request, request.limit):
                     self._take(request)
                 else:

@@ -11,6 +11,8 @@ import socket
 from typing import Protocol
 from weakref import WeakSet, WeakValueDictionary
 
+from ._sockets import descriptor_of
+
 
 class Resettable(Protocol):
     def _after_fork(self) -> None:
@@ -49,7 +51,7 @@ def abandon(connection: object) -> None:
     if connection in _abandoned:
         return
     _abandoned.add(connection)
-    descriptor = _descriptor(connection)
+    descriptor = descriptor_of(connection)
     if descriptor >= 0:
         with socket.socket(socket.AF_UNIX) as placeholder:
             os.dup2(placeholder.fileno(), descriptor, inheritable=False)
@@ -57,15 +59,7 @@ def abandon(connection: object) -> None:
 
 def descriptors() -> set[int]:
     """The file descriptors of this package's connections."""
-    return {_descriptor(connection) for connection in list(_connections)}
-
-
-def _descriptor(connection: object) -> int:
-    stream: socket.socket | None = getattr(connection, "_sock", None)
-    writer = getattr(connection, "_writer", None)
-    if writer is not None and not writer.is_closing():
-        stream = writer.get_extra_info("socket")
-    return -1 if stream is None else stream.fileno()
+    return {descriptor_of(connection) for connection in list(_connections)}
 
 
 def _after_fork() -> None:

@@ -1,0 +1,45 @@
+"""The sockets and streams of redis-py's connections. No other module uses the private attributes that hold them."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+import redis
+from redis.asyncio import Connection as AsyncConnection
+
+from ..errors import DisqueError
+
+
+def check(connection: redis.Connection | AsyncConnection) -> None:
+    """Call this before connecting. Deadlines and forks are not safe without access to the socket."""
+    for name in ("_reader", "_writer") if isinstance(connection, AsyncConnection) else ("_sock",):
+        if not hasattr(connection, name):
+            raise DisqueError(
+                f"redis-py {redis.__version__} is not supported, because its connections have no {name}: "
+                "upgrade disque-client, or install an older version of redis"
+            )
+
+
+def socket_of(connection: object) -> socket.socket | None:
+    """The socket of a blocking connection, while that is open."""
+    return getattr(connection, "_sock", None)
+
+
+def reader_of(connection: object) -> asyncio.StreamReader | None:
+    return getattr(connection, "_reader", None)
+
+
+def writer_of(connection: object) -> asyncio.StreamWriter | None:
+    return getattr(connection, "_writer", None)
+
+
+def descriptor_of(connection: object) -> int:
+    """The file descriptor of a connection of either kind, or -1 if it is closed."""
+    writer = writer_of(connection)
+    stream = writer.get_extra_info("socket") if writer and not writer.is_closing() else socket_of(connection)
+    return -1 if stream is None else stream.fileno()
+
+
+def mark_closed(connection: AsyncConnection) -> None:
+    connection._reader = connection._writer = None
