@@ -51,9 +51,10 @@ class QueuePolicies:
 
     def apply(self, queue: str, options: Options) -> Call[Options]:
         """Remove each `Fallback` and `Default` for which the queue has a value of its own."""
-        if not (fallbacks := {name for name, value in options.items() if isinstance(value, Fallback | Default)}):
+        if not (fallbacks := {name for name, value in options.items() if isinstance(value, (Fallback, Default))}):
             return options
-        policy = yield from self.of(queue)
+        if not (policy := (yield from self.of(queue))):
+            return options
         overridden = {name for name in fallbacks if name.replace("_", "-") in policy}
         if "ttl" in overridden and "retry" in fallbacks and parse_duration(policy["ttl"]) < 10 * options["retry"]:
             overridden.add("retry")  # The server's lease, a tenth of the TTL, leaves time for another attempt.

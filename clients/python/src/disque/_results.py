@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from . import _markers
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 #: The server's limit for ACKJOB's RESULT.
 LONGEST_RESULT = 64 * 1024
+_ENCODER = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 
 
 class Then:
@@ -76,10 +77,10 @@ def _fields(value: object) -> dict[str, Any]:
 
 def exact_json(value: object) -> str:
     """JSON that reads back as `value`, except that tuples become lists."""
-    text = json.dumps(value, allow_nan=False, separators=(",", ":"))
+    text = _ENCODER.encode(value)
     pending, has_unset = [value], False
     while pending:
-        if isinstance(each := pending.pop(), Mapping):
+        if isinstance(each := pending.pop(), dict):
             for key in each:
                 if not isinstance(key, str):
                     raise TypeError("the keys of a JSON object must be text")

@@ -123,7 +123,8 @@ class Pipeline:
     def _hand_over(senders: Senders) -> None:
         while senders.waiting and senders.waiting[0].request.is_finished:
             senders.waiting.popleft()
-        if batch := take_batch(senders.waiting):
+        if senders.waiting:
+            batch = take_batch(senders.waiting)
             batch[0].batch = batch
             batch[0].woken.set()
         else:
@@ -196,7 +197,7 @@ class BlockingWire:
         return connection
 
     def exchange(self, connection: redis.Connection, requests: Sequence[Request], watch: Watch | None = None) -> None:
-        payload, stream = b"".join(request.payload for request in requests), _sockets.socket_of(connection)
+        payload, stream = b"".join([request.payload for request in requests]), _sockets.socket_of(connection)
         try:
             if watch and stream and len(payload) > BUFFERED_BYTES:
                 stream.settimeout(max(0.001, watch.limit(requests[0], is_first=True)))

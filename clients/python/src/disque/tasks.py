@@ -57,6 +57,10 @@ class Task(Generic[P, R_co]):
         self._signature = self._conversion.signature
         kinds = {parameter.kind for parameter in self._signature.parameters.values()}
         self._is_variadic = bool(kinds & {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD})
+        #: The parameters, if each can be given by position and by name.
+        self._ordinary_names = (
+            tuple(self._signature.parameters) if kinds == {inspect.Parameter.POSITIONAL_OR_KEYWORD} else ()
+        )
         self._needs_thread = not inspect.iscoroutinefunction(function)
         self._batch: Batch | None = None
         #: All tasks of its worker, by queue.
@@ -141,9 +145,16 @@ class Task(Generic[P, R_co]):
             body = body.removesuffix(_markers.TYPED)
         return body, options
 
-    def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+    def _bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Mapping[str, Any]:
+        """Return the arguments by name. `Signature.bind` is slow, and not needed if all are given in order."""
+        names = self._ordinary_names
+        if names and len(args) <= len(names) and tuple(kwargs) == names[len(args) :]:
+            return dict(zip(names, args, strict=False), **kwargs)
         bind = self._signature.bind_partial if self._conversion.is_decorated else self._signature.bind
-        arguments = self._conversion.arguments("dump", bind(*args, **kwargs).arguments)
+        return bind(*args, **kwargs).arguments
+
+    def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        arguments = self._conversion.arguments("dump", self._bind(args, kwargs))
         try:
             return exact_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
         except (TypeError, ValueError) as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Collection, Mapping
 from datetime import datetime, timedelta
@@ -124,6 +125,7 @@ def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
     option_words(**options)
 
 
+@functools.lru_cache(256)
 def duration(span: Duration) -> str:
     """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
     if (length := seconds(span)) < 0:

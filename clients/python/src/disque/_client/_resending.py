@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import base64
 import math
-import secrets
+import os
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import Any, Protocol
 
 from .._connection import _deadline, _reach
+from .._connection._context import Assignment
 from .._connection._pool import Pool
 from .._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text
 from ..errors import DisqueError, NotEnoughCopies, Refused, ReplyLost, is_unavailable
@@ -33,15 +35,9 @@ class Sender(Protocol):
     def send(self, words: Sequence[Word], *, patience: float = 0.0, repeatable: bool = False) -> Call[Request]: ...
 
 
-@contextmanager
-def enabled(text: str = "") -> Iterator[None]:
+def enabled(text: str = "") -> AbstractContextManager[None]:
     """Resend the jobs that are added in the block. `text` becomes part of their keys."""
-    previous = label.set(text)
-    try:
-        yield
-    finally:
-        with suppress(ValueError):  # The garbage collector closes an abandoned coroutine in another context.
-            label.reset(previous)
+    return Assignment(label, text)
 
 
 def label_of(key: str) -> str:
@@ -102,7 +98,7 @@ def add(
 
 
 def _new_key() -> str:
-    return PREFIX + secrets.token_urlsafe(12) + (f":{text}" if (text := label.get()) else "")
+    return PREFIX + base64.urlsafe_b64encode(os.urandom(12)).decode() + (f":{text}" if (text := label.get()) else "")
 
 
 def _time_left(timeout: float) -> float:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass
+
+from ._context import Assignment
 
 #: Seconds beyond a call's timeout, in which the server's own refusal for that timeout still arrives.
 SLACK = 0.25
@@ -68,15 +69,8 @@ UNLIMITED = Budget()
 current: ContextVar[Deadline | None] = ContextVar("deadline", default=None)
 
 
-@contextmanager
-def within(timeout: float, *, is_of_task: bool = False) -> Iterator[None]:
+def within(timeout: float, *, is_of_task: bool = False) -> AbstractContextManager[None]:
     """Give the commands in the block one deadline, unless they have one. A timeout of 0 is none, as for the server."""
     if current.get() or not 0 < timeout < math.inf:
-        yield
-        return
-    previous = current.set(Deadline(timeout + SLACK, is_of_task=is_of_task))
-    try:
-        yield
-    finally:
-        with suppress(ValueError):  # The garbage collector closes an abandoned coroutine in another context.
-            current.reset(previous)
+        return nullcontext()
+    return Assignment(current, Deadline(timeout + SLACK, is_of_task=is_of_task))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
@@ -74,7 +75,7 @@ class Request:
 Exchange = Callable[[Sequence[Request]], Call[None]]
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Watch:
     """What ends the wait for the replies of a call with a deadline, besides the limit of each request."""
 
@@ -102,8 +103,13 @@ def encode(words: Sequence[Word]) -> bytes:
             data = repr(word if isinstance(word, float) else int(word)).encode()
         else:
             raise redis.DataError(f"cannot send a value of type {type(word).__name__}: use bytes, text or a number")
-        parts += (b"$%d\r\n" % len(data), data, b"\r\n")
+        parts += (_length_line(len(data)), data, b"\r\n")
     return b"".join(parts)
+
+
+@functools.lru_cache(1024)
+def _length_line(length: int) -> bytes:
+    return b"$%d\r\n" % length
 
 
 def translate(error: redis.RedisError) -> Exception:
