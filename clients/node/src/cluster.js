@@ -203,9 +203,10 @@ class Cluster {
    */
   async #askWithin(deadline, pool, words, options) {
     const { repeatable } = options;
+    // The spread comes last, because V8 is slow to add a property after one.
     const asking = pool.ask(
       words,
-      repeatable ? { ...options, mayLeave: () => this.#router.hasAlternativeTo(pool.address) } : options,
+      repeatable ? { mayLeave: () => this.#router.hasAlternativeTo(pool.address), ...options } : options,
     );
     try {
       return await deadline.race(asking, () => this.#lastReplyAt);

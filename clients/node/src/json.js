@@ -24,8 +24,8 @@ function isPlain(value) {
 
 /** Throws for a value whose content JSON would drop. @param {any} value */
 function refuseOpaque(value) {
-  if (typeof value?.toJSON === 'function') return;
-  if (typeof value?.then === 'function') throw new TypeError('a promise cannot be sent as JSON; is an await missing?');
+  if (Object(value) !== value || typeof value.toJSON === 'function') return;
+  if (typeof value.then === 'function') throw new TypeError('a promise cannot be sent as JSON; is an await missing?');
   if (types.isMap(value) || types.isSet(value) || types.isGeneratorObject(value)) {
     throw new TypeError(
       `a ${kindOf(value) || 'generator'} cannot be sent as JSON; convert it to an array or a plain object`,

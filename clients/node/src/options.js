@@ -21,10 +21,10 @@ function given(options) {
  * Adds what a task's call passes to the client. It is not enumerable, so an override or a mock sees only the options.
  *
  * @template {object} T
- * @param {T | null | undefined} options
+ * @param {T} options It is changed, and so must not be an object of the application.
  * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[] }} call
  */
-const withCall = (options, call) => Object.defineProperty({ ...options }, CALL, { value: call });
+const withCall = (options, call) => Object.defineProperty(options, CALL, { value: call });
 
 /** The options of every job, also of a task or a schedule. */
 const JOB_OPTIONS =

@@ -77,45 +77,30 @@ const backoff = (value) =>
  * @param {import('./index.d.ts').AddOptions} options
  */
 function jobOptions(options) {
-  const {
-    delay,
-    at,
-    retry,
-    ttl,
-    replicate,
-    maxLength,
-    asynchronous,
-    sync,
-    key,
-    window,
-    replace,
-    keep,
-    priority,
-    group,
-    prepared,
-  } = options;
   /** @type {Word[]} */
   const words = [];
-  for (const [name, ms] of Object.entries({
-    DELAY: delay,
-    RETRY: retry,
-    TTL: ttl,
-    WINDOW: window,
-    KEEP: keep,
-    PREPARED: prepared,
-  })) {
-    if (ms !== undefined) words.push(name, duration(ms));
-  }
-  const time = at === undefined ? undefined : new Date(at).toISOString();
-  const values = { AT: time, REPLICATE: replicate, MAXLEN: maxLength, DEDUP: key, PRIORITY: priority, GROUP: group };
-  Object.assign(values, { MAXDELIVERIES: options.maxDeliveries, BACKOFF: backoff(options.backoff) });
-  for (const [name, value] of Object.entries(values)) {
-    if (value !== undefined) words.push(name, value);
-  }
+  /** @type {<T>(name: string, value: T | undefined, format?: (value: T) => Word) => void} */
+  const add = (name, value, format) => {
+    if (value !== undefined) words.push(name, format ? format(value) : /** @type {Word} */ (value));
+  };
+  add('DELAY', options.delay, duration);
+  add('RETRY', options.retry, duration);
+  add('TTL', options.ttl, duration);
+  add('WINDOW', options.window, duration);
+  add('KEEP', options.keep, duration);
+  add('PREPARED', options.prepared, duration);
+  add('AT', options.at, (at) => new Date(at).toISOString());
+  add('REPLICATE', options.replicate);
+  add('MAXLEN', options.maxLength);
+  add('DEDUP', options.key);
+  add('PRIORITY', options.priority);
+  add('GROUP', options.group);
+  add('MAXDELIVERIES', options.maxDeliveries);
+  add('BACKOFF', backoff(options.backoff));
   if (options.barrier) words.push('BARRIER');
-  if (replace) words.push('REPLACE');
-  if (asynchronous) words.push('ASYNC');
-  if (sync) words.push('SYNC');
+  if (options.replace) words.push('REPLACE');
+  if (options.asynchronous) words.push('ASYNC');
+  if (options.sync) words.push('SYNC');
   return words;
 }
 

@@ -32,10 +32,11 @@ const OWN_OPTIONS = 'disque-options';
  * @returns {Options}
  */
 function readOptions(queue, options, others) {
+  if (options === undefined || options === null) return {};
   refuseUnknown(options, [...JOB_OPTIONS, ...Object.keys(ALIASES), ...others]);
   /** @type {Options} */
   const read = {};
-  for (const [name, value] of Object.entries(options ?? {})) {
+  for (const [name, value] of Object.entries(options)) {
     if (value === undefined || others.includes(name)) continue;
     const plainName = ALIASES[name] ?? name;
     if (plainName in read) {
@@ -44,7 +45,7 @@ function readOptions(queue, options, others) {
     }
     read[plainName] = value;
   }
-  warnOfTraps(queue, options ?? {});
+  warnOfTraps(queue, options);
   jobOptions(given(read));
   return read;
 }
@@ -74,15 +75,14 @@ function warnOfTraps(queue, { timeout, retry }) {
  * @returns {Options}
  */
 function mergeOptions(task, call, declared) {
-  const chosen = { ...task, ...call };
-  const merged = { ...chosen };
+  const merged = { ...task, ...call };
   // The server accepts retry 0 only with one replica.
   if (merged.retry === 0) merged.replicate ??= 1;
   // A worker takes these values for a producer's defaults, and would replace them with those of its task.
-  const isMistakable = Object.entries({ maxDeliveries: DEFAULT_ATTEMPTS, retry: SERVER_LEASE }).some(
-    ([name, usual]) => [usual, null].includes(chosen[name]) && chosen[name] !== declared[name],
-  );
-  if (isMistakable) merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
+  /** @type {(name: string, usual: number) => boolean} */
+  const isMistakable = (name, usual) => [usual, null].includes(merged[name]) && merged[name] !== declared[name];
+  if (isMistakable('maxDeliveries', DEFAULT_ATTEMPTS) || isMistakable('retry', SERVER_LEASE))
+    merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
   return merged;
 }
 
@@ -107,7 +107,7 @@ function withDefaults(options, policy, memberIds = []) {
   // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
   const ttl = options.ttl ?? (policy.ttl === undefined ? DEFAULT_TTL : milliseconds(policy.ttl));
   if (policy.retry === undefined && ttl / 10 > DEFAULT_LEASE) defaults.retry = DEFAULT_LEASE;
-  return { ...defaults, ...options };
+  return Object.assign(defaults, options);
 }
 
 module.exports = {

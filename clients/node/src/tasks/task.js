@@ -69,7 +69,9 @@ class Task {
    * @param {Options} [options]
    */
   async enqueue(data, options) {
-    const { bodies, options: adding } = await this.#prepare({ ...this.#call([data], options), isResent: true });
+    const request = this.#call([data], options);
+    request.isResent = true;
+    const { bodies, options: adding } = await this.#prepare(request);
     if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
     return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
   }
@@ -117,7 +119,8 @@ class Task {
    */
   #call(items, options) {
     const request = this.#request(items, options, ['signal']);
-    return { ...request, deadline: Deadline.ofTask(request.options.timeout, options?.signal) };
+    request.deadline = Deadline.ofTask(request.options.timeout, options?.signal);
+    return request;
   }
 
   /**
