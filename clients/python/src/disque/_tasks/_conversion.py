@@ -21,7 +21,7 @@ from .._work import NeedsNewerWorker, log
 from ._changes import MeaningChanged
 
 if TYPE_CHECKING:
-    from .._models import Converter
+    from ._models import Converter
 
 #: `load` raises `UnknownField` for a field that the annotation lacks, and `load-known` drops that field.
 Direction = Literal["dump", "load", "load-known"]
@@ -139,7 +139,7 @@ def _converter(annotation: object, namespace: dict[str, Any]) -> Converter | Non
         resolved = typing.get_type_hints(holder, namespace, include_extras=True)["value"]
         if _is_json(resolved, frozenset()):
             return None
-        from .._models import Converter
+        from ._models import Converter
 
         return Converter(resolved)
     except (AttributeError, NameError, RuntimeError, SyntaxError, TypeError):

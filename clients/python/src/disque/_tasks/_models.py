@@ -16,8 +16,8 @@ from typing import Any
 import pydantic  # type: ignore[import-not-found, unused-ignore]
 import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 
-from ._markers import UNSET, UnsetKey
-from ._tasks._changes import Change, MeaningChanged, class_of, find_changes, is_record
+from .._markers import UNSET, UnsetKey
+from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
 
 #: What pydantic writes instead of a `SecretStr`.
 _MASKED = '"**********"'
