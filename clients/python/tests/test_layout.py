@@ -2,13 +2,16 @@
 
 import ast
 import importlib.util
+import json
 import pathlib
 import pickle
 import re
 import unittest
 
 import disque
+import pydantic
 from disque import asyncio as aio
+from disque._models import Converter
 
 PACKAGE = pathlib.Path(disque.__file__).parent
 #: The folders and top-level modules of each layer, lowest first.
@@ -51,3 +54,15 @@ class Layout(unittest.TestCase):
         named = set(re.findall(r"disque\.(_[\w.]+)", pickle.dumps(values, 0).decode()))
         released = {"_async_client", "_async_wire", "_core", "_defaults", "_loops", "_nodes", "_results", "_wire"}
         self.assertEqual(named, released)
+
+    def test_a_process_of_0_7_0_can_use_the_converter_that_it_imports_late(self):
+        class Patch(pydantic.BaseModel):
+            name: str
+            size: int = 1
+
+        converter = Converter(Patch)
+        data = json.loads(json.dumps(converter.dump(Patch(name="a"))))
+        self.assertEqual(data, {"name": "a", "size": 1, "$disque.unset": ["size"]})
+        self.assertEqual(converter.load(data).model_fields_set, {"name"})
+        self.assertEqual(converter.load_known({**data, "new": 1}).name, "a")
+        self.assertRaisesRegex(ValueError, "unexpected field 'new'", converter.load, {**data, "new": 1})
