@@ -196,7 +196,7 @@ def with_todays_private_modules(source):
         source = re.sub(rf"disque\.{old}\b", f"{package}.{name}", source)
         imported = name if name == old else f"{name} as {old}"
         source = re.sub(rf"from disque import {old}\b", f"from {package} import {imported}", source)
-    return source
+    return source.replace("disque.{module}.WAIT", "disque._worker.{module}.WAIT")
 
 
 def reformat(old, module=None):

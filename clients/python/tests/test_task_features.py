@@ -302,7 +302,7 @@ class Threads(WorkerTest):
     def test_a_job_that_arrives_during_a_stop_returns_with_only_the_permission_to_consume(self):
         self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@consume", "+@connection")
         for module in ("_slots", "_async_slots"):
-            self.enter(mock.patch(f"disque.{module}.WAIT", PATIENCE))
+            self.enter(mock.patch(f"disque._worker.{module}.WAIT", PATIENCE))
         self.worker = self.package.Worker(f"disque://worker:secret@{self.node.address}")
         self.worker.threads = self.worker.tasks = 1
         self.worker.on("q")(lambda job: None)
