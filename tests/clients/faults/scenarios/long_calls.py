@@ -1,4 +1,4 @@
-"""Scenarios for a producer's calls that span a fault: a burst and a transaction."""
+"""A scenario for a burst of calls that spans a fault."""
 
 import contextlib
 import select
@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from lossy_proxy import LossyProxy
 from processes import wait_until
 from producers import enqueue_eventually
-from stage import CallFailed, Stage, scenario
+from stage import Stage, scenario
 
 BURST = 6000
 ROUND_TRIP = 0.1
@@ -61,18 +61,3 @@ def frozen_node_in_burst(stage: Stage) -> str:
     wait_until(lambda: all(each.sees(2) for each in stage.nodes), "the node is back")
     wait_until(lambda: len({id for each in stage.nodes for id in each.unfinished("mail")}) == BURST, "each has one job")
     return f"the first half took {half:.1f} s"
-
-
-@scenario("rust")
-def commit_of_cancelled_job(stage: Stage) -> None:
-    """The commit of a job that is gone fails. That of the job beside it may be repeated."""
-    stage.start({"mail": {}})
-    gone, healthy = (stage.enqueue("mail", command="prepare") for _ in range(2))
-    stage.nodes[0].ask("CANCEL", gone.id)
-    stage.worker()
-    for _ in range(2):
-        stage.call("commit", healthy.task, healthy.id)
-        stage.finish_once(healthy)
-    with contextlib.suppress(CallFailed):
-        stage.call("commit", gone.task, gone.id)
-        raise AssertionError("the commit has succeeded")

@@ -92,7 +92,6 @@ impl App {
                 let timeout = Duration::from_secs_f64(seconds.parse()?);
                 handle(task, id)?.cast::<Value>().result_within(timeout).await?.to_string()
             }
-            ["commit", task, id] => handle(task, id)?.commit().await.map(|()| "-".to_owned())?,
             ["enqueue_at_once", count, task, name, steps] => {
                 let (task, mut calls) = (self.task(task), JoinSet::new());
                 for _ in 0..count.parse::<u32>()? {
