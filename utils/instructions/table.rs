@@ -18,7 +18,7 @@ pub(crate) struct Table {
 }
 
 fn file() -> PathBuf {
-    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/instructions/counts.txt"))
+    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/utils/instructions/counts.txt"))
 }
 
 pub(crate) fn read() -> Result<Table, String> {
