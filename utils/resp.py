@@ -1,7 +1,8 @@
-"""The RESP encoder of all scripts in utils, and a blocking client with pipelining."""
+"""The RESP encoder of the scripts in utils and the pytest suites, and a blocking client with pipelining."""
 
 import itertools
 import socket
+import ssl
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -17,9 +18,13 @@ class ServerError(Exception):
 class Client:
     """Replies are bytes, integers, None or lists. Error replies raise ServerError."""
 
-    def __init__(self, port: int, timeout: float = TIMEOUT_SECONDS, host: str = "127.0.0.1") -> None:
+    def __init__(
+        self, port: int, timeout: float = TIMEOUT_SECONDS, host: str = "127.0.0.1", tls: ssl.SSLContext | None = None
+    ) -> None:
         self._socket = socket.create_connection((host, port), timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self._socket = tls.wrap_socket(self._socket, server_hostname=host)
         self._file = self._socket.makefile("rb")
 
     def close(self) -> None:

@@ -87,18 +87,18 @@ python_environment() {
     micromamba create --quiet --yes --prefix "$here/$1" -c conda-forge "python=$2" pip >&2
 }
 
-# install_own_package ENVIRONMENT MORE-EXTRAS CONSTRAINTS: installs our package as its README says, with what its tests need.
+# install_own_package ENVIRONMENT MORE-EXTRAS CONSTRAINTS [PACKAGE]: installs our package as its README says, with what its tests need.
 install_own_package() {
     # Building leaves files in the source.
     local copy=$work/python-$1
     cp -r ../../clients/python "$copy"
     ".venv/$1/bin/python" -m pip install --quiet --disable-pip-version-check \
-        --constraint "$3" "$copy[celery,opentelemetry,reload$2]" gevent opentelemetry-sdk pytest sentry-sdk uvicorn >&2
+        --constraint "$3" "$copy[celery,opentelemetry,reload$2]" gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:4}" >&2
 }
 
 own_package_on_default_python() {
     [ -x .venv/disque-client/bin/python ] || python3 -m venv .venv/disque-client
-    install_own_package disque-client "" requirements/disque-client.txt
+    install_own_package disque-client "" requirements/disque-client.txt pytest-xdist
 }
 
 own_package_on_newest_python() {
@@ -158,13 +158,14 @@ rust_task_programs() {
     cargo build --quiet --manifest-path rust-tasks/Cargo.toml --target-dir rust-tasks/target
 }
 
-# Unpacks the packages of the releases that values/run compares with, and builds its Rust program where they have tasks.
+# Unpacks the packages of releases, and builds the Rust program of values/ where they have tasks.
 released_packages() {
     local release tree
     for release; do
         tree=$here/.venv/releases/$release
         mkdir -p "$tree" &&
             git -C ../.. archive "$release" | tar --extract --directory "$tree" &&
+            .venv/newest/bin/python -m compileall -q "$tree/clients/python/src" &&
             ln -sfn "$here/.venv/kept/node/node_modules" "$tree/clients/node/node_modules" || return 1
         [ -d "$tree/src/client/tasks" ] || continue
         cp "$tree/Cargo.lock" "$tree/tests/clients/rust-tasks" &&
@@ -179,7 +180,6 @@ install_our_packages() {
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
-    python_sets sqlmodel
     if is_selected packages; then
         provide node-application "npm cannot install node-application" kept_folder application "$node" node_application
     fi
@@ -188,6 +188,7 @@ install_our_packages() {
 
 install_extended() {
     own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
+    python_sets sqlmodel
     provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0

@@ -1,8 +1,8 @@
 # Runs the suites of tests/clients/run, several at once, and counts their cases. That script sources this file.
 
+source ../../utils/servers.sh
 certificates=(--tls-cert-file "$DISQUE_CERTIFICATES/server.crt" --tls-key-file "$DISQUE_CERTIFICATES/server.key"
     --tls-ca-cert-file "$DISQUE_CERTIFICATES/authority.crt")
-servers=()
 suites_started=0
 mkdir "$work/reports"
 
@@ -11,42 +11,10 @@ mkdir "$work/reports"
 in_own_network=(unshare --net sh -c 'ip link set lo up && exec "$@"' sh)
 "${in_own_network[@]}" true 2>/dev/null || in_own_network=()
 
-# Starts a server on a free port with these further arguments and sets `port`.
-start_server() {
-    local dir line log pid
-    while true; do
-        port=$((20000 + RANDOM % 2700))
-        dir=$(mktemp -d "$work/server.XXXXXX")
-        mkfifo "$dir/log"
-        # Metrics are served 10000 below, TLS 5000 below, and nodes meet 10000 above: all of them below the ephemeral ports.
-        "$server" --port "$port" --bind 127.0.0.1 --dir "$dir" --http-port $((port - 10000)) \
-            --tls-port $((port - 5000)) "${certificates[@]}" "$@" >"$dir/log" 2>&1 &
-        pid=$!
-        exec {log}<"$dir/log"
-        while IFS= read -r line <&"$log"; do
-            case $line in *"ready to accept connections"*)
-                servers+=("$pid")
-                # Lets the rest of the log go somewhere, or the server would stop at a full pipe.
-                cat <&"$log" >"$dir/rest" &
-                exec {log}<&-
-                return
-                ;;
-            esac
-            echo "$line" >>"$dir/start"
-        done
-        exec {log}<&-
-        wait "$pid" || true
-        # Another program may have the port; any other reason would come again and again.
-        grep --quiet "in use" "$dir/start" || { cat "$dir/start" >&2; exit 2; }
-    done
-}
-
-stop_servers() {
-    for pid in "${servers[@]}"; do
-        kill -KILL "$pid" 2>/dev/null || true
-        wait "$pid" 2>/dev/null || true
-    done
-    servers=()
+# The command for start_server. The suites expect HTTP 10000 below the port, and TLS 5000 below.
+exec_server() {
+    exec "$server" --port "$port" --bind 127.0.0.1 --dir "$(mktemp -d "$work/server.XXXXXX")" \
+        --http-port $((port - 10000)) --tls-port $((port - 5000)) "${certificates[@]}" "$@"
 }
 
 # Checks the internal consistency of both servers. A server that has ended fails the check.
@@ -78,9 +46,10 @@ run_command() {
 }
 
 run_with_servers() {
-    start_server
+    local ready_text="ready to accept connections"
+    start_server "$work/open-$suites_started.log" exec_server
     export DISQUE_PORT=$port
-    start_server --requirepass "$DISQUE_PASSWORD"
+    start_server "$work/locked-$suites_started.log" exec_server --requirepass "$DISQUE_PASSWORD"
     export DISQUE_LOCKED_PORT=$port DISQUE_TLS_PORT=$((port - 5000))
     run_command "$@"
     audit "$1"
@@ -120,6 +89,13 @@ suite() { schedule run_command "$1" "$2" "${in_own_network[@]}" "${@:3}"; }
 # The same for a program that reports no cases. It counts as one case, which its exit status decides.
 program_suite() {
     suite "$1" "$2" bash -c '"$@" >&2 && echo "ok $0"' "$1" "${@:3}"
+}
+
+# pytest_suite NAME NEEDS ARGUMENT...: the same for pytest, whose summary gives the cases. `python` may name its interpreter.
+pytest_suite() {
+    local rename='s/^PASSED /ok /; s/^(FAILED|ERROR) ([^ ]+\.py)/not ok \2/; s/^SKIPPED /skip /; s/^XFAIL /excluded /'
+    suite "$1" "$2" bash -o pipefail -c '"$@" | sed --regexp-extended "$0"' "$rename" "${python:-.venv/disque-client/bin/python}" \
+        -m pytest --quiet -rpfEsx --tb short --color no --basetemp "$work/pytest-$suites_started" "${@:3}"
 }
 
 # The same for a suite that gets two fresh servers, one with a password. Both are audited afterwards.

@@ -26,7 +26,7 @@ fn every_session_of_the_manual_happens_as_shown() {
     let mut faults = Vec::new();
     let mut ran = 0;
     let _turn = pages::turn();
-    // tests/clients/readme.py runs the README, whose blocks include Python.
+    // tests/clients/test_readme.py runs the README, whose blocks include Python.
     for page in pages::all().into_iter().filter(|page| page != "README.md") {
         let mut pieces = pages::pieces(&pages::read(&page));
         for part in pieces.split_mut(|piece| is_line(piece, "<!-- new session -->")) {

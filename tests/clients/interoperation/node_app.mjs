@@ -1,4 +1,4 @@
-// The Node.js program of `run`, which describes it.
+// The Node.js program of test_interoperation.py, which describes it.
 
 const { Worker } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mjs`);
 const [role, url] = process.argv.slice(2);

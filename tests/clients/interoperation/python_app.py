@@ -1,4 +1,4 @@
-"""The Python program of `run`, which describes it."""
+"""The Python program of test_interoperation.py, which describes it."""
 
 import json
 import sys

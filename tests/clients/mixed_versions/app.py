@@ -1,4 +1,4 @@
-"""An application with typed tasks, for check.py: `ADDRESS work QUEUE`, or `ADDRESS produce CALLBACKS`.
+"""An application with typed tasks: `ADDRESS work QUEUE`, or `ADDRESS produce CALLBACKS`.
 
 CALLBACKS is a JSON list with the queue of each, and whether it runs only if its member has succeeded. The producer
 prints the IDs of each member and its callback.

@@ -24,13 +24,10 @@ def network(tmp_path_factory):
 
 
 @pytest.fixture
-def cluster(network, tmp_path):
+def cluster(network, cleanup, tmp_path):
     with Cluster(network, tmp_path) as cluster:
         yield cluster
     network.heal()
-    # pytest shows this only for a test that has failed.
-    for log in sorted(tmp_path.glob("*.log")):
-        print(f"-- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
 
 
 @pytest.fixture(params=LIBRARIES)

@@ -1,4 +1,4 @@
-// The Node.js program of `run`, which describes it. The kinds of value are those of Zod's manual.
+// The Node.js program of test_values.py, which describes it. The kinds of value are those of Zod's manual.
 
 import { createRequire } from 'node:module';
 import { resolve } from 'node:path';

@@ -1,4 +1,4 @@
-"""The Python and Django programs of `run`, which describes them. The first argument says which of the two."""
+"""The Python and Django programs of test_values.py, which describes them. The first argument says which."""
 
 import dataclasses
 import json

@@ -1,19 +1,13 @@
 """The kinds of workers: how to start each one's programs, and what it has. README.md has their contract."""
 
-import os
 import pathlib
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-HERE = pathlib.Path(__file__).resolve().parent
-PROGRAMS = HERE / "programs"
-# `tests/clients/run --only packages --install` installs today's packages here.
-INSTALLED = HERE.parents[1] / ".venv"
-PYTHON = os.environ.get("DISQUE_PYTHON", INSTALLED / "disque-client/bin/python")
-DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "newest/bin/python")
-NODE_PACKAGE = pathlib.Path(os.environ.get("DISQUE_NODE_PACKAGE", INSTALLED / "kept/node")).resolve()
-RUST_PROGRAMS = pathlib.Path(os.environ.get("DISQUE_RUST_PROGRAMS", HERE.parents[1] / "rust-tasks/target/debug"))
+from installations import DJANGO, NODE_PACKAGE, PYTHON, RUST_PROGRAMS
+
+PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
 
 
 class Kind(NamedTuple):

@@ -10,19 +10,20 @@ import subprocess
 import time
 from typing import NamedTuple
 
-from kinds import PROGRAMS
+import pytest
+from kinds import KINDS, PROGRAMS
 from processes import PATIENCE, kill_programs, process_ids, start_cluster, wait_until
-from runner import Skipped
 
 
 def scenario(*needs, short=False):
-    """Mark a function as a scenario for the kinds that have these features. `.ci/run` runs the short ones."""
-
-    def mark(function):
-        function.needs, function.is_short = set(needs), short
-        return function
-
-    return mark
+    """Run a test for each kind of worker that has these features. `.ci/run` runs the short ones."""
+    workers, marks = [], [pytest.mark.short] if short else []
+    for name, kind in KINDS.items():
+        if not (lacking := set(needs) - kind.features):
+            workers.append(pytest.param(name, marks=marks))
+        elif reason := kind.reasons.get(min(lacking)):
+            workers.append(pytest.param(name, marks=[*marks, pytest.mark.xfail(run=False, reason=reason)]))
+    return pytest.mark.parametrize("worker", workers)
 
 
 class Event(NamedTuple):
@@ -71,7 +72,7 @@ def as_process_one():
     """Return the words that start a command as process 1 of a new PID namespace."""
     words = ["unshare", *(["--map-root-user"] if os.getuid() else []), "--pid", "--mount-proc", "--kill-child"]
     if subprocess.run([*words, "true"], stderr=subprocess.DEVNULL, check=False).returncode:
-        raise Skipped("this user cannot create a PID namespace")
+        pytest.skip("this user cannot create a PID namespace")
     return words
 
 
@@ -86,7 +87,7 @@ class Stage(contextlib.ExitStack):
 
     def start(self, tasks, *, nodes=1, server=None, **application):
         """Start the servers, and declare the application. The task `probe` is always there."""
-        self.nodes = start_cluster(self, self.directory, nodes, **server or {})
+        self.nodes = start_cluster(self, nodes, **server or {})
         self.application = {"url": self.nodes[0].url, "slots": 4, "tasks": {"probe": {}, **tasks}, **application}
         self._producer = None
 

@@ -1,4 +1,4 @@
-//! The Rust program of ../interoperation/run, which describes it.
+//! The Rust program of ../interoperation/test_interoperation.py, which describes it.
 
 use disque::tasks::{Disque, Error, Failure, Handle, Job, Task, Worker};
 use serde::{Deserialize, Serialize};

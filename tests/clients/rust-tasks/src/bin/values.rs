@@ -1,4 +1,5 @@
-//! The Rust program of ../values/run, which describes it. The kinds of value are those of serde's manual.
+//! The Rust program of ../values/test_values.py, which describes it.
+//! The kinds of value are those of serde's manual.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;

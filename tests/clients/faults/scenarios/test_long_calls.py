@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lossy_proxy import LossyProxy
 from processes import wait_until
-from producers import enqueue_eventually
 from stage import Stage, scenario
+from test_producers import enqueue_eventually
 
 BURST = 6000
 ROUND_TRIP = 0.1
@@ -40,7 +40,7 @@ class DistantConnection(socketserver.BaseRequestHandler):
 
 
 @scenario("rust")
-def frozen_node_in_burst(stage: Stage) -> str:
+def test_frozen_node_in_burst(stage: Stage) -> None:
     """A node freezes halfway through a burst. Every call succeeds, even past its deadline, and adds one job."""
     stage.start({"mail": {}}, nodes=3, enqueue_timeout=1)
     node = stage.nodes[0]
@@ -60,4 +60,4 @@ def frozen_node_in_burst(stage: Stage) -> str:
     node.process.send_signal(signal.SIGCONT)
     wait_until(lambda: all(each.sees(2) for each in stage.nodes), "the node is back")
     wait_until(lambda: len({id for each in stage.nodes for id in each.unfinished("mail")}) == BURST, "each has one job")
-    return f"the first half took {half:.1f} s"
+    print(f"the first half took {half:.1f} s")

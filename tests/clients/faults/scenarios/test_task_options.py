@@ -5,7 +5,7 @@ from stage import fields, scenario
 
 
 @scenario(short=True)
-def policy_beats_default_attempts(stage):
+def test_policy_beats_default_attempts(stage):
     """A task without options gets the attempts of its queue's policy. A task that states its own keeps them."""
     stage.start({"plain": {}, "stated": {"max_attempts": 2}})
     for queue in ("plain", "stated"):
@@ -17,7 +17,7 @@ def policy_beats_default_attempts(stage):
 
 
 @scenario()
-def policy_beats_default_backoff(stage):
+def test_policy_beats_default_backoff(stage):
     """A task without a backoff waits as long as its queue's policy says. A task that states its own does not."""
     stage.start({"plain": {"max_attempts": 3}, "stated": {"max_attempts": 3, "backoff": 0.1}})
     for queue in ("plain", "stated"):
@@ -33,7 +33,7 @@ def policy_beats_default_backoff(stage):
 
 
 @scenario()
-def concurrency(stage):
+def test_concurrency(stage):
     """Videos take only their share of the slots, so a mail overtakes them. None of them uses up an attempt."""
     stage.start({"video": {"concurrency": 2, "max_attempts": 1}, "mail": {}}, slots=3)
     videos = [stage.enqueue("video", "hold") for _ in range(6)]
@@ -49,7 +49,7 @@ def concurrency(stage):
 
 
 @scenario()
-def retry_by_error_type(stage):
+def test_retry_by_error_type(stage):
     """An error that `retry_on` lacks or `give_up_on` names ends a job at once. Other errors are retried."""
     thrice = {"max_attempts": 3, "backoff": 0.1}
     stage.start({"listing": {**thrice, "retry_on": "Transient"}, "excluding": {**thrice, "give_up_on": "Permanent"}})
@@ -61,7 +61,7 @@ def retry_by_error_type(stage):
 
 
 @scenario()
-def queue_prefix(stage):
+def test_queue_prefix(stage):
     """Two applications with the same tasks and different prefixes do not run each other's jobs."""
     stage.start({"mail": {}})
     stage.worker(queue_prefix="staging.")
@@ -76,7 +76,7 @@ def queue_prefix(stage):
 
 
 @scenario()
-def unknown_field(stage):
+def test_unknown_field(stage):
     """An old worker leaves a job with a new field to a newer worker, and keeps running the jobs that it understands."""
     stage.start({"mail": {"max_attempts": 1}})
     old = stage.worker()

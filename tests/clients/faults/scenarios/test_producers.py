@@ -64,17 +64,17 @@ def lose_cluster(stage, fault, server=None):
     stage.wait("done", enqueue_eventually(stage, "mail"))
     stage.release(report)
     stage.wait("done", report)
-    return f"the first call took {first:.1f} s, the next {LATER_CALLS} {later:.1f} s, a status {status:.1f} s"
+    print(f"the first call took {first:.1f} s, the next {LATER_CALLS} {later:.1f} s, a status {status:.1f} s")
 
 
 @scenario()
-def frozen_cluster(stage):
+def test_frozen_cluster(stage):
     """Calls fail at their deadline, and the next ones at once. A running job finishes, and calls work again later."""
-    return lose_cluster(stage, contextlib.nullcontext)
+    lose_cluster(stage, contextlib.nullcontext)
 
 
 @scenario()
-def dropped_packets(stage):
+def test_dropped_packets(stage):
     """The same if no connection can be opened: Linux drops the packets for a port whose backlog is full."""
 
     @contextlib.contextmanager
@@ -86,7 +86,7 @@ def dropped_packets(stage):
                         connections.enter_context(socket.create_connection(("127.0.0.1", node.port), 0.2))
             yield
 
-    return lose_cluster(stage, fill_backlogs, {"options": ["--tcp-backlog", "16"]})
+    lose_cluster(stage, fill_backlogs, {"options": ["--tcp-backlog", "16"]})
 
 
 def node_of(stage, job):
@@ -96,7 +96,7 @@ def node_of(stage, job):
 
 
 @scenario()
-def frozen_node(stage):
+def test_frozen_node(stage):
     """The call that meets a frozen node succeeds elsewhere. That node adds no second job when it wakes up."""
     stage.start({"mail": {}}, nodes=3)
     jobs = [stage.enqueue("mail")]
@@ -110,11 +110,11 @@ def frozen_node(stage):
     node.process.send_signal(signal.SIGCONT)
     wait_until(lambda: all(node.sees(2) for node in stage.nodes), "the node is back")
     check_one_job_each(stage, jobs)
-    return f"the call took {seconds:.1f} s"
+    print(f"the call took {seconds:.1f} s")
 
 
 @scenario()
-def rolling_restart(stage):
+def test_rolling_restart(stage):
     """Every call succeeds while each node restarts in turn, and adds one job."""
     stage.start({"mail": {}}, nodes=3)
     jobs, errors, stop = [], [], threading.Event()
@@ -149,11 +149,11 @@ def rolling_restart(stage):
         producer.join()
     assert not errors, errors
     check_one_job_each(stage, jobs)
-    return f"{len(jobs)} calls"
+    print(f"{len(jobs)} calls")
 
 
 @scenario(short=True)
-def lost_reply(stage):
+def test_lost_reply(stage):
     """A call whose reply is lost is resent, and adds one job. Two calls with equal arguments still add two."""
     stage.start({"mail": {}}, server={"is_hidden": True})
     proxy = stage.enter_context(LossyProxy(stage.nodes[0].port))
@@ -168,7 +168,7 @@ def lost_reply(stage):
 
 
 @scenario()
-def node_without_peers(stage):
+def test_node_without_peers(stage):
     """The producer and the worker leave a node that they reach, but that has lost its peers."""
     stage.start({"mail": {}, "report": {}}, nodes=3)
     cut_off, healthy = stage.nodes[:2]
@@ -188,11 +188,11 @@ def node_without_peers(stage):
         stage.wait("done", stage.enqueue("mail"))
     stage.release(report)
     stage.wait("done", report)
-    return f"added after {added:.1f} s, done after {done:.1f} s"
+    print(f"added after {added:.1f} s, done after {done:.1f} s")
 
 
 @scenario("prepared")
-def uncommitted_job(stage):
+def test_uncommitted_job(stage):
     """A prepared job that is not committed says so, while a job beside it waits for a worker."""
     stage.start({"mail": {}})
     prepared, plain = stage.enqueue("mail", command="prepare"), stage.enqueue("mail")

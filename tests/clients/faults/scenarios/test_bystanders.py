@@ -7,7 +7,7 @@ from stage import Stage, fields, scenario
 
 
 @scenario()
-def idle_limited_task(stage: Stage) -> str:
+def test_idle_limited_task(stage: Stage) -> None:
     """A task with a concurrency of 1 and no jobs does not make the worker fetch the others one by one."""
     stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=100)
     mails = [stage.enqueue("mail", "hold") for _ in range(100)]
@@ -16,11 +16,11 @@ def idle_limited_task(stage: Stage) -> str:
     fetches = int(re.findall(rb"cmdstat_getjob:calls=(\d+)", stage.nodes[0].ask("INFO", "commandstats"))[0])
     assert fetches < len(mails) / 2, f"{fetches} fetches"
     stage.finish_once(*mails, stage.enqueue("video"))
-    return f"{fetches} fetches"
+    print(f"{fetches} fetches")
 
 
 @scenario()
-def crash_beside_others(stage: Stage) -> None:
+def test_crash_beside_others(stage: Stage) -> None:
     """A job that kills its process is dead-lettered alone. A worker that has ended is restarted, as systemd does."""
     stage.start({"mail": {"lease": 2, "max_attempts": 3, "backoff": 0.1}}, slots=10)
     healthy = [stage.enqueue("mail", "sleep:0.6") for _ in range(4)]
@@ -40,7 +40,7 @@ def crash_beside_others(stage: Stage) -> None:
 
 
 @scenario("rust")
-def long_job_beside_suspect(stage: Stage) -> None:
+def test_long_job_beside_suspect(stage: Stage) -> None:
     """A long job does not keep a job that should run alone waiting for ever, and neither of them stops new jobs."""
     stage.start({"video": {"max_attempts": 2, "backoff": 0.1}, "report": {}})
     video, report = stage.enqueue("video", "hold"), stage.enqueue("report", "hold")
@@ -53,7 +53,7 @@ def long_job_beside_suspect(stage: Stage) -> None:
 
 
 @scenario("rust")
-def dropped_worker(stage: Stage) -> None:
+def test_dropped_worker(stage: Stage) -> None:
     """An application that drops its worker and exits gives the jobs back, and they use up no attempt."""
     stage.start({"report": {"max_attempts": 1}})
     worker = stage.worker(drops_worker=True)
@@ -68,7 +68,7 @@ def dropped_worker(stage: Stage) -> None:
 
 
 @scenario("rust")
-def thread_outlasts_time_limit(stage: Stage) -> None:
+def test_thread_outlasts_time_limit(stage: Stage) -> None:
     """The next attempt waits for the thread of the last one, while other jobs run."""
     stage.start({"video": {"time_limit": 0.2, "max_attempts": 3, "backoff": 0.1}})
     stage.worker()

@@ -1,5 +1,6 @@
 """Scenarios for periodic tasks. A schedule's jobs report events under the name of the schedule."""
 
+import os
 import shutil
 
 from processes import wait_until
@@ -21,7 +22,7 @@ def wait_for_ticks(stage, name, count=2):
 
 
 @scenario("schedules")
-def old_worker_restarts(stage):
+def test_old_worker_restarts(stage):
     """An old version that restarts during a deploy neither deletes nor changes the schedules of the new one."""
     stage.start({})
     old_schedules = every_second("kept", "changed")
@@ -46,7 +47,7 @@ def old_worker_restarts(stage):
 
 
 @scenario("schedules")
-def rollback(stage):
+def test_rollback(stage):
     """Once the new version has stopped for good, the old one has its way. An operator's own schedule stays."""
     stage.start({})
     stage.nodes[0].ask("CRON", "SET", "operator:own", "EVERY", "1h", "QUEUE", "probe", "BODY", "{}")
@@ -63,15 +64,15 @@ def rollback(stage):
 
 
 @scenario("schedules")
-def server_loses_data(stage):
+def test_server_loses_data(stage):
     """A running worker restores its schedules, and goes on with other jobs."""
     stage.start({})
     stage.worker(schedules=every_second("tick"))
     wait_for_ticks(stage, "tick", 1)
     [node] = stage.nodes
     node.kill()
-    shutil.rmtree(node.directory)
-    node.directory.mkdir()
+    shutil.rmtree(node.dir)
+    os.mkdir(node.dir)
     node.start()
     wait_until(lambda: node.sees(0), "the server is up")
     wait_for_ticks(stage, "tick")
@@ -79,7 +80,7 @@ def server_loses_data(stage):
 
 
 @scenario("schedules")
-def paused_schedule(stage):
+def test_paused_schedule(stage):
     """An operator's pause outlasts the restoring of a deleted schedule, and the start of a worker."""
     stage.start({}, schedules=every_second("paused", "deleted"))
     stage.worker()

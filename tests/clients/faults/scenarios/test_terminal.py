@@ -8,7 +8,7 @@ import signal
 
 from processes import free_port, wait_until
 from stage import is_running, process_status, scenario
-from supervision import FOREVER, get
+from test_supervision import FOREVER, get
 
 CTRL_C, CTRL_Z = "\x03", "\x1a"
 
@@ -41,7 +41,7 @@ class Terminal:
 
 
 @scenario("python")
-def breakpoint_in_task(stage):
+def test_breakpoint_in_task(stage):
     """The debugger reads the terminal, and the task goes on afterwards."""
     stage.start({"mail": {}, "report": {}})
     terminal = Terminal(stage)
@@ -66,7 +66,7 @@ def suspend(terminal, pids, count=1):
 
 
 @scenario("supervisor")
-def ctrl_z(stage):
+def test_ctrl_z(stage):
     """Ctrl-Z suspends the worker processes and their subprocesses, and `fg` resumes them with their jobs."""
     stage.start({"video": {}, "report": {}}, grace=0)
     terminal = Terminal(stage)
@@ -82,7 +82,7 @@ def ctrl_z(stage):
 
 
 @scenario("supervisor")
-def killed_while_suspended(stage):
+def test_killed_while_suspended(stage):
     """`kill -9` after Ctrl-Z leaves no suspended process behind, and the job returns."""
     stage.start({"video": {}}, grace=0)
     terminal = Terminal(stage)
@@ -93,7 +93,7 @@ def killed_while_suspended(stage):
 
 
 @scenario("supervisor")
-def killed_while_blocked(stage):
+def test_killed_while_blocked(stage):
     """The worker's process group is killed while a task blocks its process for ever. That process ends too."""
     stage.start({"video": {}, "loop": {}}, grace=1)
     worker = stage.worker()
@@ -104,7 +104,7 @@ def killed_while_blocked(stage):
 
 
 @scenario("inspector")
-def node_inspect(stage):
+def test_node_inspect(stage):
     """The port of `node --inspect` leads to the worker process, also to the one that follows a crash."""
     stage.start({})
     node, *arguments = stage.kind.worker
@@ -117,7 +117,7 @@ def node_inspect(stage):
 
 
 @scenario("standalone")
-def path_of_file(stage):
+def test_path_of_file(stage):
     """The command takes the application's file, by its name or by a path with the worker's name."""
     stage.start({})
     *command, application = stage.kind.worker

@@ -6,8 +6,8 @@ import socket
 from concurrent import futures
 
 from processes import PATIENCE, wait_until
-from producers import enqueue_eventually, node_of, seconds_to_fail
 from stage import CallFailed, scenario
+from test_producers import enqueue_eventually, node_of, seconds_to_fail
 
 
 def use_slow_dns(stage, **changes):
@@ -16,7 +16,7 @@ def use_slow_dns(stage, **changes):
 
 
 @scenario("interpreted")
-def slow_dns(stage):
+def test_slow_dns(stage):
     """Each of three names takes longer to resolve than a node may be silent. Even the first call succeeds."""
     use_slow_dns(stage, enqueue_timeout=4.5)
     for _ in range(3):
@@ -24,14 +24,14 @@ def slow_dns(stage):
 
 
 @scenario("interpreted")
-def dns_slower_than_deadline(stage):
+def test_dns_slower_than_deadline(stage):
     """The first calls fail, but a later one gets the connection that they have begun."""
     use_slow_dns(stage, enqueue_timeout=1)
     enqueue_eventually(stage, "mail")
 
 
 @scenario("event-loop")
-def blocked_loop_while_connecting(stage):
+def test_blocked_loop_while_connecting(stage):
     """The producer's event loop blocks beyond the deadline, at various points of its first call. The call succeeds."""
     stage.start({"mail": {}}, enqueue_timeout=2)
     points = (1, 2, 4, 8, 16, 24)
@@ -60,7 +60,7 @@ def taking_connection(stage):
 
 
 @scenario()
-def producer_with_one_connection(stage):
+def test_producer_with_one_connection(stage):
     """Without a connection, a call names the tenant's limit. With one, concurrent calls share it."""
     stage.new_producer(url=start_tenant(stage, 1))
     with taking_connection(stage):
@@ -73,7 +73,7 @@ def producer_with_one_connection(stage):
 
 
 @scenario()
-def worker_with_one_connection(stage):
+def test_worker_with_one_connection(stage):
     """A worker waits until its tenant has room for a connection. It renews and acknowledges its jobs on that one."""
     url = start_tenant(stage, 1)
     mails = [stage.enqueue("mail", "sleep:0.5") for _ in range(12)]
@@ -86,7 +86,7 @@ def worker_with_one_connection(stage):
 
 
 @scenario("one-client")
-def retry_with_one_connection(stage):
+def test_retry_with_one_connection(stage):
     """A worker with only one connection retries and dead-letters a job, beside a healthy one."""
     stage.worker(url=start_tenant(stage, 1))
     mail = stage.begin("mail", "hold")
@@ -95,7 +95,7 @@ def retry_with_one_connection(stage):
 
 
 @scenario("results")
-def result_across_restart(stage):
+def test_result_across_restart(stage):
     """A wait for a result outlasts a restart of the only node. One that ends during the outage fails."""
     stage.start({"mail": {}}, server={"options": ["--appendfsync", "always"]}, enqueue_timeout=1)
     mail = enqueue_eventually(stage, "mail")
@@ -111,7 +111,7 @@ def result_across_restart(stage):
 
 
 @scenario("interpreted")
-def many_calls_at_frozen_node(stage):
+def test_many_calls_at_frozen_node(stage):
     """All calls of a burst that meets a frozen node succeed elsewhere."""
     stage.start({"mail": {}}, nodes=3, enqueue_timeout=PATIENCE / 2)
     node_of(stage, stage.enqueue("mail")).process.send_signal(signal.SIGSTOP)

@@ -1,12 +1,29 @@
-"""The columns of the matrix. A fault that interrupts work returns the seconds until it resumed."""
+"""Runs each worker against each fault. A fault that interrupts work returns the seconds until it resumed."""
 
 import os
+import pathlib
 import signal
 import time
 
-from processes import LONG_RETRY, PATIENCE, RETRY, wait_until
-from workers import REQUEUE_ON_GROUP_SIGNAL
+import pytest
+from cell import LONG_RETRY, RETRY, Cell
+from installations import PYTHON, ROOT
+from processes import PATIENCE, wait_until
 
+HERE = pathlib.Path(__file__).resolve().parent
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+WORKERS = {
+    "threads": [PYTHON, HERE / "python_worker.py", "threads"],
+    "asyncio": [PYTHON, HERE / "python_worker.py", "asyncio"],
+    "celery": [PYTHON, HERE / "celery_worker.py"],
+    "node": ["node", HERE / "node_worker.mjs"],
+    # `cargo test` or `cargo build --example faults-worker` builds it.
+    "rust": [TARGET / "debug/examples/faults-worker"],
+}
+# Celery's worker is always a program of its own.
+NOT_RUN = {("celery", "embedded")}
+# Celery's pool processes exit on SIGTERM with any broker, so their task must go to the next worker.
+REQUEUE_ON_GROUP_SIGNAL = {"celery"}
 #: Longer than a client tries the nodes for one command.
 OUTAGE = 4
 
@@ -161,7 +178,12 @@ def embedded(cell):
     cell.wait_acknowledged()
 
 
-FAULTS = {
-    fault.__name__: fault
-    for fault in (restarts, frozen, outage, killed, drained, tls, balancer, embedded, poison, fork, signals)
-}
+FAULTS = (restarts, frozen, outage, killed, drained, tls, balancer, embedded, poison, fork, signals)
+CELLS = [(worker, fault) for fault in FAULTS for worker in WORKERS if (worker, fault.__name__) not in NOT_RUN]
+
+
+@pytest.mark.parametrize(("worker", "fault"), CELLS)
+def test_worker_survives(worker, fault, cleanup, tmp_path, pytestconfig):
+    if seconds := fault(cleanup.enter_context(Cell(worker, WORKERS[worker], tmp_path))):
+        print(f"work resumed after {seconds:.1f} s")
+        assert seconds <= (pytestconfig.getoption("bound") or seconds)

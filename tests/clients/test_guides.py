@@ -1,9 +1,6 @@
 """Runs the Python and Node.js examples of the tutorial and the guides, as a reader would.
 
-    DISQUE_SERVER=... DISQUE_NODE_PACKAGE=clients/node python guides.py [PAGE...]
-
-It needs our Python package, and our Node.js package with its dependencies. manual.py runs the examples that use other
-libraries. The words after a fence's language say what to do with the block:
+manual.py runs the examples that use other libraries. The words after a fence's language say what to do with the block:
 
     ```python NAME        Write this file; likewise `javascript`. `example.py` and `example.mjs` run on a new server.
     ```python edit NAME   Replace the line of that file that assigns to the same name.
@@ -13,49 +10,32 @@ libraries. The words after a fence's language say what to do with the block:
 Only the ports differ from the page.
 """
 
-import concurrent.futures
 import os
 import pathlib
 import re
 import signal
-import socket
 import subprocess
 import sys
-import tempfile
-import time
 
-from disque.testing import TemporaryServer
+import pytest
+from installations import NODE_PACKAGE, ROOT
+from processes import PATIENCE, wait_until
+from servers import Server, free_port
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-NODE_PACKAGE = pathlib.Path(os.environ["DISQUE_NODE_PACKAGE"]).resolve()
 PROGRAMS = pathlib.Path(os.environ["DISQUE_SERVER"]).resolve().parent
 FENCES = {"python": "python", "node": "javascript"}
 EXAMPLES = {"example.py": "python example.py", "example.mjs": "node example.mjs"}
-#: Only a failing example waits this many seconds.
-TIMEOUT = 60
+READY = re.compile("ready to accept connections|connections are accepted")
 #: Pages whose unnamed blocks other tests run: manual.py, and test_worker in both packages.
 TESTED_ELSEWHERE = {"clients.md", "workers.md"}
-
-
-def wait_until(condition, process, problem):
-    """Poll until the condition holds. Fail with `problem()` if the process ends first, or after the timeout."""
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        has_ended = process.poll() is not None
-        if condition():
-            return
-        assert not has_ended and time.monotonic() < deadline, problem()
-        time.sleep(0.02)
 
 
 class Session:
     """A reader's directory, with a server and at most one worker."""
 
-    def __init__(self):
-        self.scratch = tempfile.TemporaryDirectory()
-        self.directory = pathlib.Path(self.scratch.name)
-        self.errors = self.directory / "errors"
-        self.server = TemporaryServer()
+    def __init__(self, directory):
+        self.directory = directory
+        self.server = Server()
         self.processes = []
         self.worker = None
         modules = self.directory / "node_modules"
@@ -77,15 +57,14 @@ class Session:
         environment = {**os.environ, "PATH": path, "PYTHONUNBUFFERED": "1", "NO_COLOR": "1"}
         environment.pop("DISQUE_PASSWORD", None)
         command = re.sub(r"^disque ", "disque -p 7711 ", command).replace("7711", str(self.server.port))
-        output = self.directory / f"output-{len(self.processes)}"
-        with output.open("w") as stdout, self.errors.open("a") as stderr:
+        output = self.directory / f"output-{len(self.processes)}.log"
+        with output.open("w") as stdout:
             process = subprocess.Popen(
                 ["bash", "-ec", command],
                 cwd=self.directory,
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=stdout,
-                stderr=stderr,
                 start_new_session=True,
             )
         process.output, process.checked = output, ""
@@ -94,12 +73,11 @@ class Session:
 
     def replace_server(self, command):
         """Start the page's own server in place of the session's."""
-        self.server.stop()
-        with socket.create_server(("127.0.0.1", 0)) as unused:
-            command = command.replace("8711", str(unused.getsockname()[1]))
+        self.server.kill()
+        command = command.replace("8711", str(free_port()))
         server = self.start(command.replace("disque-server", "exec 2>&1 disque-server --port 7711", 1))
-        log = server.output.read_text
-        wait_until(lambda: re.search("ready to accept connections|connections are accepted", log()), server, log)
+        wait_until(lambda: server.poll() is not None or READY.search(server.output.read_text()), "the server starts")
+        assert server.poll() is None
 
     def run(self, command, is_worker=False):
         if command.startswith("disque-server "):
@@ -108,20 +86,20 @@ class Session:
             self.stop_worker()
             self.worker = self.start(command)
         else:
-            status = self.start(command).wait(TIMEOUT)
+            status = self.start(command).wait(PATIENCE)
             assert status == 0, f"`{command}` ended with status {status}"
 
     def expect(self, text):
         process = self.worker or self.processes[-1]
         process.checked += text
         printed = process.output.read_text
-        wait_until(lambda: len(printed()) >= len(process.checked), process, lambda: f"it printed only {printed()!r}")
-        assert printed().startswith(process.checked), f"it printed {printed()!r}"
+        wait_until(lambda: process.poll() is not None or len(printed()) >= len(process.checked), f"it prints {text!r}")
+        assert printed().startswith(process.checked)
 
     def stop_worker(self):
         if self.worker:
             self.worker.terminate()
-            status = self.worker.wait(TIMEOUT)
+            status = self.worker.wait(PATIENCE)
             assert status == 0, f"the worker ended with status {status}"
             self.worker = None
 
@@ -130,8 +108,7 @@ class Session:
             if process.poll() is None:
                 os.killpg(process.pid, signal.SIGKILL)
                 process.wait()
-        self.server.stop()
-        self.scratch.cleanup()
+        self.server.remove()
 
 
 def sessions_of(page, language):
@@ -150,49 +127,29 @@ def sessions_of(page, language):
     return sessions
 
 
-def play(steps):
-    """Run one session, and return what went wrong, if anything."""
-    session = Session()
-    try:
-        assert any(kind == "text" for kind, _, _ in steps), "no output block follows the example"
-        for kind, argument, text in steps:
-            if kind == "text":
-                session.expect(text)
-            elif kind == "sh":
-                for command in filter(None, text.replace("\\\n", "").splitlines()):
-                    session.run(command)
-            elif argument.startswith("edit "):
-                session.edit(argument.removeprefix("edit "), text)
-            else:
-                session.write(argument, text)
-                if argument in EXAMPLES:
-                    session.run(EXAMPLES[argument], is_worker=text.rstrip(";\n").endswith("worker.run()"))
-        session.stop_worker()
-        return None
-    except (AssertionError, subprocess.TimeoutExpired) as error:
-        if session.errors.exists():
-            print(session.errors.read_text()[-3000:], file=sys.stderr)
-        return str(error)
-    finally:
-        session.close()
+SESSIONS = [
+    pytest.param(steps, id=f"{page.name}:{line}-{language}")
+    for page in [ROOT / "docs/tutorial.md", *sorted(ROOT.glob("docs/guides/*.md"))]
+    for language in FENCES
+    for line, steps in sessions_of(page, language)
+]
 
 
-def main():
-    pages = [pathlib.Path(name).resolve() for name in sys.argv[1:]]
-    pages = pages or [ROOT / "docs/tutorial.md", *sorted(ROOT.glob("docs/guides/*.md"))]
-    cases = {
-        f"{page.relative_to(ROOT)}:{line}: the example in {language} prints what the page shows": steps
-        for page in pages
-        for language in FENCES
-        for line, steps in sessions_of(page, language)
-    }
-    assert cases, "examples are found"
-    failed = False
-    with concurrent.futures.ThreadPoolExecutor(4) as pool:
-        for claim, problem in zip(cases, pool.map(play, cases.values()), strict=True):
-            print(f"not ok {claim}: {problem}" if problem else f"ok {claim}", flush=True)
-            failed = failed or bool(problem)
-    sys.exit(failed)
-
-
-main()
+@pytest.mark.parametrize("steps", SESSIONS)
+def test_example_prints_what_the_page_shows(steps, cleanup, tmp_path):
+    session = Session(tmp_path)
+    cleanup.callback(session.close)
+    assert any(kind == "text" for kind, _, _ in steps), "no output block follows the example"
+    for kind, argument, text in steps:
+        if kind == "text":
+            session.expect(text)
+        elif kind == "sh":
+            for command in filter(None, text.replace("\\\n", "").splitlines()):
+                session.run(command)
+        elif argument.startswith("edit "):
+            session.edit(argument.removeprefix("edit "), text)
+        else:
+            session.write(argument, text)
+            if argument in EXAMPLES:
+                session.run(EXAMPLES[argument], is_worker=text.rstrip(";\n").endswith("worker.run()"))
+    session.stop_worker()

@@ -1,7 +1,5 @@
 """Follows the README from its first block to its last, in one shell, with the ports that it names.
 
-    DISQUE_SERVER=... python readme.py
-
 It needs redis-cli, our Python package, and a network namespace of its own. The programs are already built and the
 package is installed, so stand-ins replace `cargo`, `pip` and the virtual environment.
 """
@@ -13,7 +11,8 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
+
+import pytest
 
 README = pathlib.Path(__file__).resolve().parents[2] / "README.md"
 PROGRAMS = pathlib.Path(os.environ["DISQUE_SERVER"]).resolve().parent
@@ -75,27 +74,17 @@ def follow(shell):
     assert ids, "the README shows jobs"
 
 
-def main():
-    claim = "README.md works from its first block to its last"
+def test_readme_works_from_its_first_block_to_its_last(cleanup, tmp_path):
     if [name for _, name in socket.if_nameindex() if name.startswith(("e", "w"))]:
-        print(f"skip {claim}: it needs a network namespace of its own")
-        return
-    with tempfile.TemporaryDirectory() as home:
-        path = os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]])
-        environment = {"PATH": path, "HOME": home, "TMPDIR": home, "PROGRAMS": str(PROGRAMS)}
-        pathlib.Path(home, "utils").symlink_to(README.parent / "utils")
-        pipe = subprocess.PIPE
-        shell = subprocess.Popen(
-            ["bash"], cwd=home, env=environment, stdin=pipe, stdout=pipe, text=True, start_new_session=True
-        )
-        try:
-            shell.stdin.write(PRELUDE)
-            follow(shell)
-        finally:
-            os.killpg(shell.pid, signal.SIGKILL)
-            shell.wait()
-            subprocess.run(["utils/cluster", "wipe"], cwd=home, env=environment, check=True)
-    print(f"ok {claim}")
-
-
-main()
+        pytest.skip("it needs a network namespace of its own")
+    path = os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]])
+    home = {"cwd": tmp_path, "env": {"PATH": path, "HOME": tmp_path, "TMPDIR": tmp_path, "PROGRAMS": PROGRAMS}}
+    (tmp_path / "utils").symlink_to(README.parent / "utils")
+    cleanup.callback(subprocess.run, ["utils/cluster", "wipe"], check=True, **home)
+    shell = subprocess.Popen(
+        ["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True, **home
+    )
+    cleanup.callback(shell.wait)
+    cleanup.callback(os.killpg, shell.pid, signal.SIGKILL)
+    shell.stdin.write(PRELUDE)
+    follow(shell)

@@ -28,7 +28,7 @@ def wait_for_another_process(stage, job):
 
 
 @scenario()
-def hung_task(stage):
+def test_hung_task(stage):
     """Webhooks keep exceeding their limit. The long reports beside them outlast the grace period, and run once."""
     tasks = {"webhook": {"time_limit": 0.5, "max_attempts": 1}, "report": {"time_limit": FOREVER}, "export": {}}
     stage.start(tasks, grace=1)
@@ -47,7 +47,7 @@ def hung_task(stage):
 
 
 @scenario("supervisor", short=True)
-def retiring_process(stage):
+def test_retiring_process(stage):
     """A process with a hung task takes no new job once it is replaced, and exits when its healthy job has ended."""
     stage.start({"webhook": {"time_limit": 0.3, "max_attempts": 1}, "report": {}}, grace=0.2)
     stage.worker()
@@ -71,7 +71,7 @@ def retiring_process(stage):
 
 
 @scenario("supervisor")
-def max_tasks(stage):
+def test_max_tasks(stage):
     """Fetching goes on while long jobs keep more processes from exiting than may retire at a time."""
     stage.start({"report": {}}, grace=1)
     stage.worker("--max-tasks", 2)
@@ -110,31 +110,31 @@ def block_beyond_lease(stage, step):
 
 
 @scenario()
-def blocking_beside_short_limit(stage):
+def test_blocking_beside_short_limit(stage):
     """A computation blocks its process within its own limit, but beyond that of a mail. Both succeed."""
     block_beside_mail(stage, "block")
 
 
 @scenario("gil")
-def gil_beside_short_limit(stage):
+def test_gil_beside_short_limit(stage):
     """The same with the GIL, where the step `block` holds only the event loop."""
     block_beside_mail(stage, "hold-gil")
 
 
 @scenario()
-def blocking_beyond_lease(stage):
+def test_blocking_beyond_lease(stage):
     """A computation blocks its process for longer than a lease. No other worker gets it, or the job beside it."""
     block_beyond_lease(stage, "block")
 
 
 @scenario("gil")
-def gil_beyond_lease(stage):
+def test_gil_beyond_lease(stage):
     """The same with the GIL."""
     block_beyond_lease(stage, "hold-gil")
 
 
 @scenario()
-def blocking_beyond_own_limit(stage):
+def test_blocking_beyond_own_limit(stage):
     """A task that blocks beyond its own limit fails. The job beside it does not use up its only attempt."""
     stage.start({"loop": {"time_limit": 1, "max_attempts": 1}, "report": {"time_limit": FOREVER, "max_attempts": 1}})
     stage.worker()
@@ -149,7 +149,7 @@ def subprocesses(stage, job):
 
 
 @scenario("supervisor")
-def subprocess_at_time_limit(stage):
+def test_subprocess_at_time_limit(stage):
     """No attempt leaves its subprocess behind. That of a healthy job runs to its end."""
     stage.start({"video": {"time_limit": 1, "max_attempts": 3, "backoff": 0.1}, "report": {}})
     stage.worker()
@@ -161,7 +161,7 @@ def subprocess_at_time_limit(stage):
 
 
 @scenario("supervisor", short=True)
-def subprocess_at_shutdown(stage):
+def test_subprocess_at_shutdown(stage):
     """A subprocess ends with the worker. Its job returns to the queue, and another job finishes in the grace period."""
     stage.start({"video": {"max_attempts": 1}, "report": {}}, grace=2)
     worker = stage.worker()
@@ -175,7 +175,7 @@ def subprocess_at_shutdown(stage):
 
 
 @scenario("supervisor")
-def subprocess_at_crash(stage):
+def test_subprocess_at_crash(stage):
     """A subprocess ends when its worker process is killed. The job beside it finishes in another process."""
     stage.start({"video": {}, "report": {}})
     stage.worker()
@@ -188,7 +188,7 @@ def subprocess_at_crash(stage):
 
 
 @scenario("supervisor")
-def supervisor_is_killed(stage):
+def test_supervisor_is_killed(stage):
     """A process whose supervisor has died finishes a job in its grace period, and takes its subprocesses with it."""
     stage.start({"video": {}, "report": {}}, grace=2)
     worker = stage.worker()
@@ -217,19 +217,19 @@ def check_no_zombies(stage, leave_orphans):
 
 
 @scenario("supervisor")
-def time_limit_as_process_one(stage):
+def test_time_limit_as_process_one(stage):
     """The subprocesses that end at a time limit leave no zombies."""
     check_no_zombies(stage, lambda: stage.check_end(stage.enqueue("script", f"spawn:{FOREVER}"), "failed", starts=2))
 
 
 @scenario("supervisor")
-def orphans_as_process_one(stage):
+def test_orphans_as_process_one(stage):
     """The orphans that healthy tasks make leave no zombies."""
     check_no_zombies(stage, lambda: stage.finish_once(*[stage.enqueue("shell", "orphan") for _ in range(5)]))
 
 
 @scenario("supervisor")
-def ctrl_c(stage):
+def test_ctrl_c(stage):
     """SIGINT to the terminal's process group stops the worker, but not a task's subprocess."""
     stage.start({"video": {"max_attempts": 1}, "report": {}})
     worker = stage.worker()
@@ -241,7 +241,7 @@ def ctrl_c(stage):
 
 
 @scenario("supervisor")
-def hangup(stage):
+def test_hangup(stage):
     """SIGHUP stops the worker, which lets its running job finish."""
     stage.start({"report": {}})
     worker = stage.worker()
@@ -253,7 +253,7 @@ def hangup(stage):
 
 
 @scenario("supervisor")
-def grace_option(stage):
+def test_grace_option(stage):
     """`--grace` wins over the application's grace period. A job that outlasts it returns without a failure."""
     stage.start({"report": {"max_attempts": 1}}, grace=FOREVER)
     worker = stage.worker("--grace", 1)
@@ -266,7 +266,7 @@ def grace_option(stage):
 
 
 @scenario("supervisor")
-def crash_with_port(stage):
+def test_crash_with_port(stage):
     """Only one process can have the application's port. After a crash, the innocent job and new jobs still run."""
     stage.start({"crasher": {"max_attempts": 2, "backoff": 0.1}, "report": {"max_attempts": 1}})
     stage.worker(on_start=f"listen:{free_port()}")
@@ -278,7 +278,7 @@ def crash_with_port(stage):
 
 
 @scenario("supervisor")
-def hang_with_port(stage):
+def test_hang_with_port(stage):
     """A process with a hung task and the application's port is replaced in place, after its healthy job."""
     stage.start({"webhook": {"time_limit": 0.5, "max_attempts": 1}, "report": {}}, grace=1)
     worker = stage.worker(on_start=f"listen:{free_port()}")
@@ -291,7 +291,7 @@ def hang_with_port(stage):
 
 
 @scenario("supervisor")
-def hanging_start_hook(stage):
+def test_hanging_start_hook(stage):
     """SIGTERM ends a worker whose start hook hangs. Another worker runs the jobs meanwhile."""
     stage.start({}, grace=1)
     stuck = stage.worker(on_start="hang", waits=False)
@@ -304,7 +304,7 @@ def hanging_start_hook(stage):
 
 
 @scenario("supervisor")
-def failing_start_hook(stage):
+def test_failing_start_hook(stage):
     """A start hook that fails is logged with its stack trace, and takes no job from the next worker."""
     stage.start({"mail": {"max_attempts": 1}})
     mail = stage.enqueue("mail")
@@ -324,7 +324,7 @@ def get(port, path):
 
 
 @scenario("supervisor")
-def health(stage):
+def test_health(stage):
     """The worker stays live through a crash and a blocked process, and is not ready while it shuts down."""
     stage.start({"crasher": {"max_attempts": 1}, "report": {}})
     port = free_port()
@@ -349,7 +349,7 @@ def health(stage):
 
 
 @scenario("supervisor")
-def error_hook(stage):
+def test_error_hook(stage):
     """The hook for errors sees an exception, a time limit and a crash, and nothing of a job that succeeds."""
     once = {"max_attempts": 1}
     stage.start({"mail": once, "webhook": {**once, "time_limit": 0.5}, "crasher": once})
@@ -364,7 +364,7 @@ def error_hook(stage):
 
 
 @scenario()
-def dead_letter_is_logged(stage):
+def test_dead_letter_is_logged(stage):
     """The log says that a job was dead-lettered, once, and not of a job that succeeds."""
     stage.start({"mail": {"max_attempts": 2, "backoff": 0.1}})
     worker = stage.worker()
@@ -377,7 +377,7 @@ def dead_letter_is_logged(stage):
 
 
 @scenario()
-def unique_names(stage):
+def test_unique_names(stage):
     """Workers with the same host name and process IDs have different names, as in containers."""
     stage.start({"report": {}}, slots=1)
     reports, names = [], set()

@@ -2,11 +2,11 @@
 
 from processes import wait_until
 from stage import scenario
-from supervision import FOREVER, subprocesses, wait_for_another_process
+from test_supervision import FOREVER, subprocesses, wait_for_another_process
 
 
 @scenario("supervisor")
-def subprocess_of_another_job(stage):
+def test_subprocess_of_another_job(stage):
     """A task stops at its limit while a later job runs subprocesses. It is retried at once, in the same process."""
     stage.start({"webhook": {"time_limit": 3, "max_attempts": 2, "backoff": 0.1}, "video": {}})
     stage.worker()
@@ -27,25 +27,25 @@ def check_subprocess_ends_at_limit(stage, step):
 
 
 @scenario("supervisor")
-def shell_at_time_limit(stage):
+def test_shell_at_time_limit(stage):
     """A task kills its shell at the limit, but not the shell's child. That ends with the job."""
     check_subprocess_ends_at_limit(stage, "shell")
 
 
 @scenario("supervisor")
-def orphan_at_time_limit(stage):
+def test_orphan_at_time_limit(stage):
     """A subprocess that has lost its parent before the limit ends with the job."""
     check_subprocess_ends_at_limit(stage, "background")
 
 
 @scenario("python")
-def fork_at_time_limit(stage):
+def test_fork_at_time_limit(stage):
     """A subprocess that a task has started with `os.fork` ends with the job."""
     check_subprocess_ends_at_limit(stage, "fork")
 
 
 @scenario("python", "event-loop")
-def to_thread_at_time_limit(stage):
+def test_to_thread_at_time_limit(stage):
     """No attempt starts while the thread of the last one runs on. The thread of a healthy job is not blamed."""
     limited = {"time_limit": 0.5, "max_attempts": 2, "backoff": 0.1}
     stage.start({"webhook": limited, "report": {"time_limit": FOREVER}})
@@ -60,7 +60,7 @@ def to_thread_at_time_limit(stage):
 
 
 @scenario("interpreted")
-def context_variable(stage):
+def test_context_variable(stage):
     """A task does not see the context variable that the previous one has set."""
     stage.start({"mail": {}}, slots=1)
     mails = [stage.enqueue("mail", "log-in") for _ in range(3)]
@@ -70,7 +70,7 @@ def context_variable(stage):
 
 
 @scenario("python")
-def memory_of_failed_tasks(stage):
+def test_memory_of_failed_tasks(stage):
     """The local variables of a task that has failed are freed without a garbage collection."""
     stage.start({"video": {"max_attempts": 2, "backoff": 0.1, "time_limit": 1}})
     stage.worker()
