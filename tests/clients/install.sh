@@ -176,13 +176,10 @@ released_packages() {
 
 install_our_packages() {
     local node
-    node="$(checksum ../../clients/node node-application) $REDIS_CLIENT $(node --version 2>&1 || true)"
+    node="$(checksum ../../clients/node) $REDIS_CLIENT $(node --version 2>&1 || true)"
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
-    if is_selected packages; then
-        provide node-application "npm cannot install node-application" kept_folder application "$node" node_application
-    fi
     wait
 }
 
@@ -192,6 +189,7 @@ install_extended() {
     provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0
+    provide node-application "npm cannot install node-application" node_application
     provide kombu-tests "pip cannot download the source of Kombu" kombu_tests
     provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
     provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" \
