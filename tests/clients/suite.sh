@@ -35,7 +35,7 @@ audit() {
 # Runs a suite's command, and reports a failure that its output does not show.
 run_command() {
     local name=$1 status=0
-    timeout "$SUITE_SECONDS" "${@:2}" &
+    timeout --kill-after 60 "$SUITE_SECONDS" "${@:2}" &
     # In the background, so that a signal to this shell can end the command at once.
     wait $! || status=$?
     if [ "$status" -ne 0 ] && ! grep --quiet '^not ok' "$report"; then
@@ -94,7 +94,9 @@ program_suite() {
 # pytest_suite NAME NEEDS ARGUMENT...: the same for pytest, whose summary gives the cases. `python` may name its interpreter.
 pytest_suite() {
     local rename='s/^PASSED /ok /; s/^(FAILED|ERROR) ([^ ]+\.py)/not ok \2/; s/^SKIPPED /skip /; s/^XFAIL /excluded /'
-    suite "$1" "$2" bash -o pipefail -c '"$@" | sed --regexp-extended "$0"' "$rename" "${python:-.venv/disque-client/bin/python}" \
+    # At the time limit only pytest reacts, so that it cleans up and reports the cases that have ended.
+    local pipeline='trap : TERM; "$@" | (trap "" TERM; sed --regexp-extended "$0")'
+    suite "$1" "$2" bash -o pipefail -c "$pipeline" "$rename" "${python:-.venv/disque-client/bin/python}" \
         -m pytest --quiet -rpfEsx --tb short --color no --basetemp "$work/pytest-$suites_started" "${@:3}"
 }
 
