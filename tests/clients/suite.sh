@@ -93,7 +93,7 @@ program_suite() {
 
 # pytest_suite NAME NEEDS ARGUMENT...: the same for pytest, whose summary gives the cases. `python` may name its interpreter.
 pytest_suite() {
-    local rename='s/^PASSED /ok /; s/^(FAILED|ERROR) ([^ ]+\.py)/not ok \2/; s/^SKIPPED /skip /; s/^XFAIL /excluded /'
+    local rename='s/^PASSED /ok /; s/^(FAILED|ERROR) ((at \w+ of )?[^ ]+\.py)/not ok \2/; s/^SKIPPED /skip /; s/^XFAIL (at setup of )?/excluded /'
     # At the time limit only pytest reacts, so that it cleans up and reports the cases that have ended.
     local pipeline='trap : TERM; "$@" | (trap "" TERM; sed --regexp-extended "$0")'
     suite "$1" "$2" bash -o pipefail -c "$pipeline" "$rename" "${python:-.venv/disque-client/bin/python}" \
