@@ -140,8 +140,8 @@ fn probes_about_jobs_get_the_documented_reaction_or_a_better_one() {
         // It lists two nodes that nobody here knows. RC1 forgets them.
         ("probe-16", vec!["GOTJOB"], [0, 2, 0, 0]),
         ("probe-17", vec![], [0, 1, 1, 0]),
-        // Flags that RC1 does not define are passed on, except 0x10, which marks a default number of replicas here.
-        ("probe-18", vec!["YOURJOBS flags=0xeb"], [0, 2, 0, 0]),
+        // Flags that RC1 does not define are passed on, except 0x10 (a default number of replicas) and 0x20 (tentative).
+        ("probe-18", vec!["YOURJOBS flags=0xcb"], [0, 2, 0, 0]),
         // RC1 says nothing, and so is nowhere listed as a holder.
         ("probe-19", vec!["WILLQUEUE"], [0, 2, 1, 0]),
         ("probe-20", vec![], [0, 2, 1, 0]),
