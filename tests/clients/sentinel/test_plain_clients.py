@@ -19,6 +19,8 @@ def add(client):
 @pytest.mark.parametrize("fault", FAULTS)
 def test_haproxy_moves_a_connected_client(cluster, fault):
     cluster.start()
+    # New nodes that lose a member before they are ready keep waiting for it, and haproxy would have no server.
+    wait_until(lambda: all(b"bootstrapping:0" in ask(node, "INFO") for node in cluster.nodes), "all nodes are ready")
     words = ["haproxy", "-db", "-f", EXAMPLES / "haproxy.cfg"]
     cluster.launch(Process(words, cluster.folder / "haproxy.log", {"DISQUE_CHECK_PASSWORD": "check"}))
     # This client reconnects only when its connection is closed.
