@@ -79,13 +79,6 @@ fn three_jobs(order: &str) -> (Net, [String; 3]) {
     (net, jobs)
 }
 
-fn cut_off(net: &mut Net, place: Place) {
-    for other in (0..3).filter(|other| *other != place) {
-        net.cut(place, other);
-        net.cut(other, place);
-    }
-}
-
 fn do_in_order(net: &mut Net, place: Place, jobs: &[String]) {
     for job in jobs {
         let (id, token) = fetch(net, place).expect("the next job");
@@ -107,7 +100,7 @@ fn a_group_goes_on_in_order_when_the_node_with_its_jobs_is_killed() {
 #[test]
 fn a_soft_group_continues_on_both_sides_of_a_partition() {
     let (mut net, jobs) = three_jobs("soft");
-    cut_off(&mut net, 0);
+    net.cut_off(0);
     do_in_order(&mut net, 0, &jobs);
     do_in_order(&mut net, 1, &jobs);
 }
@@ -115,7 +108,7 @@ fn a_soft_group_continues_on_both_sides_of_a_partition() {
 #[test]
 fn a_strict_group_continues_only_in_the_majority() {
     let (mut net, jobs) = three_jobs("strict");
-    cut_off(&mut net, 0);
+    net.cut_off(0);
     assert_eq!(fetch(&mut net, 0), None);
     assert!(
         net.say(0, "ADDJOB q x 100 GROUP g REPLICATE 1")
@@ -132,7 +125,7 @@ fn a_strict_group_continues_only_in_the_majority() {
 fn the_worker_of_a_node_that_was_cut_off_is_fenced() {
     let (mut net, _) = three_jobs("strict");
     let (job, late) = fetch(&mut net, 0).expect("the first job");
-    cut_off(&mut net, 0);
+    net.cut_off(0);
     let (again, token) = fetch(&mut net, 1).expect("its lease is over");
     assert_eq!(again, job);
     assert!(token > late);
@@ -151,13 +144,13 @@ fn a_node_that_missed_the_end_of_a_job_does_not_deliver_it_behind_later_jobs() {
     net.say(0, "QCONF SET q group-order strict retry 5 replicate 2");
     let first = net.add_job(0, "ADDJOB q 0 1000 GROUP g");
     let stale = if net.states(&first)[1] == "-" { 2 } else { 1 };
-    cut_off(&mut net, stale);
+    net.cut_off(stale);
     let second = net.add_job(0, "ADDJOB q 1 5000 GROUP g");
     do_in_order(&mut net, 0, &[first, second]);
     net.run(Millis(300_000));
     // Now the majority consists of the node with the old copy, and a node that never held the job.
     net.heal();
-    cut_off(&mut net, 0);
+    net.cut_off(0);
     assert_eq!(fetch(&mut net, stale), None);
     net.heal();
     assert_eq!(fetch(&mut net, stale), None);

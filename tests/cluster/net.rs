@@ -295,6 +295,10 @@ impl Net {
         self.cuts.insert((from, to));
     }
 
+    pub fn cut_off(&mut self, place: Place) {
+        self.cuts.extend((0..self.nodes.len()).flat_map(|other| [(place, other), (other, place)]));
+    }
+
     pub fn heal(&mut self) {
         self.cuts.clear();
     }

@@ -7,13 +7,6 @@ use crate::net::{Net, Place, id};
 
 const ADD: &str = "ADDJOB q body 1000 DEDUP k WINDOW 2m";
 
-fn cut_off(net: &mut Net, place: Place) {
-    for other in 0..net.nodes.len() {
-        net.cut(place, other);
-        net.cut(other, place);
-    }
-}
-
 fn reply(net: &mut Net, place: Place, line: &str) -> String {
     let client = net.tell(place, line);
     net.await_answer(place, client, Millis(3000)).expect("a reply")
@@ -28,7 +21,7 @@ fn assert_norepl(net: &mut Net, place: Place, line: &str) {
 /// Returns a cluster whose first node is cut off, and has answered `line` with NOREPL.
 fn refused_at_a_cut(line: &str) -> Net {
     let mut net = Net::cluster(3);
-    cut_off(&mut net, 0);
+    net.cut_off(0);
     assert_norepl(&mut net, 0, line);
     net
 }
@@ -77,7 +70,7 @@ fn jobs_whose_node_stalls_before_it_sends_their_replicas_are_not_doubled() {
     for timeout in [2000, 60_000] {
         let add = |key| format!("ADDJOB q body {timeout} DEDUP disque-resend:{key} WINDOW 60");
         let mut net = Net::cluster(3);
-        cut_off(&mut net, 0);
+        net.cut_off(0);
         let clients = [0, 1, 2].map(|key| net.tell(0, &add(key)));
         net.stall(0);
         net.heal();
@@ -136,7 +129,7 @@ fn a_job_that_another_holder_has_confirmed_survives_its_timeout() {
 #[test]
 fn a_confirmed_job_survives_when_its_creator_withdraws_it() {
     let mut net = Net::cluster(3);
-    cut_off(&mut net, 2);
+    net.cut_off(2);
     net.cut(1, 0);
     assert_norepl(&mut net, 0, ADD);
     let confirmed = [reply(&mut net, 1, ADD), reply(&mut net, 2, &format!("{ADD} REPLICATE 1"))];
@@ -150,7 +143,7 @@ fn a_confirmed_job_survives_when_its_creator_withdraws_it() {
 #[test]
 fn two_jobs_without_replicas_do_not_withdraw_each_other() {
     let mut net = Net::cluster(2);
-    cut_off(&mut net, 0);
+    net.cut_off(0);
     let clients = [0, 1].map(|place| (place, net.tell(place, "ADDJOB q body 0 DEDUP k")));
     net.run(Millis(1000));
     let jobs = heal_and_run_jobs(&mut net);

@@ -32,13 +32,6 @@ fn cluster<const SIZE: usize>() -> (Net, [Place; SIZE]) {
     (net, places)
 }
 
-fn cut_off(net: &mut Net, place: Place) {
-    for other in 0..net.nodes.len() {
-        net.cut(place, other);
-        net.cut(other, place);
-    }
-}
-
 struct Subscriber(Place, FailoverDetector);
 
 impl Subscriber {
@@ -69,7 +62,7 @@ fn a_calm_cluster_agrees_and_never_switches() {
 fn the_loss_of_the_master_is_published_once_and_in_time() {
     let drain: fn(&mut Net, Place) = |net, place| _ = net.say(place, "CLUSTER LEAVING yes");
     for (fault, millis) in
-        [(drain, 100), (Net::stop, 100), (Net::kill, 100), (Net::freeze, 3300), (cut_off, 3300)]
+        [(drain, 100), (Net::stop, 100), (Net::kill, 100), (Net::freeze, 3300), (Net::cut_off, 3300)]
     {
         let (mut net, [first, second, third]) = cluster();
         let (mut subscriber, next) = (Subscriber::at(&net, third), Some(me(&net, second)));
@@ -95,7 +88,7 @@ fn a_short_stall_or_the_loss_of_another_node_moves_nobody() {
 fn a_node_that_is_cut_off_names_no_master_until_it_is_back() {
     let (mut net, [first, _, _]) = cluster();
     let mut subscriber = Subscriber::at(&net, first);
-    cut_off(&mut net, first);
+    net.cut_off(first);
     assert_eq!(subscriber.listen(&mut net, 3300), [None]);
     assert_eq!(subscriber.listen(&mut net, 20_000), []);
     assert_eq!(answer(&net, first), None);

@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::{PATIENCE, Server};
+use crate::tools::wait_until;
 use disque::client::{AddOptions, Client, Config, Error, Failure, GetOptions, Job, Pool, Worker};
 use disque::resp::Value;
 
@@ -23,15 +24,6 @@ pub fn no_wait() -> GetOptions {
     GetOptions::new().timeout(Duration::ZERO)
 }
 
-/// Asks until the answer is yes.
-fn eventually(mut condition: impl FnMut() -> bool, what: &str) {
-    let until = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < until, "{what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
 /// Two nodes that each know the other as working.
 pub fn pair() -> (Server, Server) {
     let (one, two) = (Server::start(&[]), Server::start(&[]));
@@ -39,7 +31,7 @@ pub fn pair() -> (Server, Server) {
     assert_eq!(meet, Value::ok());
     for server in [&one, &two] {
         let mut client = client(server).refreshed();
-        eventually(|| client.sees_one_good_node(), "the nodes find each other");
+        wait_until("the nodes find each other", || client.sees_one_good_node());
     }
     (one, two)
 }
@@ -271,21 +263,18 @@ fn a_worker_renews_the_lease_of_a_job_that_takes_long() {
         let mut last = i64::MAX;
         let mut rises = 0;
         // The time to the next delivery only falls, unless somebody says WORKING.
-        eventually(
-            || {
-                let fields = watcher.show(&job.id).expect("SHOW").expect("it is known");
-                let left = fields.number("next-requeue-within").expect("a time");
-                rises += i32::from(left > last);
-                last = left;
-                // It also rises when the lease ends because this process did not run.
-                let stats = watcher.command(&["INFO", "commandstats"]).expect("INFO");
-                let stats = String::from_utf8_lossy(stats.bytes().expect("text"));
-                let calls =
-                    stats.split_once("cmdstat_working:calls=").and_then(|(_, rest)| rest.split(',').next());
-                rises >= 3 && calls.is_some_and(|calls| calls.parse::<u64>().expect("a number") >= 3)
-            },
-            "WORKING is said again and again",
-        );
+        wait_until("WORKING is said again and again", || {
+            let fields = watcher.show(&job.id).expect("SHOW").expect("it is known");
+            let left = fields.number("next-requeue-within").expect("a time");
+            rises += i32::from(left > last);
+            last = left;
+            // It also rises when the lease ends because this process did not run.
+            let stats = watcher.command(&["INFO", "commandstats"]).expect("INFO");
+            let stats = String::from_utf8_lossy(stats.bytes().expect("text"));
+            let calls =
+                stats.split_once("cmdstat_working:calls=").and_then(|(_, rest)| rest.split(',').next());
+            rises >= 3 && calls.is_some_and(|calls| calls.parse::<u64>().expect("a number") >= 3)
+        });
         stop.stop();
         Ok::<(), Error>(())
     });

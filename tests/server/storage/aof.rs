@@ -563,7 +563,7 @@ fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
 }
 
 /// Whether something came that was not read.
-fn has_answer(client: &Connection) -> bool {
+pub fn has_answer(client: &Connection) -> bool {
     client.stream.set_nonblocking(true).expect("it can be set");
     let there = client.stream.peek(&mut [0]).is_ok_and(|n| n > 0);
     client.stream.set_nonblocking(false).expect("it can be set");

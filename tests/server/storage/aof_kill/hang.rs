@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 
 use super::in_own_process;
 use super::trace::{Hang, Traced, spawn};
+use crate::storage::aof::has_answer;
 use crate::support::{Connection, Scratch, free_port};
 use crate::tools::wait_until;
 
@@ -25,13 +26,6 @@ fn connect(port: u16) -> Connection {
     let mut client = Connection::open(port);
     wait_until("it has loaded its file", || client.run("PING") == Value::status("PONG"));
     client
-}
-
-fn has_answer(client: &Connection) -> bool {
-    client.stream.set_nonblocking(true).expect("it can be set");
-    let there = client.stream.peek(&mut [0]).is_ok_and(|n| n > 0);
-    client.stream.set_nonblocking(false).expect("it can be set");
-    there
 }
 
 fn id(value: &Value) -> String {
