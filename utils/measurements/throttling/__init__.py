@@ -1,0 +1,1 @@
+"""Adds at a healthy node while one of its peers is throttled."""
