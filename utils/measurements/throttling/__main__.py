@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator
 
 import servers
+
 from resp import Client
 
 STALLS = (0.1, 0.2, 0.4, 0.8, 1.5, 3.0)
