@@ -40,16 +40,24 @@ class Capacity {
     const open = [...this.#reservations];
     const reserved = (/** @type {Reservation[]} */ some) => some.reduce((sum, { count }) => sum + count, 0);
     const reservation = { queues: new Set(served), count: free - reserved(open), isCapped: false };
+    let placesLeftOut = 0;
     for (const [queue, { limit, running }] of this.#places) {
+      if (!reservation.queues.has(queue)) continue;
       const places = limit - running - reserved(open.filter(({ queues }) => queues.has(queue)));
-      if (places <= 0) reservation.queues.delete(queue);
-      else if (reservation.queues.has(queue)) reservation.count = Math.min(reservation.count, places);
+      if (places > 0) reservation.count = Math.min(reservation.count, places);
+      else {
+        reservation.queues.delete(queue);
+        placesLeftOut += Math.max(0, limit - running);
+      }
     }
     reservation.isCapped = reservation.count < free - reserved(open);
     // The limit of one task must not slow down the queues without one, so they get another fetch.
     const isCovered = (/** @type {string} */ queue) =>
       open.some(({ queues, isCapped }) => queues.has(queue) && (!isCapped || this.#places.has(queue)));
     const isNeeded = served.some((queue) => reservation.queues.has(queue) && !isCovered(queue));
+    // That fetch may block, so it leaves slots for the next jobs of the tasks that it does not name.
+    const isExtra = [...reservation.queues].every((queue) => open.some(({ queues }) => queues.has(queue)));
+    if (isExtra) reservation.count = Math.min(reservation.count, free - reserved(open) - placesLeftOut);
     if (reservation.count <= 0 || !isNeeded) return undefined;
     this.#reservations.add(reservation);
     return reservation;
