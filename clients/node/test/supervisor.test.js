@@ -170,6 +170,8 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
     await long.result(PATIENT);
     await assert.rejects(crash.result(PATIENT), /ProcessDied/);
     await assert.rejects((await app.enqueue('hang')).result(PATIENT), /time limit/);
+    // If the process stalls, it is killed, and only its replacement calls the hook.
+    await app.noted('hang');
     assert.deepEqual(
       [app.notes('crash'), app.notes('hang')],
       [['ProcessDied false null', 'ProcessDied true null'], ['JobAborted  null']],
