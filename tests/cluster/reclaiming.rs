@@ -254,6 +254,8 @@ fn a_generated_key_is_searched_for_only_if_it_may_have_been_sent_before() {
     let mut net = Net::cluster(5);
     let asked = |net: &Net| net.delivered.get("ASKKEY").copied().unwrap_or(0);
     let add = "ADDJOB q x 1000 REPLICATE 2 WINDOW 60 DEDUP disque-resend:a";
+    // No package gives up on a node after so short a stall.
+    net.control(0, Control::Stalled(Millis(100)));
     let job = net.add_job(0, add);
     assert_eq!(asked(&net), 0);
     for place in 0..5 {

@@ -233,17 +233,17 @@ impl Searches {
         }
     }
 
-    /// Searches for every key for a while. A client that has waited in vain may have sent its job to another node, and
-    /// its first request is read only now.
+    /// Handles a stall of this node, if it was so long that others may have stopped waiting for it.
     ///
-    /// After a stall so long that other nodes have stopped waiting for this one, the running searches start again. The
-    /// unread answers may say that a key is free, although it has been taken since.
+    /// Every key is then searched for a while. A client that has waited in vain may have sent its job to another node,
+    /// and its first request is read only now. The running searches also start again, because the unread answers may say
+    /// that a key is free, although it has been taken since.
     pub(crate) fn note_stall(&mut self, now: UnixMillis, stall: Millis) {
         const UNREAD_REQUESTS_TIME: Millis = Millis(10_000);
-        self.searches_all_until = now + UNREAD_REQUESTS_TIME;
         if stall < asking::ANSWER_TIMEOUT {
             return;
         }
+        self.searches_all_until = now + UNREAD_REQUESTS_TIME;
         for (key, search) in &mut self.by_key {
             if search.stage == SearchStage::Asking && !search.has_stalled {
                 (search.stage, search.has_stalled) = (SearchStage::Ready, true);
