@@ -210,7 +210,7 @@ impl Node<'_> {
                     "gets no answers in time from node {}, and does not wait for it",
                     names(with(PeerTrouble::Lagging))
                 ),
-                "Look at the load, the disk and the network of that node",
+                "Look for high load or a slow disk or network at that node",
             );
         }
         if with(PeerTrouble::Unstable).next().is_some() {
