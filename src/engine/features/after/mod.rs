@@ -45,6 +45,8 @@ use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis, after};
 const UNASKED: u64 = 0;
 /// How many ends of members are followed up at once while the time stands still, as within one large request or frame.
 const ENDS_AT_ONCE: usize = 64;
+/// What a member's end adds to the `Effort` of its request or message, for the lookups in the tables of watches.
+const END_EFFORT: usize = 4;
 
 /// The waiting jobs that this node owns, and what it knows about their members.
 #[derive(Debug, Default)]
@@ -91,6 +93,7 @@ impl WaitingJobs {
                 self.waiters.remove(&mut local.store, &mut self.inquiries, &job)
             }
             Dependency::MemberGone { id, why, subscribers } => {
+                local.store.agenda.effort.add_jobs(END_EFFORT);
                 let (at, count) = self.recent_ends;
                 self.recent_ends = (local.store.now, if at == local.store.now { count + 1 } else { 1 });
                 has_backlog |= self.recent_ends.1 > ENDS_AT_ONCE;

@@ -14,9 +14,9 @@ use crate::engine::store::Store;
 use crate::engine::store::dependencies::MemberState;
 use crate::types::{JobId, after};
 
-/// How many members one step checks, and how many waiting jobs it wakes. A window grows by at most so many.
+/// How many members one step checks. A window grows by at most so many.
 const BATCH: usize = 1024;
-/// How many jobs one step releases.
+/// How many jobs one step wakes, and how many it releases.
 const RELEASES_PER_STEP: usize = 256;
 /// Beyond this many watches, windows are small. That bounds the memory of many jobs with long lists.
 const MANY_WATCHES: usize = 200_000;
@@ -113,7 +113,7 @@ impl Waiters {
 
     /// Removes the watches of members that have ended.
     fn wake(&mut self, store: &mut Store, inquiries: &mut Inquiries) {
-        for _ in 0..BATCH {
+        for _ in 0..RELEASES_PER_STEP {
             let Some(member) = self.ended.pop_front() else { return };
             let Some(job) = self.first_waiter_of(member) else { continue };
             self.watches.remove(&(member, job));
