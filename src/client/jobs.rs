@@ -8,9 +8,7 @@ use std::time::Duration;
 use super::options;
 use super::options::duration;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
-
-/// Begins what a task stores instead of a result that cannot be stored. The reason follows.
-pub(super) const NO_RESULT: &str = "$disque.no-result ";
+use crate::types::extras::NO_RESULT;
 
 /// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -85,6 +85,8 @@ pub const MAX_KEY: usize = 1024;
 pub const KEY_MARK_LEN: usize = 16;
 /// The maximum length of a result, in bytes.
 pub const MAX_RESULT: usize = 64 * 1024;
+/// Begins what a task stores instead of a result that cannot be stored. The reason follows.
+pub(crate) const NO_RESULT: &str = "$disque.no-result ";
 /// The maximum number of attributes of one job.
 pub const MAX_ATTRIBUTES: usize = 16;
 /// The maximum total length of a job's attribute names and values, in bytes.

@@ -11,8 +11,6 @@ const NO_RESULT = '$disque.no-result ';
 
 /** @type {WeakMap<object, PropertyKey[]>} The unset fields of the objects that `parseData` has returned. */
 const unsetFields = new WeakMap();
-/** @type {WeakMap<object, string>} For the ends of jobs that `Disque.wait` has returned, why a task has no result. */
-const whyNoResult = new WeakMap();
 
 /** Parses JSON, and leaves out the markers. @param {string} text */
 function parseData(text) {
@@ -27,12 +25,10 @@ function parseData(text) {
   });
 }
 
-/** Removes the marker of a missing result from the end of a job. @param {import('./index.d.ts').End} end */
+/** Removes the marker of a missing result, which servers before 0.8.0 return. @param {import('./index.d.ts').End} end */
 function withoutMarker(end) {
   const { result, ...rest } = end;
-  if (result?.toString('latin1', 0, NO_RESULT.length) !== NO_RESULT) return end;
-  whyNoResult.set(rest, String(result).slice(NO_RESULT.length));
-  return rest;
+  return result?.toString('latin1', 0, NO_RESULT.length) === NO_RESULT ? rest : end;
 }
 
-module.exports = { NO_RESULT, TYPED, parseData, unsetFields, whyNoResult, withoutMarker };
+module.exports = { NO_RESULT, TYPED, parseData, unsetFields, withoutMarker };

@@ -252,6 +252,7 @@ class Threads(WorkerTest):
         for row, why in (({}, "name: Field required"), ({"name": 1}, "strip"), ({"name": "a" * 70_000}, "the limit")):
             self.assertRaisesRegex(disque.NoResult, why, (handle := load.enqueue(row)).result)
             self.assertNotIn("hunter2", repr(self.disque.command("SHOW", handle.id)))
+            self.assertIsNone(self.disque.command("WAITJOB", handle.id)[0][3])
         self.assertEqual(len(runs), 5)
 
 

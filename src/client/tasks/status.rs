@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::client::jobs::{NO_RESULT, stored_result};
+use crate::client::jobs::stored_result;
 use crate::client::{Client, End, Error, Fields, JobId, Reply, Resend, words};
+use crate::types::extras::NO_RESULT;
 
 /// The server keeps the first and the last four failed attempts of a job.
 const HISTORY_MAX: usize = 5;

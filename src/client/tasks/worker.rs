@@ -16,10 +16,10 @@ use super::run::{Decoder, Run, Served, Work};
 use super::threads::{self, Threads};
 use super::{Disque, Error, Job, Periodic, Task, fetching, lock, settling, watchdog};
 use crate::client::context::MAX_RESULT_BYTES;
-use crate::client::jobs::NO_RESULT;
 use crate::client::renewal::Renewal;
 use crate::client::worker::{DEFAULT_GRACE, FIRST_RENEWAL};
 use crate::client::{self, Config, Failure, Stop, panics};
+use crate::types::extras::NO_RESULT;
 
 /// How many jobs are given back or looked up at once.
 const CALL_THREADS_MAX: usize = 8;

@@ -9,7 +9,7 @@ use crate::engine::internal::{Effects, Reply, With};
 use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
-use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, RESULT, TOKEN};
+use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, TOKEN};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
 /// Appends a reply to the output. `effects` must be those that contain the reply, because they hold its job
@@ -142,7 +142,7 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
 }
 
 /// Encodes the reply to WAITJOB. Each job has its ID, `done`, `open` or `unknown`, its end reason, and its
-/// result.
+/// result. A task's reason for having no result is left out, since a client would take it for the result.
 fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
     write::array(out, jobs.len());
     for (id, end) in jobs {
@@ -156,8 +156,8 @@ fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
         write::bulk(out, word.as_bytes());
         for tag in [ENDED, RESULT] {
             match outcome.and_then(|outcome| outcome.get(tag)) {
-                Some(value) => write::bulk(out, value),
-                None => write::null(out, protocol),
+                Some(value) if !value.starts_with(NO_RESULT.as_bytes()) => write::bulk(out, value),
+                _ => write::null(out, protocol),
             }
         }
     }

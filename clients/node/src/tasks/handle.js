@@ -6,7 +6,7 @@ const { Deadline } = require('../deadline.js');
 const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
-const { parseData, whyNoResult } = require('../markers.js');
+const { NO_RESULT, parseData } = require('../markers.js');
 const { refuseUnknown, withCall } = require('../options.js');
 const { fields, isOutage } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
@@ -61,13 +61,16 @@ class TaskHandle {
     refuseUnknown(options, ['timeout', 'signal']);
     const timeout = Number(options?.timeout ?? DEFAULT_WAIT);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, timeout);
-    const [end] = await this.#wait(timeout, deadline);
-    const { state, reason, result } = end;
+    const [{ state, reason, result }] = await this.#wait(timeout, deadline);
     // The queues of a topic have their own copies, each with its own result.
     if (reason === 'distributed') return null;
     if (reason === 'acknowledged') {
       if (result === undefined) {
-        const why = whyNoResult.has(end) ? `: ${whyNoResult.get(end)}` : ', or was evicted at maxmemory';
+        const found = await showAnywhere(this.#disque[CLUSTER], this.id, deadline).catch(() => undefined);
+        const stored = String(found?.shown?.result);
+        const why = stored.startsWith(NO_RESULT)
+          ? `: ${stored.slice(NO_RESULT.length)}`
+          : ', or was evicted at maxmemory';
         throw new NoResult(`job ${this.id} is done, but its result was not stored${why}`);
       }
       return parseData(String(result));

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
@@ -87,6 +88,11 @@ def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
 
 def _wait_once(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
     [end] = yield from core.wait([id], timeout, kept=kept)
+    if end.reason == "acknowledged" and end._stored is None:
+        # Only SHOW has the reason why a task has no result.
+        with suppress(Refused, TimeoutError, *OUTAGES):
+            fields, _ = yield from find(core, id, any_replica=True)
+            end = replace(end, result=fields.get("result"))
     if end.state != "open":
         return (yield from _of_end(core, end))
     if timeout < UNKNOWN_AFTER:
