@@ -17,11 +17,23 @@ use crate::client::{Aborted, JobId};
 
 /// The second argument of a task's handler. Clones are the same attempt.
 #[derive(Clone)]
-pub struct Job(
-    pub(super) Arc<Delivery>,
-    #[expect(dead_code, reason = "its reference count tells the application's clones from the worker's")]
-    Option<Arc<()>>,
-);
+pub struct Job(pub(super) DeliveryRef);
+
+/// One reference to a delivery, held by the worker or by the application.
+#[derive(Clone)]
+pub(super) struct DeliveryRef {
+    delivery: Arc<Delivery>,
+    /// Only the application's references have this, so its reference count is their number.
+    _counter: Option<Arc<()>>,
+}
+
+impl std::ops::Deref for DeliveryRef {
+    type Target = Arc<Delivery>;
+
+    fn deref(&self) -> &Arc<Delivery> {
+        &self.delivery
+    }
+}
 
 /// What the handler, its future and the worker's threads share.
 pub(super) struct Delivery {
@@ -72,14 +84,14 @@ impl Job {
     }
 
     pub(super) fn new(delivery: Delivery) -> Job {
-        Job(Arc::new(delivery), None)
+        Job(DeliveryRef { delivery: Arc::new(delivery), _counter: None })
     }
 
     /// Returns the clone that the handler gets. Call it once.
     pub(super) fn for_handler(&self) -> Job {
         let counter = Arc::new(());
         self.0.execution.clones.get_or_init(|| Arc::downgrade(&counter));
-        Job(Arc::clone(&self.0), Some(counter))
+        Job(DeliveryRef { delivery: Arc::clone(&self.0), _counter: Some(counter) })
     }
 
     pub(super) fn is_held_by_application(&self) -> bool {
