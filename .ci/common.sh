@@ -11,8 +11,8 @@ mkdir -p "$CARGO_TARGET_DIR"
 step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
 
 declare -A pids
-# begin NAME COMMAND...: starts a command in the background. Meant for work that reads no clock, which can use the
-# processor while tests wait. It gets its own process group, so that it can be stopped together with its children.
+# begin NAME COMMAND...: starts a command in the background, where it can use the processor while other tests wait.
+# It gets its own process group, so that it can be stopped together with its children.
 begin() {
     set -m
     "${@:2}" >"$CARGO_TARGET_DIR/$1.log" 2>&1 </dev/null &
