@@ -140,6 +140,9 @@ fn produce(config: Config, next: &AtomicUsize, size: &Size, answers: &Mutex<Jobs
     }
 }
 
+/// A kill can double the keys that are being added, so slow producers must not meet more kills than fast ones.
+const ADDS_PER_KILL: usize = 250;
+
 /// How many keys had several jobs after many producers added each ten times. None may have none.
 fn storm(has_kills: bool) -> usize {
     let size = Size::now();
@@ -157,6 +160,8 @@ fn storm(has_kills: bool) -> usize {
             members.push(member);
             kills += 1;
             wait_within(3 * PATIENCE, "the node is back", || members.iter().all(Member::is_whole));
+            let next_kill = size.adds.min(kills * ADDS_PER_KILL);
+            wait_within(3 * PATIENCE, "the producers go on", || next.load(Ordering::Relaxed) >= next_kill);
         }
     });
     let answers = answers.into_inner().expect("nobody panics");
