@@ -266,7 +266,10 @@ fn repair_sends_large_jobs_a_few_at_a_time() {
     drop(lost);
     assert_eq!(client.run(&format!("CLUSTER FORGET {id}")), Value::ok());
     meet(&mut client, &spare);
-    wait_until("all jobs are copied", || info_number(&mut spare.connect(), "registered_jobs") == 40);
+    let mut receiver = spare.connect();
+    for count in 1..=40 {
+        wait_until("another job is copied", || info_number(&mut receiver, "registered_jobs") >= count);
+    }
     let growth = peak_rss_kib(&owner).saturating_sub(before) >> 10;
     assert!(growth < 16, "the repair took {growth} MB");
 }
@@ -285,7 +288,11 @@ fn a_drain_sends_large_jobs_a_few_at_a_time() {
     wait_until("the nodes have met", || info_number(&mut client, "cluster_reachable_nodes") == 1);
     let before = peak_rss_kib(&leaving);
     assert_eq!(client.run("CLUSTER LEAVING yes"), Value::ok());
-    wait_until("all jobs have moved", || other.connect().run("QLEN q") == Value::Int(30));
+    let mut receiver = other.connect();
+    for count in 1..=30 {
+        wait_until("another job is copied", || info_number(&mut receiver, "registered_jobs") >= count);
+    }
+    wait_until("all jobs have moved", || receiver.run("QLEN q") == Value::Int(30));
     let growth = peak_rss_kib(&leaving).saturating_sub(before) >> 10;
     assert!(growth < 12, "the drain took {growth} MB");
 }
