@@ -61,6 +61,20 @@ fn a_throttled_peer_is_avoided_within_seconds_and_used_again_when_it_recovers() 
 }
 
 #[test]
+fn an_add_waits_for_a_stalled_peer_only_once_although_a_lookup_timed_out_first() {
+    let mut net = Net::cluster(3);
+    net.stall(2);
+    net.tell(0, "ADDJOB q x 0 DEDUP a");
+    net.add_job(0, "ADDJOB q x 0");
+    net.run(Millis(700));
+    net.thaw(2);
+    net.run(Millis(1300));
+    net.stall(2);
+    let producer = net.tell(0, "ADDJOB q x 0");
+    assert!(net.await_answer(0, producer, Millis(50)).is_some());
+}
+
+#[test]
 fn a_distant_peer_keeps_getting_replicas() {
     each([30, 80, 200, 400], |latency| {
         let mut net = Net::cluster(3);

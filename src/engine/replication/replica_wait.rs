@@ -398,8 +398,10 @@ fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     const MIN_ATTEMPTS: u8 = 3;
     let (job, now) = (&local.store.jobs[index], local.store.now);
     let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
-    if has_timed_out && job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {
-        let slow = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
+    if job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {
+        let silent = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
+        // The wait for a lagging holder ends before its timeout.
+        let slow = if has_timed_out { silent } else { silent.intersection(local.nodes.lagging()) };
         local.nodes.note_unconfirmed(slow, wait.min_suffices_at - REPLICA_TIMEOUT, now);
     }
 }
