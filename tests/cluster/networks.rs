@@ -6,6 +6,7 @@ use std::rc::Rc;
 use disque::internals::{Control, Message};
 use disque::types::Millis;
 
+use crate::combined::support::each;
 use crate::net::{Net, Place, id};
 
 fn cut_both_ways(net: &mut Net, one: Place, other: Place) {
@@ -67,6 +68,25 @@ fn no_job_is_taken_over_across_one_broken_link_until_its_owner_is_lost() {
     for job in &jobs {
         assert_eq!(net.states(job).iter().filter(|state| *state == "queued").count(), 1);
     }
+}
+
+#[test]
+fn a_worker_that_reaches_both_ends_of_a_broken_link_gets_jobs_at_once() {
+    // These queues have different coordinators.
+    each(0..12, |queue| {
+        let mut net = Net::cluster(3);
+        cut_both_ways(&mut net, 0, 1);
+        net.tell(1, &format!("GETJOB TIMEOUT 3000 COUNT 10 FROM q{queue}"));
+        net.add_job(0, &format!("ADDJOB q{queue} x 0"));
+        net.run(Millis(2500));
+        for round in 0..20 {
+            let worker = net.tell(2, &format!("GETJOB COUNT 10 FROM q{queue}"));
+            net.run(Millis(200));
+            net.add_job(0, &format!("ADDJOB q{queue} x 0"));
+            assert!(net.await_answer(2, worker, Millis(100)).is_some(), "round {round}");
+            net.run(Millis(round % 2 * 2000));
+        }
+    });
 }
 
 /// Counts the bytes of bodies that replicas carry to `to`.

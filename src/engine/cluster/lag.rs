@@ -367,7 +367,7 @@ impl Cluster {
     }
 
     /// Returns the members whose latest report names `node` as silent.
-    pub(super) fn reporters_of_silence(&self, node: NodeIndex) -> NodeSet {
+    pub(in crate::engine) fn reporters_of_silence(&self, node: NodeIndex) -> NodeSet {
         self.members().filter(|reporter| self.table[reporter].lag.report.silent.contains(node))
     }
 

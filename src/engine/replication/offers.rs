@@ -27,6 +27,10 @@ impl Replicator {
         {
             return;
         }
+        // A receiver that still hears a silent member may take that one for the coordinator, and ignore the flag.
+        if !local.nodes.silent_coordinators().is_empty() {
+            return;
+        }
         let name = job.queue;
         let coordinator = local.coordinator(name);
         // A replica in this node's own zone could be the one that another zone needs.

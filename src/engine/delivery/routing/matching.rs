@@ -61,8 +61,8 @@ impl Delivery {
         }
     }
 
-    /// Sends a report to a queue's coordinator. If the coordinator is unavailable, or `repetition` is above zero because
-    /// earlier reports had no effect, a fallback coordinator gets the report too.
+    /// Sends a report to a queue's coordinator. A fallback coordinator gets it too if the coordinator is unavailable to
+    /// this node or another, or if `repetition` is above zero because earlier reports had no effect.
     fn send_to_coordinator(
         &mut self,
         local: &mut Local,
@@ -77,8 +77,11 @@ impl Delivery {
             DemandUpdate::Offer(jobs) => Matching::Offer { jobs },
         };
         let (coordinator, now) = (local.coordinator(queue_id), local.store.now);
-        let is_unavailable = coordinator
-            .is_some_and(|coordinator| !local.coordinators.is_available(&local.nodes, &coordinator, now));
+        let is_silent_for_others = |node| !local.nodes.reporters_of_silence(node).is_empty();
+        let is_unavailable = coordinator.is_some_and(|coordinator| {
+            !local.coordinators.is_available(&local.nodes, &coordinator, now)
+                || local.nodes.find_member(&coordinator).is_some_and(is_silent_for_others)
+        });
         let fallback = fallback_coordinator(local, queue_id, repetition.max(is_unavailable.into()));
         for recipient in coordinator.into_iter().chain(fallback) {
             self.send_match(local, recipient, queue_id, message, out);
