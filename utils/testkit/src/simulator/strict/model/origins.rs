@@ -255,8 +255,10 @@ impl<'a> Model<'a> {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
             // The successor fans out in the step that creates it, so its own node never shows it.
             let at = next.born();
-            // Some node exchanged the job for `next` at that moment.
-            let has_left = job.at(at - 1).held & !job.at(at + SKEW).held & next.at(at).held != 0;
+            // Some node exchanged the job for `next` at that moment. A node that does so as it imports the job never
+            // shows it, and the other holders follow a message later.
+            let holders_of_next = next.at(at).held | next.at(at + SKEW).held;
+            let has_left = job.at(at - 1).held & !job.at(at + SKEW).held & holders_of_next != 0;
             let is_bound = routes.may.contains(next.queue.as_str())
                 && (has_left || job.replicate == 1 && (at..=at + SKEW).contains(&job.gone()));
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
