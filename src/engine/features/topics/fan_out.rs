@@ -33,7 +33,9 @@ use crate::engine::store::{Cause, Due, Job, JobFlags, JobScan, Phase, Store, is_
 use crate::types::extras::ORIGINAL_DELAY;
 use crate::types::extras::{NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
-use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeIndex, Span32, UnixMillis};
+use crate::types::{
+    Body, BodyArg, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, Span32, UnixMillis, after,
+};
 
 /// How many jobs that missed a binding are handed off in one batch of the scan.
 const MAX_PER_CALL: usize = 200;
@@ -246,12 +248,7 @@ fn make_bound_jobs(
     let parent = job.id;
     let ttls = local.store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
-    let mut extras = local.store.jobs.extras(job).for_another_job();
-    // The bound jobs inherit the creation time, so their age must exclude the delay, as the parent's does.
-    let delay = local.store.jobs.first_delay(index);
-    if delay > Millis(0) {
-        extras.set(ORIGINAL_DELAY, &delay.0.to_le_bytes());
-    }
+    let extras = extras_of_bound_jobs(&local.store, index);
     let body = match job.body().to_body() {
         Some(Body::Small(bytes)) if bytes.len() >= MIN_SHARED_LEN => Body::Shared(Arc::new(bytes.into())),
         body => body.unwrap_or_else(|| Body::copied(b"")),
@@ -301,6 +298,20 @@ fn make_bound_jobs(
         jobs.push(child);
     }
     jobs
+}
+
+/// Returns the extras that the bound jobs inherit from their parent.
+fn extras_of_bound_jobs(store: &Store, parent: JobIndex) -> Extras<'static> {
+    // A replica may still wait for its members, because the end of the parent is the only report of its release.
+    let mut extras = store.jobs.extras_at(parent).borrowed();
+    after::end_wait(&mut extras);
+    let mut extras = extras.for_another_job();
+    // The bound jobs inherit the creation time, so their age must exclude the delay, as the parent's does.
+    let delay = store.jobs.first_delay(parent);
+    if delay > Millis(0) {
+        extras.set(ORIGINAL_DELAY, &delay.0.to_le_bytes());
+    }
+    extras
 }
 
 /// Warms the CPU cache for creating these jobs. In short loops, the cache misses of the lookups overlap.
