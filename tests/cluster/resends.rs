@@ -118,6 +118,20 @@ fn a_job_that_its_peers_refused_is_confirmed_once_they_store_it() {
 }
 
 #[test]
+fn a_job_that_its_peers_refused_holds_up_its_group_only_until_they_recover() {
+    for outage in [40_000, 43_000, 46_000] {
+        let mut net = Net::cluster(3);
+        (1..3).for_each(|peer| net.set_disk_failing(peer, true));
+        assert_norepl(&mut net, 0, &format!("{ADD} GROUP g"));
+        net.run(Millis(outage));
+        (1..3).for_each(|peer| net.set_disk_failing(peer, false));
+        net.add_job(0, "ADDJOB q later 1000 GROUP g");
+        let worker = net.tell(0, "GETJOB FROM q");
+        assert!(net.await_answer(0, worker, Millis(1500)).is_some(), "{outage}");
+    }
+}
+
+#[test]
 fn a_job_that_another_holder_has_confirmed_survives_its_timeout() {
     let mut net = Net::cluster(3);
     (1..3).for_each(|peer| net.cut(peer, 0));

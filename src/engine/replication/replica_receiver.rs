@@ -8,7 +8,7 @@
 
 use super::ends::collect;
 use super::images::report_of;
-use super::{Replicator, batch_parts, body_reference, cancel, holders, legacy, offers};
+use super::{Replicator, batch_parts, body_reference, cancel, holders, legacy, offers, tentative};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold, JobState};
@@ -318,7 +318,11 @@ pub(super) fn accepts_replicas(local: &Local, image: &JobImage<'_>, name: Option
             && local.store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
     // A pause keeps only new jobs out. It must not block repair, a drain, a hand-off or a transaction status check.
-    let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
+    let is_new = || {
+        image.state == JobState::WaitReplication as u8
+            && !is_derived(&image.extras)
+            && !tentative::is_overdue(image, local.store.now)
+    };
     (has_capacity_for_replicas(&local.store) || takes_dead_letter())
         && !local.nodes.is_leaving()
         && image.expires_at > local.store.now

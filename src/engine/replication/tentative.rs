@@ -14,12 +14,17 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Due, JobFlags, Store};
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::extras::GROUP;
+use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The bounds of the time between two attempts after the producer's timeout. It grows with the job's age, because
 /// such jobs accumulate while all other nodes are full.
 const MIN_INTERVAL: Millis = Millis(100);
 const MAX_INTERVAL: Millis = Millis(10_000);
+/// The upper bound for a job with a group, since the later jobs of that group wait for it.
+const MAX_INTERVAL_IN_GROUP: Millis = Millis(1000);
+/// From this age on, a node stores the replica of a tentative job even if it has paused the queue's input.
+const OVERDUE_AGE: Millis = Millis(1000);
 
 impl Replicator {
     /// Lets a tentative job whose producer has got NOREPL wait for one other holder, without a deadline.
@@ -46,7 +51,9 @@ impl Replicator {
         replica_sender::add_replicas(local, index, 1, out);
         let now = local.store.now;
         let age = now.since(local.store.jobs[index].ctime.millis());
-        local.store.set_due(index, Due::Attempt(now + Millis(age.0 / 4).clamp(MIN_INTERVAL, MAX_INTERVAL)));
+        let has_group = local.store.jobs.extras_at(index).get(GROUP).is_some();
+        let max = if has_group { MAX_INTERVAL_IN_GROUP } else { MAX_INTERVAL };
+        local.store.set_due(index, Due::Attempt(now + Millis(age.0 / 4).clamp(MIN_INTERVAL, max)));
     }
 
     /// Drops this node's record of a tentative job, and returns who waited for it. A holder that has stored a replica
@@ -67,6 +74,12 @@ impl Replicator {
         }
         requester
     }
+}
+
+/// Whether this is the replica of a tentative job that has found no other holder for a while. Refusing it would not keep
+/// the job out, since its node never gives up, but would hold up its key and its group.
+pub(super) fn is_overdue(image: &JobImage<'_>, now: UnixMillis) -> bool {
+    image.flags & JobFlags::TENTATIVE.to_wire() != 0 && now.since(image.ctime.millis()) >= OVERDUE_AGE
 }
 
 /// Brings the next attempt of a tentative job forward, because a request waits for its key.
