@@ -159,7 +159,9 @@ impl Stage {
                 self.delivered.extend(words_with("body", &answer));
             }
             if line.starts_with("ACKJOB") && !answer.starts_with('-') {
-                for job in words_with("D-", &line) {
+                // The IDs behind THEN are the members of the successor, and are not acknowledged.
+                let acknowledgement = line.split_once(" THEN ").map_or(&line[..], |(before, _)| before);
+                for job in words_with("D-", acknowledgement) {
                     self.over.entry(job).or_insert(self.net.now + Millis(1000));
                 }
             }
