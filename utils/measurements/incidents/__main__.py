@@ -99,7 +99,7 @@ def main() -> int:
         for drill in select(parser, options.names or ["*"]):
             needs_root = drill.needs_disk or drill.needs_network
             marks = {"NATS too": drill.is_compared, "root": needs_root, "optional": drill.is_optional}
-            print(f"{drill.name:24}{drill.summary}", *(f"[{mark}]" for mark, applies in marks.items() if applies))
+            print(f"{drill.name:25}", drill.summary, *(f"[{mark}]" for mark, applies in marks.items() if applies))
         return 0
     runner.exit_on_signals()
     plans = make_plans(parser, options)
