@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::step::Case;
 use crate::support::{Scratch, skip_without};
 
-const RELEASES: [&str; 5] = ["b9bbd65", "fe59a12", "b4779a2d", "2d50b9f3", "6414dd58"];
+const RELEASES: [&str; 6] = ["b9bbd65", "fe59a12", "b4779a2d", "2d50b9f3", "6414dd58", "50f23462"];
 
 /// The released cases that this tree has changed or removed, except those in `corrected.txt`.
 pub fn changed_cases(current: &[Case]) -> Vec<Case> {

@@ -145,8 +145,44 @@ fn data_of_0_6_0_opens_whole_with_the_attempts_of_its_jobs() {
 
 #[test]
 fn data_of_0_7_0_opens_whole_with_its_dependencies() {
-    let dir = open_with_shared_bodies("0.7.0", 46, |operator, part| {
+    open_with_dependencies("0.7.0", 46, |_, _| {});
+}
+
+#[test]
+fn data_of_0_8_0_opens_whole_with_the_members_of_its_jobs() {
+    open_with_dependencies("0.8.0", 48, |operator, part| {
+        shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
+    });
+}
+
+#[test]
+fn a_node_of_0_8_0_keeps_waiting_for_its_replicas_and_its_lost_peers() {
+    let dir = copy_of("0.8.0/readiness");
+    // The node keeps dialling its peers, so their ports are replaced by ones that this test owns.
+    let peers = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let bus_port = |peer: usize| peers[peer].local_addr().expect("it is bound").port();
+    let path = dir.path().join("nodes.conf");
+    let table = std::fs::read_to_string(&path).expect("there is a node table");
+    let table = table.replace(":7712", &format!(":{}", bus_port(0) - 10_000));
+    std::fs::write(path, table.replace(":7713", &format!(":{}", bus_port(1) - 10_000))).expect("it is ours");
+    // The second round loads what this version has written.
+    for _ in 0..2 {
+        let mut server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1")));
+        let mut operator = server.connect();
+        assert_eq!(
+            ["bootstrapping", "unverified_nodes"].map(|field| info_number(&mut operator, field)),
+            [1, 2]
+        );
+        assert_eq!(operator.run("CLUSTER SAVECONFIG"), Value::ok());
+        operator.send(&["SHUTDOWN"]);
+        assert_eq!(server.wait(), Some(0));
+    }
+}
+
+fn open_with_dependencies(version: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) {
+    let dir = open_with_shared_bodies(version, jobs, |operator, part| {
         assert_eq!(operator.run(&format!("QLEN {part}.callback")), Value::Int(0));
+        check(operator, part);
     });
     let server =
         launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
@@ -202,6 +238,11 @@ fn a_cluster_of_0_6_0_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_0_7_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.7.0");
+}
+
+#[test]
+fn a_cluster_of_0_8_0_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("0.8.0");
 }
 
 fn open_cluster(version: &str) {
