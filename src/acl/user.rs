@@ -10,6 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::command_set::{CommandSet, Form};
 use super::needs::{Need, Right, shell_needs};
+use crate::command::ClusterInShell;
 use crate::command::internal::{CommandSpec, Runs, ShellCommand};
 use crate::engine::internal::Restriction;
 use crate::types::{Args, JobId, glob};
@@ -136,7 +137,13 @@ impl User {
         self.may_run_form(Form::of_request(spec, args.iter()))?;
         match spec.runs {
             Runs::InShell(command) => self.may_run_in_shell(command, args),
-            Runs::InEngine(_) => Ok(()),
+            // These forms never become a request of the engine, or only after the shell has acted on them.
+            Runs::InEngine(_) => match ClusterInShell::of(spec, args) {
+                Some(ClusterInShell::Ready | ClusterInShell::MeetByName(_)) => {
+                    self.may(Need::Operator, |_| None)
+                }
+                Some(ClusterInShell::Help) | None => Ok(()),
+            },
         }
     }
 

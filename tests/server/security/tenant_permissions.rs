@@ -173,3 +173,81 @@ fn a_tenant_cannot_touch_the_jobs_of_others_at_a_node_without_a_replica() {
         [Value::Int(0), Value::Int(1)]
     );
 }
+
+/// Every command and subcommand that concerns the server, or a queue or job of another user. `ID` is such a job.
+const CLOSED_TO_TENANTS: &str = "ADDJOB other x 0, ADDJOBS other 0 BODIES x, CANCEL ID, GETJOB NOHANG FROM other, \
+    ACKJOB ID, FASTACK ID, NACK ID, WORKING ID, SHOW ID, QLEN other, QPEEK other 1, QSTAT other, JSCAN 0 QUEUE other, \
+    WAITJOB TIMEOUT 1 ID, QBINDINGS other, QREAD other, PAUSE other state, PAUSE other in, QCONF GET other, \
+    QCONF SET other retry 1, QCONF DEL other, CRON GET other, CRON SET other @daily QUEUE other BODY x, CRON DEL other, \
+    CRON PAUSE other, CRON RESUME other, CRON RUN other, MOVE other STATE, MOVE other shop.a, REPLAY other STATE, \
+    REPLAY other, DELJOB ID, ENQUEUE ID, DEQUEUE ID, QPURGE other, QBIND other shop.a, QUNBIND other shop.a, \
+    SHUTDOWN, MONITOR, DEBUG FLUSHALL, BGREWRITEAOF, CONFIG GET port, CONFIG SET maxmemory 1mb, CONFIG RESETSTAT, \
+    CONFIG REWRITE, CONFIG HELP, CLIENT LIST, CLIENT KILL ID 1, CLIENT PAUSE 1, CLIENT UNPAUSE, CLIENT HELP, \
+    ACL SETUSER shop ~*, ACL GETUSER default, ACL DELUSER shop, ACL LIST, ACL USERS, ACL LOG, ACL DRYRUN default PING, \
+    ACL SAVE, ACL LOAD, CLUSTER MEET 127.0.0.1 PORT, CLUSTER MEET localhost PORT, CLUSTER NODES, CLUSTER MYID, \
+    CLUSTER INFO, CLUSTER SAVECONFIG, CLUSTER FORGET 0000000000000000000000000000000000000000, CLUSTER RESET, \
+    CLUSTER LEAVING yes, CLUSTER READY, SLOWLOG GET, SLOWLOG LEN, SLOWLOG RESET, SLOWLOG HELP, LATENCY LATEST, \
+    LATENCY HISTORY command, LATENCY GRAPH command, LATENCY DOCTOR, LATENCY RESET, LATENCY HELP";
+
+/// The others, which concern only the connection, list only the user's own queues, or do nothing.
+const OPEN_TO_TENANTS: &str = "AUTH shop pw, PING, ECHO x, SELECT 0, RESET, QUIT, READONLY, READWRITE, TIME, HELLO, INFO, \
+    MULTI, EXEC, DISCARD, WATCH x, UNWATCH, COMMAND COUNT, COMMAND DOCS, COMMAND INFO, COMMAND LIST, COMMAND HELP, \
+    CLIENT ID, CLIENT INFO, CLIENT GETNAME, CLIENT SETNAME x, CLIENT SETINFO LIB-NAME x, CLIENT REPLY ON, \
+    CLIENT NO-EVICT on, CLIENT NO-TOUCH on, CLIENT TRACKING off, CLIENT MAINT_NOTIFICATIONS off, ACL WHOAMI, ACL CAT, \
+    ACL GENPASS, ACL HELP, CLUSTER HELP, QSCAN 0, QCONF LIST, CRON LIST, LOADJOB x, SENTINEL MASTERS, ROLE, \
+    SUBSCRIBE +switch-master, PSUBSCRIBE *, UNSUBSCRIBE, PUNSUBSCRIBE";
+
+/// Returns the words of each command and subcommand that the server lists in its command table, categories and help texts.
+fn listed_commands(client: &mut Connection) -> Vec<Vec<String>> {
+    let mut list = |line: &str| match client.run(line) {
+        Value::Array(rows) => rows.iter().map(|row| text(row).to_uppercase()).collect(),
+        _ => Vec::new(),
+    };
+    let mut names = [list("COMMAND LIST"), list("ACL CAT fast"), list("ACL CAT slow")].concat();
+    for command in ["ACL", "CLIENT", "CLUSTER", "COMMAND", "CONFIG", "LATENCY", "SLOWLOG"] {
+        let help = list(&format!("{command} HELP"));
+        let words = help.iter().filter_map(|line| line.split([' ', ':']).next());
+        names.extend(
+            words.filter(|word| !["", command].contains(word)).map(|word| format!("{command}|{word}")),
+        );
+    }
+    names.iter().map(|name| name.split('|').map(str::to_owned).collect()).collect()
+}
+
+#[test]
+fn no_command_lets_a_tenant_reach_beyond_its_queues() {
+    let (server, mut operator, _) = start(&[]);
+    let lines = |table: &'static str| table.split(", ");
+    let is_tried = |name: &Vec<String>| {
+        let mut all = lines(CLOSED_TO_TENANTS).chain(lines(OPEN_TO_TENANTS)).map(str::to_uppercase);
+        all.any(|line| {
+            line.starts_with(&name[0]) && name.iter().all(|word| line.split(' ').any(|own| own == word))
+        })
+    };
+    let listed = listed_commands(&mut operator);
+    assert!(listed.contains(&vec!["CLUSTER".to_owned(), "READY".to_owned()]));
+    assert_eq!(Vec::from_iter(listed.iter().filter(|name| !is_tried(name))), [&Vec::<String>::new(); 0]);
+
+    let job = text(&operator.run("ADDJOB other x 0"));
+    let answers_of_tenant = |lines: &[&str]| {
+        let mut tenant = server.connect();
+        tenant.run("AUTH shop pw");
+        lines.iter().map(|line| all_text(&tenant.run(line))).collect::<String>()
+    };
+    for line in lines(CLOSED_TO_TENANTS) {
+        let line = if line.starts_with("CLIENT") {
+            line.to_owned()
+        } else {
+            line.replace(" ID", &format!(" {job}"))
+        };
+        let line = line.replace("PORT", &server.port.to_string());
+        for commands in [&[&line[..]][..], &["MULTI", &line, "EXEC"]] {
+            let answers = answers_of_tenant(commands);
+            assert!(answers.contains("NOPERM"), "{commands:?}: {answers}");
+        }
+    }
+    for line in lines(OPEN_TO_TENANTS) {
+        let answer = answers_of_tenant(&[line]);
+        assert!(!answer.starts_with("NOPERM"), "{line}: {answer}");
+    }
+}
