@@ -23,6 +23,8 @@ pub(super) fn drain(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     }
     let again = super::hint::action("drain", node.address());
     drain_node(cluster, &mut node, &again)?;
+    let undo = node.command_to_stay();
+    writeln!(io::stdout(), "Note: the node keeps leaving, also after a restart. To use it again: {undo}")?;
     writeln!(io::stdout(), "{} holds no jobs. It can be stopped now.", node.name())?;
     let other = node.others().filter(|other| other.connected).find_map(Member::dial);
     let removal = node::removal(other.as_ref().unwrap_or(node.address()), &node.id);
@@ -129,7 +131,7 @@ fn make_sure_is_down(
 fn drain_node(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     node.change(&["CLUSTER", "LEAVING", "yes"])?;
     let name = node.name();
-    let undo = super::hint::for_shell(node.address(), &[b"CLUSTER", b"LEAVING", b"no"]);
+    let undo = node.command_to_stay();
     let result = wait_until_empty(cluster, node);
     let state = format!(
         "{name} is still leaving: it gives its jobs to the others and keeps no new ones.\nTo wait again: {again}\n\

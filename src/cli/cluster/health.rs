@@ -99,6 +99,28 @@ impl Node {
         })
     }
 
+    /// Whether the node is drained or draining, and so keeps no replicas.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.own().is_some_and(|own| own.has("leaving"))
+    }
+
+    /// Returns the shell command that makes a leaving node keep jobs again.
+    pub(super) fn command_to_stay(&self) -> String {
+        super::hint::for_shell(self.address(), &[b"CLUSTER", b"LEAVING", b"no"])
+    }
+
+    /// Says that the node is leaving, and how to undo that. Returns `None` if it stays.
+    pub(super) fn leaving_note(&self) -> Option<String> {
+        self.is_leaving().then(|| {
+            let jobs = counted(self.number("registered_jobs"), "job", "jobs");
+            format!(
+                "{} is leaving and holds {jobs}. If it is to stay: {}",
+                self.name(),
+                self.command_to_stay()
+            )
+        })
+    }
+
     /// Whether the node has started without its jobs, and still waits for its replicas.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.number("bootstrapping") == 1
@@ -108,6 +130,24 @@ impl Node {
     pub(super) fn is_counting_replicas(&self) -> bool {
         self.number("counting_replicas") == 1
     }
+}
+
+/// Counts the nodes that are not leaving. Only those keep replicas.
+pub(super) fn count_staying(nodes: &[Node]) -> usize {
+    nodes.iter().filter(|node| !node.is_leaving()).count()
+}
+
+/// Returns a warning if drains have left fewer than two nodes that keep replicas.
+pub(super) fn too_few_stay_warning(nodes: &[Node]) -> Option<String> {
+    let commands = Vec::from_iter(nodes.iter().filter(|node| node.is_leaving()).map(Node::command_to_stay));
+    (!commands.is_empty() && count_staying(nodes) < 2).then(|| {
+        format!(
+            "{} of {} leaving, so no job has a second replica. To make a node stay: {}",
+            commands.len(),
+            counted(nodes.len(), "running node is", "running nodes are"),
+            commands.join("; ")
+        )
+    })
 }
 
 /// Whether some member may hold the last replica of a job, as far as the running `nodes` know.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::health::{Condition, stranded_jobs_warning};
+use super::health::{Condition, count_staying, stranded_jobs_warning, too_few_stay_warning};
 use super::node::{self, Member, Node, short};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
@@ -40,8 +40,9 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     // A node that is alone has nowhere to drain to.
     let notes = notes.chain(nodes.iter().filter(|_| nodes.len() > 1).filter_map(Node::unreplicated_note));
     let notes = notes.chain(super::zones::notes(&nodes)).chain(unfinished);
+    let notes = notes.chain(nodes.iter().filter_map(Node::leaving_note));
     if cluster.json {
-        let leaving = nodes.iter().filter(|node| node.own().is_some_and(|own| own.has("leaving")));
+        let leaving = nodes.iter().filter(|node| node.is_leaving());
         let found = json!({
             "well": faults.is_empty(),
             "nodes": nodes.len() + missing.len(),
@@ -57,20 +58,10 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         return Ok(if faults.is_empty() { Exit::Success } else { Exit::Refused });
     }
     notes.into_iter().try_for_each(|note| writeln!(stdout, "Note: {note}"))?;
-    for node in &nodes {
-        if node.own().is_some_and(|own| own.has("leaving")) {
-            writeln!(
-                stdout,
-                "Note: {} is leaving and holds {}",
-                node.name(),
-                counted(node.number("registered_jobs"), "job", "jobs")
-            )?;
-        }
-    }
     faults.iter().try_for_each(|fault| writeln!(stdout, "Wrong: {fault}"))?;
     if faults.is_empty() {
-        match nodes.len() {
-            1 => writeln!(stdout, "All is well: the node is alone.")?,
+        match count_staying(&nodes) {
+            0 | 1 => writeln!(stdout, "All is well: the node is alone.")?,
             nodes => writeln!(
                 stdout,
                 "All is well: {nodes} nodes that know each other, all links up, clocks together."
@@ -90,6 +81,7 @@ fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<S
     let mut faults =
         Vec::from_iter(missing.iter().map(|(member, reason)| unreachable(&nodes[0], member, reason)));
     faults.extend(stranded_jobs_warning(nodes, missing));
+    faults.extend(too_few_stay_warning(nodes).filter(|_| nodes.len() > 1));
     nodes.iter().for_each(|node| views(node, nodes, &mut faults));
     // Absent nodes are listed above, once each.
     let conditions = nodes
@@ -214,8 +206,8 @@ fn some_full(nodes: &[Node]) -> impl Iterator<Item = String> {
 
 /// Reports a cluster in which fewer than two nodes take replicas, so that some nodes cannot replicate new jobs.
 fn too_many_full(nodes: &[Node]) -> Option<String> {
-    let full = nodes.iter().filter(|node| is_full(node)).count();
-    let which = match nodes.len() - full {
+    let full = nodes.iter().filter(|node| !node.is_leaving() && is_full(node)).count();
+    let which = match count_staying(nodes) - full {
         0 if full > 1 => "every node",
         1 if full > 0 => "every node but one",
         _ => return None,

@@ -3,7 +3,9 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use super::health::{Condition, has_unverified_nodes, stranded_jobs_warning};
+use super::health::{
+    Condition, count_staying, has_unverified_nodes, stranded_jobs_warning, too_few_stay_warning,
+};
 use super::node::{self, Member, Node, short};
 use super::progress::{self, Progress};
 use super::{Cluster, Exit, Fault};
@@ -48,12 +50,13 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
             "Note: {down} down. Jobs that were added there with a single replica are not counted"
         )?;
     }
+    nodes.iter().filter_map(Node::leaving_note).try_for_each(|note| writeln!(stdout, "Note: {note}"))?;
     caveats.iter().try_for_each(|caveat| writeln!(stdout, "Note: {caveat}"))?;
     let conclusion = if caveats.is_empty() { " One node can be taken away." } else { "" };
     writeln!(
         stdout,
         "{} are up, and every job has its replicas.{conclusion}",
-        counted(nodes.len(), "node", "nodes")
+        counted(count_staying(&nodes), "node", "nodes")
     )?;
     Ok(Exit::Success)
 }
@@ -75,7 +78,7 @@ fn caveats(nodes: &[Node]) -> Vec<String> {
             node.unreplicated_note()
         }
     };
-    let too_few = (nodes.len() == 2).then(|| {
+    let too_few = (count_staying(nodes) == 2).then(|| {
         "while one of two nodes is away, the other refuses new jobs, unless default-replicate-min is 1"
             .to_owned()
     });
@@ -89,6 +92,9 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
     }
     if let [only] = nodes {
         return Some(format!("{} is alone", only.name()));
+    }
+    if let Some(warning) = too_few_stay_warning(nodes) {
+        return Some(warning);
     }
     for node in nodes {
         if node.number("loading") == 1 {
@@ -115,7 +121,9 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
 fn replica_obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
     let jobs: u64 = nodes.iter().map(Node::under_replicated_jobs).sum();
     if jobs > 0 {
-        return Some(format!("{} too few replicas", counted(jobs, "job has", "jobs have")));
+        let shortage = format!("{} too few replicas", counted(jobs, "job has", "jobs have"));
+        let causes = nodes.iter().filter_map(Node::leaving_note);
+        return Some(Vec::from_iter([shortage].into_iter().chain(causes)).join(". "));
     }
     if let Some(node) = nodes.iter().find(|node| node.is_counting_replicas()) {
         return Some(format!("{} is counting its replicas", node.name()));
@@ -134,5 +142,5 @@ fn is_written_off(member: &Member, nodes: &[Node]) -> bool {
     // Enough nodes remain if they can hold the default number of replicas. A member without an address does
     // not count in any case.
     rows().all(Member::is_failing)
-        && (nodes.len() >= DEFAULT_REPLICATE_MAX.into() || rows().all(|row| row.has("noaddr")))
+        && (count_staying(nodes) >= DEFAULT_REPLICATE_MAX.into() || rows().all(|row| row.has("noaddr")))
 }

@@ -103,3 +103,33 @@ fn check_only_notes_a_retired_seed() {
         code == Some(0) && output.contains("unfinished handshake") && output.contains("3 nodes")
     });
 }
+
+#[test]
+fn wait_and_check_count_only_the_nodes_that_stay() {
+    let servers: [Server; 3] = start();
+    created(&servers);
+    servers[2].connect().run("ADDJOB q x 0");
+    let last = address(&servers[2]);
+    let undo = |server: &Server| format!("-p {} CLUSTER LEAVING no", server.port);
+    let (_, output) = cluster(&["drain", &address(&servers[0])]);
+    assert!(output.contains(&undo(&servers[0])), "{output}");
+    for action in ["wait", "check"] {
+        let (code, output) = cluster(&[action, &last]);
+        assert!(
+            code == Some(0) && output.contains(&undo(&servers[0])) && output.contains("2 nodes"),
+            "{output}"
+        );
+        assert!(!output.contains("can be taken away"), "{output}");
+    }
+    cluster(&["drain", &address(&servers[1])]);
+    for words in [&["wait", "--wait", "2", &last][..], &["check", &last]] {
+        let (code, output) = cluster(words);
+        assert!(
+            code == Some(1) && servers[..2].iter().all(|server| output.contains(&undo(server))),
+            "{output}"
+        );
+    }
+    servers[..2].iter().for_each(|server| _ = server.connect().run("CLUSTER LEAVING no"));
+    let (code, output) = cluster(&["wait", "--wait", "60", &last]);
+    assert!(code == Some(0) && output.contains("One node can be taken away"), "{output}");
+}
