@@ -13,7 +13,7 @@ use super::settings::EngineSettings;
 use super::spill::SpillInput;
 use crate::bus::internal::Message;
 use crate::bus::{Header, Notice};
-use crate::types::{JobId, Millis, NodeId};
+use crate::types::{JobId, Millis, NodeId, UnixMillis};
 
 /// Identifies a client connection. IDs are never reused, so a stale one matches no client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -114,6 +114,17 @@ pub enum Input<'a> {
         /// The message.
         message: Message<'a>,
     },
+    /// Like `Message`, for one that was under way for longer than is usual on its link.
+    LateMessage {
+        /// The link that it arrived on.
+        via: Via,
+        /// The header of its frame.
+        header: &'a Header,
+        /// The message.
+        message: Message<'a>,
+        /// When it was sent, by this node's clock.
+        sent_at: UnixMillis,
+    },
     /// Consecutive notices of one frame. They are batched because most messages are notices, and the overhead
     /// of a step exceeds the cost of most notices.
     Notices {
@@ -126,6 +137,23 @@ pub enum Input<'a> {
     Spill(SpillInput<'a>),
     /// A change made by the operator or the driver.
     Control(Control),
+}
+
+impl<'a> Input<'a> {
+    /// Returns the input for a message that was sent at `sent_at`, and is read at `now`.
+    #[inline(always)]
+    pub fn of_message(
+        via: Via,
+        header: &'a Header,
+        message: Message<'a>,
+        (sent_at, now): (UnixMillis, UnixMillis),
+    ) -> Input<'a> {
+        if sent_at < now {
+            Input::LateMessage { via, header, message, sent_at }
+        } else {
+            Input::Message { via, header, message }
+        }
+    }
 }
 
 /// Changes that come from the operator or the driver, instead of from a client's request.

@@ -279,10 +279,7 @@ impl Replicator {
         local.store.reclaim_memory_and_jobs();
         let name = local.store.queues.find(&first.queue);
         if !replica_receiver::accepts_replicas(local, first, name) {
-            replica_receiver::report_refusal(local, sender, first);
-            return others
-                .iter()
-                .for_each(|job| replica_receiver::report_refusal(local, sender, &job.image(first)));
+            return replica_receiver::refuse_batch(local, sender, first, others);
         }
         let is_purged = local.store.queues.is_image_purged(first, name);
         let name = local.store.queues.intern(&first.queue);

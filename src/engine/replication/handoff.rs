@@ -350,7 +350,7 @@ pub(crate) fn is_replaced(store: &Store, id: &JobId) -> bool {
 
 /// Whether this node has a record or a tombstone of the job. Unlike `Store::remembers`, this ignores outcomes, the
 /// completion records that can stay long after a job's end.
-fn is_known(store: &Store, id: JobId) -> bool {
+pub(super) fn is_known(store: &Store, id: JobId) -> bool {
     store.jobs.find(&id).is_some() || store.was_removed(&id)
 }
 

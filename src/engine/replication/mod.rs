@@ -59,6 +59,7 @@ pub(crate) mod handoff;
 mod holders;
 pub(crate) mod images;
 mod inbox;
+pub(crate) mod late_replicas;
 pub(crate) mod legacy;
 pub(crate) mod lifecycle;
 pub(crate) mod offers;

@@ -9,8 +9,8 @@
 use super::ends::collect;
 use super::images::report_of;
 use super::{Replicator, batch_parts, body_reference, cancel, holders, legacy, offers, tentative};
-use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
+use crate::bus::{Notice, Sibling};
 use crate::engine::api::{Effects, Hold, JobState};
 use crate::engine::local::Local;
 use crate::engine::replication::send;
@@ -304,6 +304,18 @@ pub(super) fn report_refusal(local: &mut Local, sender: NodeIndex, image: &JobIm
     {
         local.rt.outbox.report_missing(sender, image.id);
     }
+}
+
+/// Answers each job of a refused REPLJOBS.
+#[cold]
+pub(super) fn refuse_batch(
+    local: &mut Local,
+    sender: NodeIndex,
+    first: &JobImage<'_>,
+    others: &[Sibling<'_>],
+) {
+    report_refusal(local, sender, first);
+    others.iter().for_each(|job| report_refusal(local, sender, &job.image(first)));
 }
 
 /// Whether this node accepts the replica under the ordinary rules.

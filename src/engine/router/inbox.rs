@@ -21,10 +21,12 @@ use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::replica_receiver::Confirm;
-use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
+use crate::engine::replication::{
+    body_reference, late_replicas, legacy, outcome, outcome_transfer, unreadable,
+};
 use crate::types::pages::PageRequest;
 use crate::types::search::Search;
-use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex, NodeSet};
+use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 impl Engine {
     /// Handles one message. Messages from non-members are ignored, except for those by which they become
@@ -66,6 +68,22 @@ impl Engine {
             long_entries::any!() => self.long_entry(sender, message, out),
             extensions::any!() => self.extension(sender, message, out),
         }
+    }
+
+    /// Handles a message that was under way for unusually long.
+    #[cold]
+    pub(super) fn late_message(
+        &mut self,
+        via: Via,
+        header: &Header,
+        late: (Message<'_>, UnixMillis),
+        out: &mut Effects,
+    ) {
+        let message = match self.local.nodes.find_member(&header.sender) {
+            Some(sender) => late_replicas::without_late_replicas(&mut self.local, sender, late, out),
+            None => Some(late.0),
+        };
+        message.into_iter().for_each(|message| self.message(via, header, message, out));
     }
 
     /// Dispatches the messages of the section `long_entries`.

@@ -225,6 +225,9 @@ impl Engine {
             Input::LinkDown { link } => self.in_cluster(out, |nodes, step| nodes.link_closed(link, step)),
             Input::LinkRefused { link } => self.in_cluster(out, |nodes, step| nodes.link_refused(link, step)),
             Input::Message { via, header, message } => self.message(via, header, message, out),
+            Input::LateMessage { via, header, message, sent_at } => {
+                self.late_message(via, header, (message, sent_at), out)
+            }
             Input::Notices { .. } => unreachable!("a step sees to them itself"),
             Input::Spill(input) => self.spill_input(input, out),
             Input::Control(Control::Seeds(seeds)) => {

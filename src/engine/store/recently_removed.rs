@@ -13,9 +13,10 @@ use hashbrown::HashTable;
 use crate::engine::api::{Refusal, Reply};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
-/// How long a generation takes new IDs. It is longer than any message is in transit.
+/// How long a generation takes new IDs.
 ///
-/// Without the tombstone, a late REPLJOB would restore an ended job.
+/// Without the tombstone, a late REPLJOB would restore an ended job. One that is later still is refused
+/// (`replication/late_replicas.rs`).
 const LIFETIME: Millis = Millis(60_000);
 /// The lifetime for cancelled jobs, whose workers ask only occasionally whether they may continue.
 const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);
@@ -36,6 +37,8 @@ pub(crate) struct RecentlyRemoved {
     staged: Vec<u64>,
     /// When the young generation began.
     since: UnixMillis,
+    /// The IDs that were inserted up to this time may have been dropped with their generation.
+    dropped_until: UnixMillis,
     /// How long a generation takes new IDs.
     lifetime: Millis,
     /// The cached size of both tables, which the memory limit reads on every request.
@@ -50,6 +53,7 @@ impl RecentlyRemoved {
             hasher: FixedState::with_seed(seed),
             staged: Vec::new(),
             since: UnixMillis(0),
+            dropped_until: UnixMillis(0),
             lifetime: LIFETIME,
             bytes: 0,
         }
@@ -68,6 +72,7 @@ impl RecentlyRemoved {
     /// Remembers that a job is gone, and why. A reason replaces an earlier one.
     pub(crate) fn insert_with(&mut self, job: JobId, reason: Option<EndReason>, now: UnixMillis) {
         if self.young.len() >= CAPACITY || now.since(self.since) >= self.lifetime {
+            self.dropped_until = self.forgotten_until(now).max(self.since);
             self.unstage();
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
@@ -118,6 +123,15 @@ impl RecentlyRemoved {
     /// Whether a job is known to be gone.
     pub(crate) fn contains(&self, job: &JobId, now: UnixMillis) -> bool {
         self.entries(job, now).next().is_some()
+    }
+
+    /// Returns the time after which every inserted ID is still remembered.
+    pub(crate) fn forgotten_until(&self, now: UnixMillis) -> UnixMillis {
+        match now.since(self.since).0 / self.lifetime.0 {
+            0 => self.dropped_until,
+            1 => self.since,
+            _ => self.since + self.lifetime,
+        }
     }
 
     /// Returns why the job ended, if that is known.

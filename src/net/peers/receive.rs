@@ -182,8 +182,8 @@ impl Peers {
         true
     }
 
-    /// Decodes an admitted frame into its header and messages. Returns `None` if the frame is malformed or its
-    /// sender is not accepted.
+    /// Decodes an admitted frame into its header and messages. Also returns when it was sent. Returns `None`
+    /// if the frame is malformed or its sender is not accepted.
     pub(in crate::net) fn decode_frame<'a>(
         &mut self,
         slot: u32,
@@ -191,7 +191,7 @@ impl Peers {
         frame: &'a [u8],
         engine: &Engine,
         cx: LinkContext<'_>,
-    ) -> Option<(Header, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>)> {
+    ) -> Option<(Header, UnixMillis, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>)> {
         let sent_at = self.links.get_mut(slot).map_or(cx.now, |link| link.clock.sent_at(frame, cx.now));
         let (header, messages) = match decode(frame, sent_at) {
             Ok(frame) => frame,
@@ -210,7 +210,7 @@ impl Peers {
         } else if let Some(note) = LinkNote::of(frame) {
             self.take_note(slot, note, cx);
         }
-        Some((header, messages.take(MAX_BATCH_MESSAGES)))
+        Some((header, sent_at, messages.take(MAX_BATCH_MESSAGES)))
     }
 
     #[inline]

@@ -380,7 +380,8 @@ impl Server {
     /// Passes the messages of one frame to the engine. Returns their cost against the link's budget.
     fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
         let cx = LinkContext::new(&self.reactor, &self.config);
-        let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, cx) else {
+        let Some((header, sent_at, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, cx)
+        else {
             return 0;
         };
         // Notices are short messages about one job. They are collected and passed on in batches, but always
@@ -419,7 +420,7 @@ impl Server {
                             Input::Message { via, header: &header, message },
                         );
                     } else {
-                        self.step(Input::Message { via, header: &header, message });
+                        self.step(Input::of_message(via, &header, message, (sent_at, self.reactor.now())));
                     }
                 }
                 Err(error) => {

@@ -532,7 +532,8 @@ impl World {
                 notices.push((job, notice));
             } else {
                 let at_stake = only_in(&message);
-                self.step(node, Input::Message { via, header: &header, message });
+                let now = self.nodes[node].clock.tick(self.now);
+                self.step(node, Input::of_message(via, &header, message, (sent_at, now)));
                 self.exempt_if_unread(node, &header, &at_stake);
             }
             if let Some(job) = confirmed {
