@@ -130,6 +130,8 @@ impl Features {
     pub(crate) const BATCH_POLLS: Features = Features(1 << 29);
     /// Holds jobs that wait for other jobs, and answers ASKJOBS.
     pub(crate) const DEPENDENCIES: Features = Features(1 << 30);
+    /// Answers ASKUNWRITTEN.
+    pub(crate) const UNWRITTEN: Features = Features(1 << 15);
     /// The features that this version always announces.
     pub const OURS: Features = Features::CHECKSUM
         .union(Features::BATCH)
@@ -149,7 +151,8 @@ impl Features {
         .union(Features::REPLICA_STATUS)
         .union(Features::CRITERIA)
         .union(Features::BATCH_POLLS)
-        .union(Features::DEPENDENCIES);
+        .union(Features::DEPENDENCIES)
+        .union(Features::UNWRITTEN);
     /// The features of a node that has an append-only file: [`Features::OURS`] and [`Features::DISK`].
     pub const ALL: Features = Features::OURS.union(Features::DISK);
 

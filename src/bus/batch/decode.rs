@@ -143,6 +143,15 @@ impl<'a> Input<'a> {
             kind::ORDERDONE => {
                 Message::OrderDone { number: self.number(u64::MAX)?, jobs: self.number(u64::MAX)? }
             }
+            kind::ASKUNWRITTEN => Message::AskUnwritten {
+                question: self.number(u64::MAX)?,
+                age: Millis(self.number(u64::MAX)?),
+                queue: self.name("queue name")?.into(),
+            },
+            kind::UNWRITTEN => {
+                let (question, [is_writing, is_failing]) = (self.number(u64::MAX)?, self.array()?);
+                Message::Unwritten { question, is_writing: is_writing != 0, is_failing: is_failing != 0 }
+            }
             kind::PIECE => {
                 Message::Piece { question: self.number(u64::MAX)?, piece: Box::new(self.result_page()?) }
             }

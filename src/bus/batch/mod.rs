@@ -55,6 +55,8 @@
 //! | 65 PIECE     |                              | request ID, next cursor, jobs found: numbers; number of queues, their statistics; number of jobs, each with the time by which it is sorted, the length of its body, and the job |
 //! | 66 ORDER     |                              | ID of the bulk operation: number, 1 byte: 1 if the jobs end, a search |
 //! | 67 ORDERDONE |                              | ID of the bulk operation, jobs: numbers               |
+//! | 68 ASKUNWRITTEN |                           | request ID, age in milliseconds: numbers; queue: name |
+//! | 69 UNWRITTEN |                              | request ID: number, 1 byte: 1 while writing, 1 byte: 1 while failing |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.
 //!

@@ -63,6 +63,10 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Piece { question, piece } => to.numbers(&[*question]).page(piece),
         Message::Order { number, ends, search } => to.numbers(&[*number]).flag(*ends).search(search),
         Message::OrderDone { number, jobs } => to.numbers(&[*number, *jobs]),
+        Message::AskUnwritten { question, queue, age } => to.numbers(&[*question, age.0]).name(queue),
+        Message::Unwritten { question, is_writing, is_failing } => {
+            to.numbers(&[*question]).flag(*is_writing).flag(*is_failing)
+        }
         frames::any!() | short_entries::any!() | extensions::any!() => {
             unreachable!("{} has no length", message.name())
         }

@@ -355,6 +355,24 @@ messages! {
         /// How many jobs there were.
         jobs: u64,
     } = ORDERDONE(67), SKIPS, Immediate;
+    /// Asks, before a purge, whether the AOF lacks the records of jobs that have left a queue for others.
+    AskUnwritten {
+        /// The request ID.
+        question: u64,
+        /// The queue, or a prefix followed by `*`.
+        queue: Cow<'a, [u8]>,
+        /// How long ago the purge was requested.
+        age: Millis,
+    } = ASKUNWRITTEN(68), SKIPS, Immediate;
+    /// Answers ASKUNWRITTEN.
+    Unwritten {
+        /// The request ID.
+        question: u64,
+        /// Whether such records from before the purge are still being written.
+        is_writing: bool,
+        /// Whether such records cannot be written.
+        is_failing: bool,
+    } = UNWRITTEN(69), SKIPS, Immediate;
 
     // Rows of a carrier (`extension.rs`). They have their own numbers, up to 255. A new message usually belongs here.
     [extensions]

@@ -109,6 +109,9 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         }
         Refusal::DiskLow => return Cow::Owned(CommandError::AofBroken(DISK_LOW.to_owned()).text().to_vec()),
         Refusal::DiskFails => "MISCONF Errors writing to the AOF file: the last write has failed",
+        Refusal::HandOffsUnwritten => {
+            "MISCONF A node cannot write to its AOF that jobs of this queue were fanned out, dead-lettered or moved, so the purge could delete them after a restart. Free disk space first; other queues can be purged"
+        }
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
         Refusal::TooManyNodes => TOO_MANY_NODES,
         Refusal::TooManyHandshakes => TOO_MANY_HANDSHAKES,

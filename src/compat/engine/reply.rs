@@ -161,7 +161,7 @@ released_enum! {
     }
     from_core -> Refusal {
         CoreRefusal::ReplyTooLarge | CoreRefusal::RecordsTooLarge | CoreRefusal::FanOutTooLarge => Refusal::OutOfMemory,
-        CoreRefusal::DiskLow | CoreRefusal::DiskFails => Refusal::OutOfMemory,
+        CoreRefusal::DiskLow | CoreRefusal::DiskFails | CoreRefusal::HandOffsUnwritten => Refusal::OutOfMemory,
         CoreRefusal::TenantOverheadFull => Refusal::TenantFull,
         CoreRefusal::BarrierWithoutGroup | CoreRefusal::BarrierUnsupported => Refusal::GroupUnconfirmed,
         CoreRefusal::IsReplaying => Refusal::TooManyReplays,

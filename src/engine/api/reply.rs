@@ -412,6 +412,8 @@ pub enum Refusal {
     DiskLow,
     /// The append-only file cannot be written.
     DiskFails,
+    /// QPURGE: a node cannot write that jobs have left the queue, so a restart would expose them to the purge.
+    HandOffsUnwritten,
     /// CLUSTER MEET: the node table is full.
     TooManyNodes,
     /// CLUSTER MEET: the maximum number of handshakes is in progress.

@@ -22,6 +22,7 @@ impl FeatureSet {
                 self.readings.forget_node(node, local.store.now);
                 self.bulk.forget_node(node, local.store.now);
                 self.moves.forget_node(node);
+                self.purge_guard.forget_node(node, local.store.now);
                 self.forwards.forget_node(node, local.store.now);
                 local.store.agenda.work_by(local.store.now);
             }
@@ -89,6 +90,7 @@ impl FeatureSet {
         let adding = [self.moves.next_deadline(), self.replays.next_deadline()];
         let times = [
             scans,
+            self.purge_guard.next_deadline(),
             self.retirement.next_deadline(),
             adding.into_iter().flatten().min().filter(|_| !local.rt.is_joining),
             self.missed_bindings.next_deadline(),
@@ -119,6 +121,7 @@ impl FeatureSet {
     ) {
         self.purges.continue_purging(local, replicator, out);
         self.answer_purges(local, out);
+        self.purge_guard.continue_due(local, &mut self.purges, out);
         self.retirement.continue_retiring(local, &mut self.purges, out);
         self.resumption.resume_suspended_jobs(&mut local.store);
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);

@@ -31,6 +31,7 @@ use bulk::by_state::BulkOperations;
 use bulk::matches::Shipments;
 use bulk::moving::Moves;
 use bulk::purge::Purges;
+use bulk::purge_guard::PurgeGuard;
 use bulk::purge_retirement::Retirement;
 use fencing::Forwards;
 use history::read::RetainedReads;
@@ -58,6 +59,8 @@ pub(crate) struct FeatureSet {
     /// Bound queues with `idle-delete`.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) purges: Purges,
+    /// The purges that wait for the AOFs.
+    pub(crate) purge_guard: PurgeGuard,
     /// The agreement on dropping purges.
     pub(crate) retirement: Retirement,
     /// QLEN, QSTAT and QSCAN with GLOBAL.

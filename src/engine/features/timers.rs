@@ -122,6 +122,7 @@ pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobI
         local.store.end(index, why);
     } else {
         local.store.record_outcome(index, why);
+        local.store.note_hand_off(index, why);
         local.store.drop_record(index);
     }
 }

@@ -106,6 +106,9 @@ impl Engine {
             Message::Commit { jobs } => {
                 features.commands.commit_message(&mut Context { local, replicator, searches, out }, &jobs)
             }
+            Message::AskUnwritten { .. } | Message::Unwritten { .. } => {
+                features.purge_guard.on_message(local, &mut features.purges, (sender, message), out)
+            }
             Message::AskNames { .. }
             | Message::Names { .. }
             | Message::Group { .. }

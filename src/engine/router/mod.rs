@@ -14,10 +14,11 @@ use crate::engine::admission::add;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::input::{Control, Input};
 use crate::engine::api::request::nested::AddRequest;
-use crate::engine::api::request::{Query, QueueRequest};
-use crate::engine::api::{ClientId, Effects, EngineSettings, Refusal, Reply, Request};
+use crate::engine::api::request::{QConf, Query, QueueRequest};
+use crate::engine::api::{ClientId, Effects, EngineSettings, PolicyField, Refusal, Reply, Request};
 use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
+use crate::engine::features::bulk::purge_guard::Purge;
 use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
@@ -25,7 +26,7 @@ use crate::engine::features::query::{dashboard, inspect, scan};
 use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, ownership};
-use crate::engine::runtime::Runtime;
+use crate::engine::runtime::{Runtime, WaitsFor};
 use crate::engine::store::Phase;
 use crate::engine::store::restore::Requeueing;
 use crate::types::{NodeId, UnixMillis};
@@ -215,6 +216,18 @@ impl Engine {
         self.replicator.bootstrap.set_has_aof(&self.local, false);
     }
 
+    /// Whether the driver should call [`Engine::note_written`] when it can.
+    #[inline]
+    pub fn awaits_writes(&self) -> bool {
+        let journal = &self.local.store.journal;
+        journal.has_file() && journal.unwritten.awaits_writes()
+    }
+
+    /// Records that the records of all steps before `time` are as durable as `appendfsync` requires.
+    pub fn note_written(&mut self, time: UnixMillis) {
+        self.local.store.journal.unwritten.note_written(time);
+    }
+
     /// Handles the inputs for which `step` has no fast path.
     fn dispatch_other_input(&mut self, input: Input<'_>, out: &mut Effects) {
         match input {
@@ -352,6 +365,17 @@ impl Engine {
                 qconf::pause(local, queue, change, broadcast, out)
             }
             QueueRequest::PauseFor { queue, state, span } => qconf::pause_for(local, queue, state, span, out),
+            QueueRequest::QConf(QConf::Set { queue, values })
+                if values.iter().any(|(field, _)| *field == PolicyField::PurgedUntil) =>
+            {
+                return features.purge_guard.begin(
+                    local,
+                    &mut features.purges,
+                    client,
+                    (queue, Purge::SetPolicy(values)),
+                    out,
+                );
+            }
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
             QueueRequest::Global(request) => {
                 return features.global_queries.ask_all_nodes(local, client, request, out);
@@ -385,12 +409,18 @@ impl Engine {
                 features.moves.move_jobs(local, replicator, from, &what, restriction, out)
             }
             QueueRequest::ReleaseKeys { queue } => {
-                let reply = purge::release_keys(local, queue, out);
-                return features.purges.reply_when_purged(local, client, None, reply, out);
+                local.rt.blocked.insert(client, WaitsFor::Nodes);
+                purge::release_keys(local, queue, out);
+                return features.purges.reply_when_purged(client, None);
             }
             QueueRequest::QPurge { queue, filter } => {
-                let reply = purge::purge(local, queue, filter.as_deref(), out);
-                return features.purges.reply_when_purged(local, client, filter, reply, out);
+                return features.purge_guard.begin(
+                    local,
+                    &mut features.purges,
+                    client,
+                    (queue, Purge::Jobs(filter)),
+                    out,
+                );
             }
         };
         out.reply(client, reply);

@@ -22,6 +22,7 @@ use super::job_table::JobTable;
 use super::membership::NodeRows;
 use super::memory::Memory;
 use super::phase::Phase;
+use super::unwritten::UnwrittenHandOffs;
 use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
 use crate::engine::api::effect::Appended;
 use crate::engine::api::input::Persistence;
@@ -35,6 +36,7 @@ use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, UnixMillis};
 pub(crate) struct Journal {
     /// The jobs that were not loaded because of a purge, and whose removal is not in the file.
     pub(super) purged_at_start: std::collections::BTreeSet<JobId>,
+    pub(crate) unwritten: UnwrittenHandOffs,
     on: bool,
     /// Whether the AOF stays in use, so that clients can be guaranteed that a job is stored in it.
     is_permanent: bool,

@@ -51,6 +51,7 @@ pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
 pub(crate) mod timing;
 mod topic_successors;
+mod unwritten;
 
 use crate::engine::api::EngineSettings;
 use crate::types::{Ended, UnixMillis};

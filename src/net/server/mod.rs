@@ -170,6 +170,7 @@ impl Server {
     /// Runs one iteration: timers, new input, input left over from the last iteration, background work, and
     /// output.
     fn run_iteration(&mut self, events: &Events) {
+        self.storage.report_writes(&mut self.engine, self.reactor.now());
         self.drop_vanished(events);
         self.advance();
         // Take these lists before handling events, so that whoever uses up a budget now waits for the next

@@ -13,6 +13,7 @@
 use crate::aof::{Seq, SyncPolicy};
 use crate::bus::internal::Message;
 use crate::engine;
+use crate::types::UnixMillis;
 
 /// Positions in the append-only file, and in the changes to the node table, that must be reached before output goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,6 +118,25 @@ impl Progress {
         let safe = self.safe();
         let may_lose_ends = self.is_failing && self.policy != SyncPolicy::Always;
         hold.written <= safe && (hold.ended <= safe || may_lose_ends) && hold.durable <= self.durable
+    }
+}
+
+/// Converts the writer's position to a time, for `Engine::note_written`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteClock {
+    /// The end of the log at an earlier time, which the writer has yet to reach.
+    mark: Option<(Seq, UnixMillis)>,
+}
+
+impl WriteClock {
+    /// Returns a time before which all records are safe, if it has advanced. `end` is the end of the log at `now`.
+    pub fn advance(&mut self, progress: Progress, end: Seq, now: UnixMillis) -> Option<UnixMillis> {
+        let reached = self.mark.take_if(|(position, _)| *position <= progress.safe());
+        if end <= progress.safe() {
+            return Some(now);
+        }
+        self.mark.get_or_insert((end, now));
+        reached.map(|(_, time)| time)
     }
 }
 

@@ -208,6 +208,28 @@ fn a_node_starts_on_a_disk_that_another_program_has_filled_and_recovers_when_dra
 }
 
 #[test]
+fn jobs_that_fanned_out_on_a_full_disk_survive_a_purge_of_their_topic_and_a_restart() {
+    let Some(disk) = SmallDisk::mount("4m") else { return };
+    let (server, mut client) = start(&disk, "");
+    client.run("QBIND topic bound");
+    let poison = text(&client.run("ADDJOB other poison 0"));
+    client.run(&format!("NACK {poison} DEAD"));
+    add(&mut client, "other", 0..10, "");
+    let delayed = ids_of(&client.run(&format!("ADDJOBS topic 0 DELAY 3600 BODIES{}", " x".repeat(300))));
+    disk.fill();
+    // The purge comes before the node can know that its next write fails.
+    let replies =
+        pipeline(&mut client, [format!("ENQUEUE {}", delayed.join(" ")), "QPURGE topic".to_owned()]);
+    assert!(text(&replies[1]).starts_with("MISCONF"), "{replies:?}");
+    assert_eq!((client.run("QPURGE other"), client.run("QLEN other")), (Value::ok(), Value::Int(0)));
+    kill(server);
+    fs::remove_file(disk.path().join("filler")).expect("it exists");
+    let (_server, mut client) = start(&disk, "");
+    client.run(&format!("ENQUEUE {}", delayed.join(" ")));
+    wait_until("all jobs have fanned out", || client.run("QLEN bound") == Value::Int(300));
+}
+
+#[test]
 fn segments_with_purged_jobs_are_freed_after_a_restart_on_a_full_disk() {
     let Some(disk) = SmallDisk::mount("12m") else { return };
     let (server, mut client) = start(&disk, "--maxmemory 2mb");

@@ -4,5 +4,6 @@ pub(crate) mod by_state;
 pub(crate) mod matches;
 pub(crate) mod moving;
 pub(crate) mod purge;
+pub(crate) mod purge_guard;
 pub(crate) mod purge_retirement;
 pub(crate) mod turns;

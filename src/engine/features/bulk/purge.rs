@@ -8,7 +8,7 @@
 //! Until that pass ends, the queue checks each job before delivering it (`store/queue/purging.rs`). If queued jobs are
 //! left to the pass, the client's reply waits for it.
 //!
-//! For a client's QPURGE, the router calls `purge` and then `reply_when_purged`. Storing the policy emits an event,
+//! For a client's QPURGE, `purge_guard.rs` calls `purge` and then `reply_when_purged`. Storing the policy emits an event,
 //! which calls `queues_were_purged` in the same step of the engine. A purge that arrives from another node causes only
 //! that event. Background work then calls `continue_purging`. `purge_retirement.rs` sends the reply, and drops the
 //! purge when all nodes have applied it.
@@ -17,11 +17,11 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::engine::api::policy::purge::{KEYS_RELEASED, PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
-use crate::engine::api::{ClientId, Effects, Hold, PolicyField, Reply};
+use crate::engine::api::{ClientId, Effects, Hold, PolicyField};
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::{JobIndex, QueueId, WaitsFor};
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{JobScan, Queue, Store};
 use crate::types::extras::{Pairs, TARGETS};
 use crate::types::{Filter, JobId, UnixMillis};
@@ -79,20 +79,9 @@ impl Purges {
         &self.oldest_topic_jobs
     }
 
-    /// Takes the result of `purge`. Sends a refusal now. For OK, blocks the client and remembers it, so that it is answered
-    /// when the purged jobs have left this node's queues.
-    pub(crate) fn reply_when_purged(
-        &mut self,
-        local: &mut Local,
-        client: ClientId,
-        filter: Option<Box<Filter>>,
-        reply: Reply,
-        out: &mut Effects,
-    ) {
-        if !matches!(reply, Reply::Ok) {
-            return out.reply(client, reply);
-        }
-        local.rt.blocked.insert(client, WaitsFor::Nodes);
+    /// Remembers the blocked client whose purge was just stored, so that it is answered when the purged jobs have left
+    /// this node's queues.
+    pub(crate) fn reply_when_purged(&mut self, client: ClientId, filter: Option<Box<Filter>>) {
         (self.requester, self.filter, self.examined) = (Some(client), filter, 0);
     }
 
@@ -266,16 +255,15 @@ pub(crate) fn end_skipped(local: &mut Local, replicator: &mut Replicator, id: Jo
 }
 
 /// Runs QPURGE … KEYS. Each node releases the keys in its pass over the outcomes.
-pub(crate) fn release_keys(local: &mut Local, queue: &[u8], out: &mut Effects) -> Reply {
+pub(crate) fn release_keys(local: &mut Local, queue: &[u8], out: &mut Effects) {
     let until: Box<[u8]> = local.store.now.0.to_string().into_bytes().into();
     local.store.journal.hold_replies(Hold::Policy);
     publish::change_policy(local, queue, vec![(KEYS_RELEASED.into(), Some(until))], out);
     local.save_policies(out);
-    Reply::Ok
 }
 
 /// Runs QPURGE: ends all existing jobs of a queue, or of all queues that match a prefix pattern.
-pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
+pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) {
     // Fix the latest creation time of the jobs that exist now. Jobs that are added from here on get later times.
     let until = local.store.close_generation(queue).millis();
     let value: Box<[u8]> = until.0.to_string().into_bytes().into();
@@ -295,5 +283,4 @@ pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, ou
     local.store.journal.hold_replies(Hold::Policy);
     publish::change_policy(local, queue, values.collect(), out);
     local.save_policies(out);
-    Reply::Ok
 }

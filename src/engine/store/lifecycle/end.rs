@@ -57,6 +57,7 @@ impl Store {
     /// Ends a job and removes its record, without leaving a tombstone.
     pub(crate) fn end(&mut self, index: JobIndex, why: EndReason) {
         self.count_end(index, why);
+        self.note_hand_off(index, why);
         if self.jobs[index].phase == Phase::Prepared {
             self.report_resolved(index);
         }
@@ -106,6 +107,7 @@ impl Store {
         if self.may_record_outcome(index) {
             self.record_outcome(index, why.unwrap_or(EndReason::Acknowledged));
         }
+        why.into_iter().for_each(|why| self.note_hand_off(index, why));
         // A legacy node would fan out a topic job that is reported as done.
         let is_done = why == Some(EndReason::Distributed)
             || why == Some(EndReason::Acknowledged) && !self.jobs[index].phase.is_parked();

@@ -176,6 +176,17 @@ impl Storage {
             && self.aof.file.as_ref().is_none_or(|file| file.progress().allows(hold))
     }
 
+    /// Tells the engine how far the writer has got, if the engine waits for that.
+    #[inline]
+    pub(in crate::net) fn report_writes(&mut self, engine: &mut Engine, now: UnixMillis) {
+        if engine.awaits_writes()
+            && let Some(file) = &mut self.aof.file
+            && let Some(time) = file.write_clock.advance(file.progress(), file.journal.seq(), now)
+        {
+            engine.note_written(time);
+        }
+    }
+
     /// Keeps a message until its hold allows it.
     pub(in crate::net) fn hold_message(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
         self.aof.hold_back(hold, to, message);

@@ -88,6 +88,7 @@ pub(in crate::net) struct OpenFile {
     /// Why the file cannot currently be written, if it cannot.
     failure: Option<Failure>,
     health: health::WriterHealth,
+    write_clock: super::WriteClock,
     rewrites: Rewrites,
     /// Whether the AOF was just turned on, and the base with the jobs that existed then is not finished yet.
     awaits_base: bool,
@@ -201,6 +202,7 @@ impl OpenFile {
             keeps_segments: false,
             failure: None,
             health: health::WriterHealth::default(),
+            write_clock: super::WriteClock::default(),
             rewrites: Rewrites::new(number + 1, total.max(1)),
             awaits_base: false,
             once: false,

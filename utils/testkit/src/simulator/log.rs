@@ -13,7 +13,9 @@ use disque::aof::{
     Overlap, Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
 use disque::engine::{SendTo, Walk};
-use disque::internals::{AofProgress, Effects, Engine, Message, OutputHold, WRITE_TIMEOUT, Watchdog};
+use disque::internals::{
+    AofProgress, Effects, Engine, Message, OutputHold, WRITE_TIMEOUT, Watchdog, WriteClock,
+};
 use disque::types::{Millis, NodeId, UnixMillis};
 
 use super::checker::Id;
@@ -96,6 +98,7 @@ pub struct Log {
     journal: Journal,
     /// The position up to which SYNC was requested in this iteration of the event loop.
     sync_wanted: Seq,
+    write_clock: WriteClock,
     writer: Writer<SimDisk>,
     rewriter: Rewriter<SimDisk>,
     inbox: Inbox,
@@ -167,6 +170,7 @@ impl Log {
             policy,
             journal: Journal::new(ready.salt, size),
             sync_wanted: Seq(0),
+            write_clock: WriteClock::default(),
             writer: Writer::new(disk.clone(), ready.log, policy, now),
             rewriter: ready.rewriter,
             inbox: Inbox::default(),
@@ -386,6 +390,15 @@ impl Log {
     fn aof_progress(&self) -> AofProgress {
         let Progress { written, durable, .. } = self.progress;
         AofProgress { policy: self.policy, written, durable, is_failing: self.failure.is_some() }
+    }
+
+    /// Tells the engine how far the writer has got, if the engine waits for that.
+    pub fn report_writes(&mut self, engine: &mut Engine, now: UnixMillis) {
+        if engine.awaits_writes()
+            && let Some(time) = self.write_clock.advance(self.aof_progress(), self.journal.seq(), now)
+        {
+            engine.note_written(time);
+        }
     }
 
     /// Returns the position after the last record.

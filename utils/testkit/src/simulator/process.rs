@@ -64,6 +64,7 @@ impl World {
         let state = &mut self.nodes[node];
         let Some(engine) = &mut state.engine else { return };
         let axis = state.clock.tick(self.now);
+        state.log.iter_mut().for_each(|log| log.report_writes(engine, axis));
         state.effects.clear();
         engine.step(axis, input, &mut state.effects);
         self.after_step(node);
@@ -586,6 +587,7 @@ impl World {
             return self.violate("busy loop", format!("node {node} is woken again and again at one instant"));
         }
         if engine.next_deadline().is_some_and(|at| at <= axis) {
+            state.log.iter_mut().for_each(|log| log.report_writes(engine, axis));
             state.effects.clear();
             engine.advance(axis, &mut state.effects);
             self.trace.note(now, || format!("n{node} timers"));
