@@ -79,8 +79,13 @@ impl Net {
 
     /// A command and its answer, which must come within a second.
     pub fn say(&mut self, place: Place, line: &str) -> String {
+        self.say_within(place, line, Millis(1000))
+    }
+
+    /// A command and its answer, which must come within `limit`.
+    pub fn say_within(&mut self, place: Place, line: &str, limit: Millis) -> String {
         let client = self.tell(place, line);
-        self.await_answer(place, client, Millis(1000)).unwrap_or_else(|| panic!("no answer to {line}"))
+        self.await_answer(place, client, limit).unwrap_or_else(|| panic!("no answer to {line}"))
     }
 
     /// The client's answer, if it comes in time.
@@ -154,6 +159,7 @@ impl Net {
 
     /// The node's append-only file cannot be written, so that it refuses every replica, or can again.
     pub fn set_disk_failing(&mut self, place: Place, fails: bool) {
+        self.nodes[place].disk_fails = fails;
         self.control(place, Control::DiskFailing(fails));
     }
 }

@@ -75,9 +75,20 @@ pub struct Node {
     pub file: Vec<(u8, Vec<u8>)>,
     /// Nothing gets to its disk at the moment; what waits for that.
     disk_hangs: bool,
+    /// Its writes fail at the moment.
+    pub disk_fails: bool,
     /// As `appendfsync always`: every promise waits for a disk that hangs, not only those of SYNC.
     pub syncs_always: bool,
     held: Vec<Held>,
+}
+
+impl Node {
+    /// Tells the engine that its records are written, unless the disk is in trouble.
+    pub fn report_writes(&mut self, now: UnixMillis) {
+        if !self.disk_hangs && !self.disk_fails {
+            self.engine.note_written(now + self.skew + Millis(1));
+        }
+    }
 }
 
 /// What waits for a disk.
@@ -118,6 +129,8 @@ pub struct Net {
     cuts: BTreeSet<(Place, Place)>,
     /// The frames that wait for each stalled node.
     unread: BTreeMap<Place, Vec<(Via, Vec<u8>)>>,
+    /// The sender and receiver whose frames are buffered, as by TCP on a broken link, and those frames with their times.
+    buffered: BTreeMap<(Place, Place), Vec<(Via, Vec<u8>, UnixMillis)>>,
     /// The sender and receiver whose frames take `SLOW_LATENCY`.
     pub slow_link: Option<(Place, Place)>,
     /// A node whose frames take this long, in both directions.
@@ -199,6 +212,7 @@ impl Net {
             last_reply: Hold::No,
             file: Vec::new(),
             disk_hangs: false,
+            disk_fails: false,
             syncs_always: false,
             held: Vec::new(),
         });
@@ -237,7 +251,7 @@ impl Net {
     pub fn thaw(&mut self, place: Place) {
         self.nodes[place].up = true;
         for (via, bytes) in self.unread.remove(&place).unwrap_or_default() {
-            self.receive(place, via, &bytes);
+            self.receive(place, via, (&bytes, self.now));
         }
     }
 
@@ -299,8 +313,16 @@ impl Net {
         self.cuts.extend((0..self.nodes.len()).flat_map(|other| [(place, other), (other, place)]));
     }
 
+    /// What one node sends to another arrives only after `heal`.
+    pub fn buffer(&mut self, from: Place, to: Place) {
+        self.buffered.insert((from, to), Vec::new());
+    }
+
     pub fn heal(&mut self) {
         self.cuts.clear();
+        for ((_, to), frames) in std::mem::take(&mut self.buffered) {
+            frames.into_iter().for_each(|(via, bytes, sent_at)| self.receive(to, via, (&bytes, sent_at)));
+        }
     }
 
     /// All connections that there are die without a sign, as when a firewall loses its state.
@@ -361,16 +383,16 @@ impl Net {
                 Event::Refused { place, link } => self.step(place, Input::LinkRefused { link }),
                 Event::Frame { to, via, bytes } => match self.unread.get_mut(&to) {
                     Some(frames) => frames.push((via, bytes)),
-                    None => self.receive(to, via, &bytes),
+                    None => self.receive(to, via, (&bytes, self.now)),
                 },
             }
         }
     }
 
-    fn receive(&mut self, to: Place, via: Via, bytes: &[u8]) {
+    fn receive(&mut self, to: Place, via: Via, (bytes, sent_at): (&[u8], UnixMillis)) {
         // Times travel as what is left of them.
-        let now = self.now + self.nodes[to].skew;
-        let (mut header, messages) = decode(bytes, now).expect("nodes send frames that can be read");
+        let (now, sent_at) = (self.now + self.nodes[to].skew, sent_at + self.nodes[to].skew);
+        let (mut header, messages) = decode(bytes, sent_at).expect("nodes send frames that can be read");
         if self.nodes[to].rc1 {
             header.features = None;
         }
@@ -385,7 +407,7 @@ impl Net {
                 notices.push((job, notice));
             } else {
                 self.deliver_notices(to, &header, &mut notices);
-                self.step(to, Input::Message { via, header: &header, message });
+                self.step(to, Input::of_message(via, &header, message, (sent_at, now)));
             }
         }
         self.deliver_notices(to, &header, &mut notices);
@@ -432,6 +454,7 @@ impl Net {
     fn perform(&mut self, place: Place, effects: &Effects) {
         let records = effects.appended().map(|(kind, payload)| (kind, payload.to_vec()));
         self.nodes[place].file.extend(records);
+        self.nodes[place].report_writes(self.now);
         let mut saves = 0;
         let waits =
             (effects.hold() == Hold::Disk || self.nodes[place].syncs_always) && self.nodes[place].disk_hangs;
@@ -581,7 +604,10 @@ impl Net {
                 _ if self.slow_link == Some((sender, receiver)) => SLOW_LATENCY,
                 _ => LATENCY,
             };
-            self.schedule_in(latency, Event::Frame { to: receiver, via, bytes: frame.to_vec() });
+            match self.buffered.get_mut(&(sender, receiver)) {
+                Some(frames) => frames.push((via, frame.to_vec(), self.now)),
+                None => self.schedule_in(latency, Event::Frame { to: receiver, via, bytes: frame.to_vec() }),
+            }
             rest = behind;
         }
     }
@@ -634,6 +660,7 @@ impl Net {
         if hangs {
             return;
         }
+        self.nodes[place].report_writes(self.now);
         for held in std::mem::take(&mut self.nodes[place].held) {
             match held {
                 Held::Reply(client, text) => {
