@@ -66,7 +66,6 @@ pub use api::schedule::{
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use runtime::effort::Effort;
-pub(crate) use store::disk::DiskBudget;
 pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
@@ -95,6 +94,7 @@ pub(crate) mod internal {
     pub(crate) use super::sentinel::MASTER_NAME;
     pub use super::sentinel::{Failover, FailoverDetector, SentinelView};
     pub(crate) use super::store::derived::{is_derived_queue_hidden_from, is_result_queue};
+    pub use super::store::disk::DiskBudget;
 }
 
 /// The types of policy values, which the facade's `Policy` shares with the core's.

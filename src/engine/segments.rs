@@ -149,7 +149,7 @@ impl SegmentsMut<'_> {
     }
 
     /// Sets how much may still be appended to the AOF, and how much a compaction may write.
-    pub(crate) fn set_disk_space(self, budget: DiskBudget, compaction_budget: u64) {
+    pub fn set_disk_space(self, budget: DiskBudget, compaction_budget: u64) {
         (self.0.store.disk.budget, self.0.spiller.compaction_budget) = (budget, Some(compaction_budget));
     }
 

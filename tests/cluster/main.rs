@@ -26,6 +26,7 @@ mod faults;
 mod federation;
 mod filters;
 mod forgetting;
+mod full_clusters;
 mod global_statistics;
 mod groups;
 mod growth;

@@ -213,6 +213,25 @@ pub(crate) fn lacks_nodes(local: &Local) -> bool {
     replicas < u32::from(nodes.default_replicate().min(minimum))
 }
 
+/// Whether a client's job for `queue` would wait for other nodes, instead of being confirmed or refused at once.
+pub(super) fn would_wait_for_peers(
+    local: &mut Local,
+    replicator: &Replicator,
+    queue: &[u8],
+    job: &AddJob<'_>,
+) -> bool {
+    let name = local.store.queues.find(queue);
+    let policy = local.store.queues.policy_by_name(name, queue);
+    let terms = terms(local, job, &policy, None);
+    let is_stored_locally = !create::keeps_no_replica(local, terms.replicate);
+    terms.replicate_min > 1
+        && job.replication != Replication::Async
+        && check_options(local, job, &terms).is_ok()
+        && check_cluster(local, job, &policy, &terms, is_stored_locally).is_ok()
+        && check_queue(&local.store, replicator, job, name, &policy, None).is_ok()
+        && check_node(&mut local.store, job, Origin::Client, None).is_ok()
+}
+
 /// Whether the job would be delivered at most once if it were added to `queue`.
 pub(super) fn is_at_most_once_in(local: &Local, queue: &[u8], job: &AddJob<'_>) -> bool {
     let policy = local.store.queues.policy_named(queue);

@@ -134,6 +134,8 @@ pub(super) struct Lag {
     probation: Probation,
     /// Whether this node has restarted with many jobs, and is still at its start barrier.
     is_catching_up: bool,
+    /// Whether this node had no capacity for replicas at the last tick.
+    is_full: bool,
 }
 
 impl Default for Lag {
@@ -155,6 +157,7 @@ impl Default for Lag {
             resumed_at: UnixMillis(0),
             probation: Probation::None,
             is_catching_up: false,
+            is_full: false,
         }
     }
 }
@@ -303,6 +306,13 @@ impl Cluster {
     /// Sets whether this node announces that it is catching up. All members are pinged when that ends.
     pub(in crate::engine) fn set_catching_up(&mut self, is_catching_up: bool) {
         if std::mem::replace(&mut self.lag.is_catching_up, is_catching_up) && !is_catching_up {
+            self.ping_soon(self.members());
+        }
+    }
+
+    /// Pings all members if this node has become full or has capacity again, since their keyed jobs wait for that.
+    pub(in crate::engine) fn set_full(&mut self, is_full: bool) {
+        if std::mem::replace(&mut self.lag.is_full, is_full) != is_full {
             self.ping_soon(self.members());
         }
     }

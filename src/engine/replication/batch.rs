@@ -82,7 +82,7 @@ impl Replicator {
                 local.store.jobs.marks(*index).flags_mut().insert(JobFlags::ON_DISK);
             }
             local.store.await_replicas(*index);
-            self.pending.insert(*index, &local.store.jobs[*index], wait);
+            self.pending.insert(&mut local.store, *index, wait);
             local.store.set_due(*index, Due::Never);
         }
         let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
@@ -131,7 +131,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let wait = self.batches.by_number[&number].wait;
-        self.pending.insert(index, &local.store.jobs[index], wait);
+        self.pending.insert(&mut local.store, index, wait);
         local.store.set_due(index, Due::Attempt(local.store.now + RECHECK_INTERVAL));
         self.complete_batch_if_ready(local, number, out);
     }

@@ -119,8 +119,8 @@ impl Replicator {
             {
                 // Detach the requester, so that finishing the replication below does not report success to it.
                 self.pending.insert(
+                    &mut local.store,
                     index,
-                    &local.store.jobs[index],
                     ReplicaWait { requester: Requester::Nobody, ..wait },
                 );
                 if let Requester::Client(client) = wait.requester {

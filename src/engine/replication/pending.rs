@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::engine::api::ClientId;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::slot_map::SlotMap;
-use crate::engine::store::{Job, Usage};
+use crate::engine::store::{Job, Store, Usage};
 use crate::types::{KeyMark, Millis, NodeSet, UnixMillis};
 
 /// The terms on which a new job waits for its replicas.
@@ -28,10 +28,20 @@ pub(crate) struct ReplicaWait {
     pub(crate) reserves_capacity: bool,
 }
 
+/// A job's wait, and the memory that the job took when the wait began.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    wait: ReplicaWait,
+    bytes: usize,
+    began_tentative: bool,
+}
+
 /// All jobs that wait for replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    by_job: SlotMap<ReplicaWait>,
+    by_job: SlotMap<Entry>,
+    /// The memory of the jobs that began their wait as tentative ones (`tentative.rs`).
+    pub(super) tentative_bytes: usize,
     /// The capacity that these jobs have reserved in their queues.
     reserved: BTreeMap<QueueId, Usage>,
 }
@@ -48,12 +58,12 @@ impl Pending {
 
     /// Returns the wait of a job, which must be waiting.
     pub(crate) fn of(&self, job: JobIndex) -> ReplicaWait {
-        *self.by_job.get(job).expect("the job waits for replicas")
+        self.by_job.get(job).expect("the job waits for replicas").wait
     }
 
     /// Returns the number of the batch in which a job waits, if any.
     pub(super) fn batch_of(&self, job: JobIndex) -> Option<u64> {
-        match self.by_job.get(job)?.requester {
+        match self.by_job.get(job)?.wait.requester {
             Requester::Batch(batch) => Some(batch),
             _ => None,
         }
@@ -65,10 +75,22 @@ impl Pending {
     }
 
     /// Registers a job's wait, or replaces its terms.
-    pub(crate) fn insert(&mut self, index: JobIndex, job: &Job, wait: ReplicaWait) {
-        if self.by_job.insert(index, wait).is_none() && wait.reserves_capacity {
+    pub(crate) fn insert(&mut self, store: &mut Store, index: JobIndex, wait: ReplicaWait) {
+        if let Some(entry) = self.by_job.get_mut(index) {
+            entry.wait = wait;
+            return;
+        }
+        let job = &store.jobs[index];
+        let body = job.body().bytes().map_or(0, <[u8]>::len);
+        let bytes = Job::FIXED_BYTES + body + store.jobs.extras(job).bytes().len();
+        self.by_job.insert(index, Entry { wait, bytes, began_tentative: job.is_tentative() });
+        if job.is_tentative() {
+            self.tentative_bytes += bytes;
+        }
+        if wait.reserves_capacity {
             self.reserved.entry(job.queue).or_default().add(job);
         }
+        store.memory.unconfirmed += bytes;
     }
 
     /// Returns the capacity that waiting jobs have reserved in a queue.
@@ -77,8 +99,15 @@ impl Pending {
     }
 
     /// Unregisters a job's wait, and returns its requester.
-    pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Requester {
-        let Some(wait) = self.by_job.remove(index) else { return Requester::Nobody };
+    pub(crate) fn remove(&mut self, store: &mut Store, index: JobIndex) -> Requester {
+        let Some(Entry { wait, bytes, began_tentative }) = self.by_job.remove(index) else {
+            return Requester::Nobody;
+        };
+        store.memory.unconfirmed -= bytes;
+        if began_tentative {
+            self.tentative_bytes -= bytes;
+        }
+        let job = &store.jobs[index];
         if wait.reserves_capacity
             && let Some(usage) = self.reserved.get_mut(&job.queue)
         {

@@ -361,5 +361,5 @@ fn takes_successor(local: &mut Local, image: &JobImage<'_>, name: Option<QueueId
 /// Whether memory and disk have capacity for the replicas of new jobs.
 #[inline]
 pub(crate) fn has_capacity_for_replicas(store: &Store) -> bool {
-    store.memory_level() < MemoryLevel::High && !store.disk.fails && !store.disk.budget.is_low
+    store.has_memory_for_replicas() && !store.disk.fails && !store.disk.budget.is_low
 }

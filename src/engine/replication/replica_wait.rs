@@ -91,7 +91,7 @@ impl Replicator {
     ) {
         debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         local.store.await_replicas(index);
-        self.pending.insert(index, &local.store.jobs[index], wait);
+        self.pending.insert(&mut local.store, index, wait);
         if let Requester::Client(client) = wait.requester {
             local.rt.blocked.insert(client, WaitsFor::Replicas(index));
         }
@@ -117,7 +117,7 @@ impl Replicator {
     /// Unregisters a job's wait. Returns who must be notified of the result.
     pub(super) fn end_wait(&mut self, local: &mut Local, index: JobIndex) -> Requester {
         offers::settle_offer(&mut local.store, index);
-        let requester = self.pending.remove(index, &local.store.jobs[index]);
+        let requester = self.pending.remove(&mut local.store, index);
         if let Requester::Client(client) = requester {
             local.rt.blocked.remove(client);
         }
@@ -162,7 +162,7 @@ impl Replicator {
             self.batch_refused_by(number, sender);
         }
         let refused_by = wait.refused_by.union(NodeSet::only(sender));
-        self.pending.insert(index, &local.store.jobs[index], ReplicaWait { refused_by, ..wait });
+        self.pending.insert(&mut local.store, index, ReplicaWait { refused_by, ..wait });
         // Count a second attempt, so that `has_enough_replicas` skips its fast path and sees the refusal.
         let mut job = local.store.jobs.marks(index);
         let attempts = job.replication_attempts().max(2);
@@ -175,11 +175,7 @@ impl Replicator {
     /// Makes all waiting jobs try again at once, because a node has become reachable.
     pub(super) fn retry_replication_now(&mut self, store: &mut Store) {
         for index in self.pending.jobs() {
-            self.pending.insert(
-                index,
-                &store.jobs[index],
-                ReplicaWait { asked_at: None, ..self.pending.of(index) },
-            );
+            self.pending.insert(store, index, ReplicaWait { asked_at: None, ..self.pending.of(index) });
             let mut job = store.jobs.marks(index);
             job.set_replication_attempts(1);
             store.set_due(index, Due::Attempt(store.now));
@@ -244,7 +240,7 @@ impl Replicator {
             NextStep::Fail => self.fail_replication(local, index, Refusal::NotReplicated, out),
             NextStep::AskAgain => {
                 let asked = ReplicaWait { asked_at: Some(local.store.now), ..wait };
-                self.pending.insert(index, &local.store.jobs[index], asked);
+                self.pending.insert(&mut local.store, index, asked);
                 ask_again(local, index, wait, out)
             }
         }

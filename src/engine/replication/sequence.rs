@@ -83,7 +83,7 @@ impl Replicator {
             // Other producers of the key may know the job's ID, so the job must be created eventually.
             local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
             wait = ReplicaWait { requester: Requester::Nobody, deadline: UnixMillis::NEVER, ..wait };
-            self.pending.insert(index, &local.store.jobs[index], wait);
+            self.pending.insert(&mut local.store, index, wait);
         }
         replica_wait::schedule_next_attempt(local, index, wait);
     }

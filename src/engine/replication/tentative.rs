@@ -6,6 +6,9 @@
 //! (`admission/unique/conflicts.rs`).
 //!
 //! Its node gives no producer its ID. But a holder whose GOTJOB was lost may have, so its replicas are never deleted.
+//!
+//! Workers cannot remove tentative jobs, so none is created while no peer could store it, or while they take much memory
+//! (`admission/unique/backpressure.rs`).
 
 use super::holders::become_holder;
 use super::pending::{ReplicaWait, Requester};
@@ -14,19 +17,26 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Due, JobFlags, Store};
-use crate::types::extras::GROUP;
 use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The bounds of the time between two attempts after the producer's timeout. It grows with the job's age, because
-/// such jobs accumulate while all other nodes are full.
+/// The bounds of the time between two attempts after the producer's timeout, which grows with the job's age. Later
+/// jobs may wait for this one: those of its group, and all keyed ones while tentative jobs take their share of memory.
 const MIN_INTERVAL: Millis = Millis(100);
-const MAX_INTERVAL: Millis = Millis(10_000);
-/// The upper bound for a job with a group, since the later jobs of that group wait for it.
-const MAX_INTERVAL_IN_GROUP: Millis = Millis(1000);
+const MAX_INTERVAL: Millis = Millis(1000);
+/// Tentative jobs may take one part in this many of `maxmemory`.
+const MEMORY_SHARE: u64 = 8;
 /// From this age on, a node stores the replica of a tentative job even if it has paused the queue's input.
 const OVERDUE_AGE: Millis = Millis(1000);
 
 impl Replicator {
+    /// Whether one more tentative job may be created now.
+    #[inline]
+    pub(crate) fn has_capacity_for_tentative_job(&self, local: &Local) -> bool {
+        let (limit, full) = (local.store.memory.limit, local.nodes.full());
+        (full.is_empty() || !full.contains_all(local.nodes.reachable()))
+            && (limit == 0 || self.pending.tentative_bytes as u64 <= limit / MEMORY_SHARE)
+    }
+
     /// Lets a tentative job whose producer has got NOREPL wait for one other holder, without a deadline.
     pub(super) fn wait_without_producer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         if !local.store.jobs[index].holders().contains(NodeIndex::MYSELF) {
@@ -39,7 +49,7 @@ impl Replicator {
             min_suffices_at: local.store.now,
             ..self.pending.of(index)
         };
-        self.pending.insert(index, &local.store.jobs[index], wait);
+        self.pending.insert(&mut local.store, index, wait);
         self.retry_without_producer(local, index, out);
     }
 
@@ -51,9 +61,7 @@ impl Replicator {
         replica_sender::add_replicas(local, index, 1, out);
         let now = local.store.now;
         let age = now.since(local.store.jobs[index].ctime.millis());
-        let has_group = local.store.jobs.extras_at(index).get(GROUP).is_some();
-        let max = if has_group { MAX_INTERVAL_IN_GROUP } else { MAX_INTERVAL };
-        local.store.set_due(index, Due::Attempt(now + Millis(age.0 / 4).clamp(MIN_INTERVAL, max)));
+        local.store.set_due(index, Due::Attempt(now + Millis(age.0 / 4).clamp(MIN_INTERVAL, MAX_INTERVAL)));
     }
 
     /// Drops this node's record of a tentative job, and returns who waited for it. A holder that has stored a replica

@@ -51,6 +51,7 @@ impl Engine {
     /// Runs the timers of the membership layer, if any is due.
     pub(crate) fn tick_nodes(&mut self, out: &mut Effects) {
         if self.local.nodes.next_deadline().is_some_and(|at| at <= self.local.store.now) {
+            self.local.nodes.set_full(!has_capacity_for_replicas(&self.local.store));
             self.in_cluster(out, |nodes, step| nodes.tick(step));
         }
     }

@@ -6,17 +6,19 @@
 
 /// The bytes that may be written before only the space for finishing all jobs and for a rewrite is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DiskBudget {
+pub struct DiskBudget {
     /// Whether only the reserve is left, in which case new jobs and their replicas are refused.
-    pub(crate) is_low: bool,
-    pub(crate) left: u64,
+    pub is_low: bool,
+    /// The bytes that are left.
+    pub left: u64,
     /// The part of `left` that only successors (jobs derived from a job that ends) may use. Some jobs cannot end
     /// without creating one.
-    pub(crate) for_successors: u64,
+    pub for_successors: u64,
 }
 
 impl DiskBudget {
-    pub(crate) const UNLIMITED: DiskBudget = DiskBudget { is_low: false, left: u64::MAX, for_successors: 0 };
+    /// The budget of a disk with ample space.
+    pub const UNLIMITED: DiskBudget = DiskBudget { is_low: false, left: u64::MAX, for_successors: 0 };
 }
 
 /// The state of the disk that holds the AOF.

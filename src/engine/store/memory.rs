@@ -74,6 +74,8 @@ pub(crate) struct Memory {
     pub(super) seen_bodies: SeenBodies,
     /// The sum of all reservations of blocked requests.
     waiters: usize,
+    /// The part of the jobs' memory that new jobs take while they wait for their replicas.
+    pub(crate) unconfirmed: usize,
     /// What the I/O layer has reported: the buffers of the links, and `fragmentation`.
     pub(crate) shell: u64,
     fragmentation: u64,
@@ -147,7 +149,7 @@ impl Memory {
 
     /// Resets the counts of jobs and of blocked requests, after all jobs were removed.
     pub(super) fn forget_jobs(&mut self) {
-        self.shared_lengths = 0;
+        (self.shared_lengths, self.unconfirmed) = (0, 0);
         (self.jobs, self.waiters, self.shared_bodies) = (0, 0, SharedBlocks::default());
         self.seen_bodies.clear();
         self.segments.release_all();
@@ -277,6 +279,17 @@ impl Store {
             used if used <= max / 100 * 95 => MemoryLevel::High,
             _ => MemoryLevel::Critical,
         }
+    }
+
+    /// Whether there is memory for the replicas of other nodes.
+    ///
+    /// Up to `maxmemory`, unconfirmed jobs and blocked requests do not count. Workers cannot free their memory, so nodes
+    /// that are filled with them would wait for each other for ever.
+    #[inline]
+    pub(crate) fn has_memory_for_replicas(&self) -> bool {
+        let (max, used) = (self.memory.limit, self.used_memory());
+        let waiting = || (self.memory.unconfirmed + self.memory.waiters) as u64;
+        max == 0 || used <= max / 100 * 75 || used <= max && used.saturating_sub(waiting()) <= max / 100 * 75
     }
 
     /// Whether the memory level is critical.

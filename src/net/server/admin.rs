@@ -11,7 +11,7 @@ use super::step::Requester;
 use crate::admin::internal::InfoSource;
 use crate::command::internal::{CommandError, integer};
 use crate::config::Configuration;
-use crate::engine::DiskBudget;
+use crate::engine::internal::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
 use crate::engine::{ClientId, Persistence, UsersChange};
 use crate::net::connections::{Cause, Closing, slot_of};

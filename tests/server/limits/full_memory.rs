@@ -251,3 +251,32 @@ fn workers_empty_a_tenant_that_is_full_of_chained_jobs() {
     nodes.work("app:first", 50, "ACKJOB ID THEN ADDJOB app:second x 0");
     assert_eq!(nodes.client.run("QLEN app:second"), Value::Int(50));
 }
+
+#[test]
+fn a_full_cluster_drains_while_keyed_jobs_keep_coming_at_every_node() {
+    let nodes = Nodes::start(3);
+    let mut clients: Vec<_> = nodes.servers.iter().map(Server::connect).collect();
+    let mut keys = 0..;
+    // Sends a burst to all nodes at once. Returns how many jobs each has confirmed.
+    let mut produce = |clients: &mut [Connection]| {
+        for client in &mut *clients {
+            for key in keys.by_ref().take(40) {
+                client.send(&["ADDJOB", "q", &format!("{key:08000}"), "100", "DEDUP", &key.to_string()]);
+            }
+        }
+        Vec::from_iter(
+            clients.iter_mut().map(|client| (0..40).map(|_| ids_of(&client.reply()).len()).sum::<usize>()),
+        )
+    };
+    wait_until("the cluster is full", || produce(&mut clients) == [0; 3]);
+    (0..3).for_each(|_| _ = produce(&mut clients));
+    let mut accepted = [0; 3];
+    wait_until("every node has accepted more jobs than fit into it", || {
+        for client in &mut clients {
+            let ids = ids_of(&client.run("GETJOB NOHANG COUNT 60 FROM q"));
+            pipeline(client, ids.iter().map(|id| format!("ACKJOB {id}")));
+        }
+        accepted.iter_mut().zip(produce(&mut clients)).for_each(|(sum, jobs)| *sum += jobs);
+        accepted.iter().all(|jobs| *jobs as u64 > MAXMEMORY / 8000)
+    });
+}

@@ -128,7 +128,7 @@ impl Searches {
         let Some(search) = self.by_key.get(&key) else { return false };
         let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());
         match search.stage {
-            SearchStage::Suspending | SearchStage::Creating => true,
+            SearchStage::Suspending | SearchStage::AwaitingCapacity | SearchStage::Creating => true,
             SearchStage::Ready | SearchStage::Yielding => false,
             SearchStage::Asking if !adds => false,
             SearchStage::Asking => {

@@ -26,9 +26,11 @@
 //!
 //! `add_unique`, `ask_about_key` and `claim_key` queue a waiter. The router calls `start_ready_searches` at
 //! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.
-//! `conflicts.rs` handles a key that is taken between the search and the arrival of the replicas.
+//! `conflicts.rs` handles a key that is taken between the search and the arrival of the replicas, and
+//! `backpressure.rs` delays the job while the other nodes are full.
 
 pub(crate) mod asking;
+mod backpressure;
 pub(crate) mod conflicts;
 mod repeats;
 pub(crate) mod resolve;
@@ -110,6 +112,11 @@ impl AddRequest {
         self.unique.key.starts_with(RESEND_KEY_PREFIX) && !self.unique.with_state && !self.unique.replace
     }
 
+    /// Whether the job can be withdrawn if its key turns out to be taken, and so begins as a tentative one.
+    fn may_be_withdrawn(&self) -> bool {
+        is_plain_add(&self.job, &self.unique) && !self.unique.is_cause
+    }
+
     fn is_prepared(&self) -> bool {
         self.job.extras.get(PREPARED).is_some()
     }
@@ -141,6 +148,8 @@ pub(super) enum SearchStage {
     Yielding,
     /// The owner of the job that is to be replaced was asked to suspend it.
     Suspending,
+    /// The key is free, but the job cannot be created yet (`backpressure.rs`).
+    AwaitingCapacity,
     /// The job is being created and replicated.
     Creating,
 }
@@ -197,6 +206,7 @@ pub(crate) struct Searches {
     deadlines: BTreeSet<(UnixMillis, KeyMark)>,
     /// The keys whose searches `start_ready_searches` will start.
     ready: Vec<KeyMark>,
+    backlog: backpressure::Backlog,
     last_request_id: u64,
     /// Until this time, even a new key is searched for.
     searches_all_until: UnixMillis,
@@ -216,7 +226,7 @@ pub struct KeyTotals {
 
 impl Searches {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.deadlines.first().map(|(at, _)| *at)
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.backlog.poll_at).min()
     }
 
     /// Whether a search is ready to start in the current step.
@@ -257,6 +267,7 @@ impl Searches {
         self.by_key.clear();
         self.deadlines.clear();
         self.ready.clear();
+        self.backlog = backpressure::Backlog::default();
     }
 }
 
@@ -447,6 +458,7 @@ impl Searches {
         out: &mut Effects,
     ) {
         const SEARCHES_PER_ADVANCE: usize = 1000;
+        self.continue_backlog(local, replicator, out);
         for _ in 0..SEARCHES_PER_ADVANCE {
             let Some((_, key)) = self.deadlines.first().copied().filter(|(at, _)| *at <= local.store.now)
             else {
@@ -459,6 +471,8 @@ impl Searches {
                 search.timed_out = search.timed_out.union(silent);
                 local.nodes.note_timeout(silent, local.store.now - asking::ANSWER_TIMEOUT, local.store.now);
                 self.ask_next_nodes(local, replicator, key, out);
+            } else if search.stage == SearchStage::AwaitingCapacity {
+                self.refuse_front(local, key, Refusal::NotReplicated, out);
             } else {
                 self.begin_search(local, replicator, key, out);
             }
@@ -477,7 +491,7 @@ impl Searches {
         let known = find_key(&local.store, key);
         let Some(search) = self.by_key.get(&key) else { return };
         let Some(waiter) = search.waiters.front() else { return };
-        if let SearchStage::Asking | SearchStage::Suspending | SearchStage::Creating = search.stage {
+        if !matches!(search.stage, SearchStage::Ready | SearchStage::Yielding) {
             return;
         }
         let derived_id = match &waiter.operation {

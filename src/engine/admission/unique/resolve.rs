@@ -11,8 +11,7 @@
 //! its key only then. `KeyStage::Over` is an ended job whose *window* still reserves the key.
 
 use super::{
-    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, is_plain_add, repeats,
-    show,
+    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, repeats, show,
 };
 use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
@@ -170,7 +169,10 @@ impl Searches {
             return local.store.emit(Event::SuspendForKey { key, job });
         }
         if search.waiters.front().is_some_and(|waiter| matches!(waiter.operation, KeyOperation::Add(_))) {
-            return self.create_for_key(local, replicator, key, out);
+            if !self.wait_for_capacity(local, replicator, key) {
+                self.create_for_key(local, replicator, key, out);
+            }
+            return;
         }
         let may_hold_it = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
         let answered = search.asked.without(search.timed_out);
@@ -258,7 +260,7 @@ impl Searches {
             }
         };
         let is_replacement = addition.is_prepared() && addition.unique.replace;
-        let may_withdraw = is_plain_add(&addition.job, &addition.unique) && !addition.unique.is_cause;
+        let may_withdraw = addition.may_be_withdrawn();
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
         if is_replacement {
             // Until the commit the old job stays as it is.

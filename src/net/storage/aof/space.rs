@@ -19,7 +19,7 @@ use crate::aof::{Failure, NewSegment, Seq, SyncPolicy};
 use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
 use crate::disk::{Lock, Wake};
-use crate::engine::DiskBudget;
+use crate::engine::internal::DiskBudget;
 use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
 use crate::net::storage::reserve::{Level, Usage};
