@@ -93,7 +93,8 @@ install_own_package() {
     local copy=$work/python-$1
     cp -r ../../clients/python "$copy"
     ".venv/$1/bin/python" -m pip install --quiet --disable-pip-version-check \
-        --constraint "$3" "$copy[celery,opentelemetry,reload$2]" gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:4}" >&2
+        --constraint "$3" "$copy[celery,opentelemetry,reload$2]" \
+        flask-sqlalchemy gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:4}" >&2
 }
 
 own_package_on_default_python() {

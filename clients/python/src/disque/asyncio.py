@@ -10,7 +10,7 @@ from typing import Any
 
 from ._connection import _fork
 from ._supervision import _starters
-from ._tasks import _handlers
+from ._tasks import _flask, _handlers
 from ._worker import _signals
 from ._async_client import Disque
 from ._worker._async_slots import AsyncSlots
@@ -164,7 +164,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
     async def _invoke(self, job: Job) -> Outcome:
         result = aborted = None
         try:
-            with ExitStack() as stack:
+            with _flask.PoppingContexts(), ExitStack() as stack:
                 self._enter_hooks(stack, job)
                 try:
                     result = await _handlers.resolve(self.by_queue[job.queue](job))

@@ -17,7 +17,7 @@ from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions
 from ._connection._protocol import Call
 from ._core import Core
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
-from ._tasks import _batches, _capture, _rules, _task_options
+from ._tasks import _batches, _capture, _flask, _rules, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
 from ._tasks._producer import Producer, deadline
@@ -261,12 +261,16 @@ class Task(Generic[P, R_co]):
     async def _run_async(self, job: Job) -> object:
         """The handler in an asyncio worker, whose event loop a plain function would block."""
         if self._needs_thread:
-            return await threads.run(lambda: self._run(job))
+            return await threads.run(lambda: self._run_in_thread(job))
         try:
             arguments = self._arguments(job)
         except UnknownField as error:
             arguments = await threads.run(functools.partial(self._known_arguments, job, error))
         return self._call(job, arguments)
+
+    def _run_in_thread(self, job: Job) -> object:
+        with _flask.PoppingContexts():  # The thread has a copy of the job's context.
+            return self._run(job)
 
     def _call(self, job: Job, arguments: inspect.BoundArguments) -> object:
         _running_tasks[job.cancellation] = self

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import signal
 import threading
 import time
@@ -11,7 +12,7 @@ from typing import Any
 
 from ._connection import _fork
 from ._supervision import _starters
-from ._tasks import _handlers
+from ._tasks import _flask, _handlers
 from ._worker._child import StartInterrupted, StopRequests, enable_loggers
 from ._worker._delivery import Outcome
 from ._nodes import Tls
@@ -167,10 +168,13 @@ class Worker(Functions[Callable[[Job], Any]]):
     def _invoke(self, job: Job) -> Outcome:
         result = None
         try:
-            with ExitStack() as stack:
+            with _flask.PoppingContexts(), ExitStack() as stack:
                 self._enter_hooks(stack, job)
                 try:
-                    result = _handlers.resolve_blocking(self.by_queue[job.queue](job))
+                    returned = self.by_queue[job.queue](job)
+                    if inspect.isawaitable(returned):  # Its event loop gives it a copy of the context.
+                        returned = _flask.popping_contexts_after(_handlers.resolve(returned))
+                    result = _handlers.resolve_blocking(returned)
                 finally:
                     if self._has_unreported_time_limit(job):
                         raise JobAborted("time-limit")
