@@ -90,10 +90,10 @@ class Conversion:
         except MeaningChanged as error:
             raise TypeError(f"the result cannot be sent: {error}") from None
         except (TypeError, ValueError) as error:
-            if not converter.has_fields or isinstance(value, _JSON_SCALARS):
-                return value  # There are no fields to filter out.
             with contextlib.suppress(TypeError, ValueError):
                 return converter.filter_json(value)
+            if not converter.has_fields or isinstance(value, _JSON_SCALARS):
+                return value  # There are no fields to filter out.
             raise TypeError(f"the result does not fit its annotation: {error}") from None
 
     def load_result(self, data: Any) -> Any:

@@ -18,6 +18,7 @@ import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 
 from .._markers import UNSET, UnsetKey
 from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
+from ._filter import Filter, nested_dicts
 
 #: What pydantic writes instead of a `SecretStr`.
 _MASKED = '"**********"'
@@ -72,19 +73,11 @@ class Converter:
         raise errors[0]
 
     def filter_json(self, value: Any) -> Any:
-        """Return a value that is JSON already, with only the annotation's fields.
+        """Return plain JSON with only the annotation's fields, for a result that `dump` has refused as not fitting.
 
-        This serves a type that cannot read what it writes, such as a model with a `serialization_alias`.
+        This also serves a type that cannot read what it writes, such as a model with a `serialization_alias`.
         """
-        loaded = self.load(data := json.loads(json.dumps(value)))
-        for part, fields in list(_objects(loaded, data)):
-            declared = getattr(type(part), "model_fields", {})
-            excluded = [_keys(part)[name] for name, field in declared.items() if field.exclude]
-            for key in _other_keys(part, fields).union(*excluded):
-                fields.pop(key, None)
-        if _MASKED in self._to_json(self.load(data)):
-            raise ValueError("it has a secret")
-        return data
+        return Filter(self._adapter.core_schema, self._classes).apply(value)
 
     def load(self, data: Any) -> Any:
         if data is None:
@@ -110,7 +103,7 @@ class Converter:
 
     @functools.cached_property
     def _schemas(self) -> list[dict[str, Any]]:
-        return list(_nested_dicts(self._adapter.core_schema))
+        return list(nested_dicts(self._adapter.core_schema))
 
     @functools.cached_property
     def _classes(self) -> set[type]:
@@ -192,14 +185,6 @@ def _unordered(data: Any) -> Any:
     if isinstance(data, dict):
         return frozenset((key, _unordered(each)) for key, each in data.items() if each is not None)
     return frozenset(Counter(map(_unordered, data)).items()) if isinstance(data, list) else data
-
-
-def _nested_dicts(data: Any) -> Iterator[dict[str, Any]]:
-    if isinstance(data, dict):
-        yield data
-    if isinstance(data, (dict, list, tuple)):
-        for each in data.values() if isinstance(data, dict) else data:
-            yield from _nested_dicts(each)
 
 
 def _dropped_keys(value: Any, data: Any) -> Iterator[str]:
