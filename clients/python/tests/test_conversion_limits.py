@@ -11,7 +11,11 @@ import disque
 import pydantic
 import typing_extensions
 from pydantic import BaseModel, Field
-from test_conversion import Charge, ConversionTest, Refund
+from test_conversion import Charge, ConversionTest, Patch, Refund
+
+
+class Reading(BaseModel, frozen=True):
+    value: float | None
 
 
 class Total(typing_extensions.TypedDict):
@@ -101,3 +105,57 @@ class ResultsThatDoNotFit(ConversionTest):
         ):
             with self.assertLogs("disque.worker"):
                 self.assertRaisesRegex(disque.NoResult, "does not fit", self.result, annotation, value)
+
+
+class NonFiniteNumbers(ConversionTest):
+    def test_one_that_would_arrive_as_none_is_refused(self):
+        for number in (math.inf, -math.inf, math.nan):
+            for annotation, value in (
+                (float | None, number),
+                (list[float | None], [1.0, None, number]),
+                (set[float | None], {number}),
+                (dict[int, float | None], {1: number}),
+                (typing.Any, {1: {number}}),
+                (dict, {"a": Reading(value=number)}),
+                (Reading, Reading(value=number)),
+            ):
+                model = pydantic.create_model("Model", x=(annotation, ...))
+                plain = dataclasses.make_dataclass("Plain", [("x", annotation, dataclasses.field(compare=False))])
+                for kind in (model, plain):
+                    self.assertRaisesRegex(
+                        TypeError, "cannot be sent: x.* not a finite", self.send, kind, kind(x=value)
+                    )
+            self.assertRaises(TypeError, self.send, tuple[float, int], (number, 1))
+            self.assertRaisesRegex(TypeError, "not a finite", self.send, set[Reading], {Reading(value=number)})
+
+    def test_a_result_with_one_is_discarded(self):
+        @disque.Worker("disque://nowhere.invalid").task
+        def measure() -> Reading:
+            return Reading(value=math.inf)
+
+        handle = measure.enqueue()
+        with self.assertLogs("disque.worker"):
+            self.tasks.run()
+        self.assertRaisesRegex(disque.NoResult, "value is not a finite number", handle.result)
+
+    def test_a_default_arrives_as_it_is(self):
+        for annotation in (float, float | None):
+            limit = pydantic.create_model("Limit", most=(annotation, math.inf), note=(str | None, ...))
+            self.assertEqual(self.send(limit, limit(note=None)).most, math.inf)
+
+    def test_a_model_may_say_how_it_is_sent(self):
+        class AsText(Reading, ser_json_inf_nan="strings"):
+            note: None
+
+        class Excluded(Patch):
+            value: float = Field(0, exclude=True)
+
+        self.assertEqual(self.send(AsText, AsText(value=math.inf, note=None)).value, math.inf)
+        self.assertEqual(self.send(Excluded, Excluded(value=math.inf)).value, 0)
+        for when in ("always", "json"):
+            to_none = pydantic.PlainSerializer(lambda _: None, when_used=when)
+            model = pydantic.create_model("Model", value=(typing.Annotated[float | None, to_none], ...))
+            self.assertIsNone(self.send(model, model(value=math.nan)).value)
+        from_none = pydantic.BeforeValidator(lambda value: math.inf if value is None else value)
+        model = pydantic.create_model("Model", value=(typing.Annotated[float, from_none], ...))
+        self.assertEqual(self.send(model, model(value=math.inf)).value, math.inf)

@@ -19,6 +19,7 @@ import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 from .._markers import UNSET, UnsetKey
 from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
 from ._filter import Filter, nested_dicts
+from ._non_finite import NonFiniteFinder
 
 #: What pydantic writes instead of a `SecretStr`.
 _MASKED = '"**********"'
@@ -50,6 +51,7 @@ class Converter:
         text = self._to_json(iter(valid) if is_lazy else valid)
         # Validation may have converted an instance already, if its model has `revalidate_instances`.
         sent = value if is_record(value) and isinstance(value, class_of(valid)) else valid
+        non_finite = self._non_finite.find(valid, is_lazy=is_lazy) if "null" in text else []
         errors = []
         for omits in _OMISSIONS:
             data = json.loads(text)
@@ -58,6 +60,7 @@ class Converter:
                 _mark_unset(model, fields, omits)
             try:
                 copy = _briefly(list, self.load(data)) if is_lazy else self.load(data)
+                self._non_finite.check_kept(non_finite, copy, is_lazy=is_lazy)
                 changes = list(find_changes(sent, copy))
                 self._check_meaning(changes, text, data, is_result=is_result)
             except ValueError as error:
@@ -108,6 +111,10 @@ class Converter:
     @functools.cached_property
     def _classes(self) -> set[type]:
         return {each["cls"] for each in self._schemas if isinstance(each.get("cls"), type)}
+
+    @functools.cached_property
+    def _non_finite(self) -> NonFiniteFinder:
+        return NonFiniteFinder(self._adapter, self._schemas)
 
     def _to_json(self, value: Any, warnings: str = "error") -> str:
         try:
