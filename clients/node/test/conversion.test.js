@@ -117,6 +117,56 @@ test('a value whose content JSON drops is refused, and one whose type it changes
   }
 });
 
+test('an invalid time is refused, also where the schema would accept the null that JSON makes of it', async (t) => {
+  const ofLibrary = { toJSON: () => null, valueOf: () => NaN };
+  const renamed = z.object({ at: z.coerce.date() }).transform(({ at }) => ({ when: at }));
+  for (const at of [new Date('31.12.2026'), new (class Zoned extends Date {})(NaN), ofLibrary]) {
+    for (const [schema, data] of [
+      [undefined, { at }],
+      [undefined, { toJSON: () => ({ at }) }],
+      [z.coerce.date(), at],
+      [renamed, { at }],
+      [z.object({ at: z.date().nullable() }), { at }],
+      [z.object({ at: z.any() }), { at }],
+      [z.object({ at: z.coerce.number() }), { at }],
+      [z.object({ at: z.coerce.date().catch(AT) }), { at }],
+      [z.array(z.object({ at: z.coerce.date() })), [{ at: AT }, { toJSON: () => ({ at }) }]],
+    ])
+      await assert.rejects(deliver(t, schema, data), { name: 'TypeError', message: /(at|data) is an invalid / });
+  }
+});
+
+test('an invalid time is accepted if the schema drops or replaces it', async (t) => {
+  const data = { id: 1, at: new Date(NaN) };
+  for (const [schema, received] of [
+    [z.object({ id: z.number() }), { id: 1 }],
+    [z.object({ at: z.date().catch(AT) }), { at: AT }],
+    [z.object({ at: z.date().nullable().catch(null) }), { at: null }],
+  ])
+    assert.deepEqual((await deliver(t, schema, data)).received, received);
+});
+
+test('undefined is refused where the schema would coerce the null that JSON makes of it', async (t) => {
+  for (const item of [z.coerce.date(), z.coerce.number(), z.coerce.number().optional()]) {
+    await assert.rejects(deliver(t, z.array(item), [1, undefined]), { name: 'TypeError', message: /^1 is undefined/ });
+    await assert.rejects(deliver(t, item, undefined), { name: 'TypeError', message: /^the data is undefined/ });
+  }
+  const orZero = z.any().transform((value) => value ?? 0);
+  assert.deepEqual((await deliver(t, z.array(orZero), [undefined])).received, [0]);
+  assert.deepEqual((await deliver(t, z.array(z.number().nullable()), [undefined])).received, [null]);
+  assert.deepEqual(await deliver(t, z.null(), undefined), { received: null, warnings: [] });
+  assert.deepEqual((await deliver(t, z.array(z.coerce.date()), [new Date(0)])).received, [new Date(0)]);
+});
+
+test('a result with an invalid time is not stored', async (t) => {
+  const { address } = await single(t);
+  const worker = new Worker(address);
+  const task = worker.task('q', (text) => ({ rows: [{ at: new Date(text), error: new Error('no') }] }));
+  serve(t, worker);
+  await assert.rejects((await task.enqueue('31.12.2026')).result(), { name: 'NoResult', message: /rows.0.at is an/ });
+  assert.deepEqual(await (await task.enqueue(AT.toJSON())).result(), { rows: [{ at: AT.toJSON(), error: {} }] });
+});
+
 test('data that would arrive as a narrower member of a union is refused', async (t) => {
   const [charge, refund] = [z.object({ cents: z.number() }), z.object({ cents: z.number(), of: z.string() })];
   const cases = [

@@ -8,7 +8,11 @@ const { isPlain } = require('../json.js');
 
 /**
  * @typedef {PropertyKey[]} Path
- * @typedef {{ path: Path, kind: string, loss?: string }} Change A value whose type JSON changes. With `loss`, its content is dropped too.
+ * @typedef {object} Change A value whose type JSON changes.
+ * @property {Path} path
+ * @property {string} kind
+ * @property {string} [loss] Set if its content is dropped too.
+ * @property {object} [invalid] The value, if it is an invalid time.
  */
 
 /** @param {Path} path */
@@ -28,24 +32,56 @@ const valueAt = (root, path) => path.reduce((value, key) => value?.[key], root);
  * @param {Change[]} [changes]
  */
 function findChanges(value, path = [], changes = []) {
+  if (value === undefined && typeof path.at(-1) !== 'string') changes.push({ path: [...path], kind: 'undefined' });
   if (typeof value !== 'object' || value === null) return changes;
+  if (isInvalidTime(value)) {
+    const kind = value.constructor?.name || 'object';
+    changes.push({ path: [...path], kind, loss: `is an invalid ${kind}`, invalid: value });
+    return changes;
+  }
   const hasOwnJson = typeof value.toJSON === 'function';
   if (hasOwnJson || !isPlain(value)) {
     const kind = value.constructor?.name || 'object';
     let loss;
-    if (kind === 'Date' && Number.isNaN(Number(value))) loss = 'is an invalid Date';
-    else if (!hasOwnJson && hasHiddenContent(value))
+    if (!hasOwnJson && hasHiddenContent(value))
       loss = `is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`;
     changes.push({ path: [...path], kind, loss });
+    if (hasOwnJson) findInvalidTimesInJson(value, path, changes);
     if (hasOwnJson || loss) return changes;
   }
   for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
     path.push(key);
-    if (typeof key === 'number' && value[key] === undefined) changes.push({ path: [...path], kind: 'undefined' });
-    else findChanges(value[key], path, changes);
+    findChanges(value[key], path, changes);
     path.pop();
   }
   return changes;
+}
+
+/**
+ * Adds the invalid times in what `toJSON` returns, as it does for a database row.
+ *
+ * @param {any} value
+ * @param {Path} path
+ * @param {Change[]} changes
+ */
+function findInvalidTimesInJson(value, path, changes) {
+  if (types.isDate(value) || ArrayBuffer.isView(value)) return;
+  const json = value.toJSON(String(path.at(-1) ?? ''));
+  if (typeof json !== 'object' || json === null) return;
+  // JSON does not call the `toJSON` of this object again.
+  const fields = Array.isArray(json) ? [...json] : { ...json, toJSON: undefined };
+  for (const change of findChanges(fields, path)) if (change.invalid) changes.push(change);
+}
+
+/** Whether it is an invalid `Date`, or one of a library such as Luxon or Day.js. JSON writes those as null. @param {any} value */
+function isInvalidTime(value) {
+  if (types.isDate(value)) return Number.isNaN(value.getTime());
+  if (typeof value.toJSON !== 'function') return false;
+  try {
+    return Number.isNaN(value.valueOf()) && value.toJSON() === null;
+  } catch {
+    return false; // The `valueOf` of a Temporal object throws.
+  }
 }
 
 /** Whether an instance is built in, such as an `Error` or a `Uint8Array`, or shows its content only through getters. @param {object} value */
@@ -61,4 +97,4 @@ function refuseLoss({ path, loss }) {
   if (loss) throw new TypeError(`${describePath(path)} ${loss}`);
 }
 
-module.exports = { describePath, valueAt, findChanges, refuseLoss };
+module.exports = { describePath, valueAt, findChanges, isInvalidTime, refuseLoss };

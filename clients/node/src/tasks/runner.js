@@ -14,6 +14,7 @@ const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
 const { checkBatch } = require('./batch.js');
 const { decodeBody, isMarkedAsTyped } = require('./body.js');
+const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { hasOwnOptions, showJob } = require('./limits.js');
 const { applySchema, describeLoss } = require('./schema.js');
@@ -115,7 +116,10 @@ class TaskRunner {
     }
     let result;
     try {
-      result = exactJson(returned instanceof Then ? returned.result : returned);
+      const value = returned instanceof Then ? returned.result : returned;
+      result = exactJson(value);
+      // JSON writes an invalid time as null.
+      if (result.includes('null')) for (const change of findChanges(value)) if (change.invalid) refuseLoss(change);
       const bytes = job[STATE].node ? Buffer.byteLength(result) : 0;
       if (bytes > MAX_RESULT_BYTES) throw new RangeError(`it has ${bytes} bytes, and the limit is ${MAX_RESULT_BYTES}`);
     } catch (error) {

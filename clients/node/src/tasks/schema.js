@@ -2,19 +2,23 @@
 
 'use strict';
 
+const { isDeepStrictEqual, types } = require('node:util');
+
 const { isPlain } = require('../json.js');
 const { parseData } = require('../markers.js');
-const { describePath, valueAt } = require('./data.js');
-const { findShadowedField, findUnknownFields } = require('./unknown-fields.js');
+const { describePath, isInvalidTime, valueAt } = require('./data.js');
+const { findShadowedField, findUnknownFields, readDeeply } = require('./unknown-fields.js');
 
 /**
  * @typedef {import('../index.d.ts').Schema} Schema
  * @typedef {import('./data.js').Path} Path
+ * @typedef {import('./data.js').Change} Change
  * @typedef {object} Reading What a schema makes of a task's JSON.
  * @property {unknown} [value] The schema's output.
  * @property {string} [problem] Why the schema rejects the data.
  * @property {Path[]} [unknown] The fields that the schema drops, because it does not know them.
  * @property {() => Promise<Path | undefined>} [findShadowed] Finds one of those that a later member of a union would keep.
+ * @property {(changes: Change[]) => Promise<Change | undefined>} [findMisread] Finds a value that means something else as null.
  * @property {Path[]} [guessedDates] Where text became a `Date` although the schema did not ask for one at that very path.
  */
 
@@ -59,7 +63,13 @@ async function applySchema(schema, json, side) {
       const { value } = result;
       if (nulls.length > 0 && (await coercesNull(schema, parse, nulls, value))) return { problem: firstProblem };
       const unknown = await findUnknownFields(schema, parse(), value);
-      return { value, guessedDates, unknown, findShadowed: () => findShadowedField(schema, parse, unknown) };
+      return {
+        value,
+        guessedDates,
+        unknown,
+        findShadowed: () => findShadowedField(schema, parse, unknown),
+        findMisread: (changes) => findMisreadNull(schema, parse, value, changes),
+      };
     }
     const [data, known] = [parse(), dates.length + nulls.length];
     const problems = [];
@@ -95,6 +105,51 @@ async function coercesNull(schema, parse, nulls, output) {
     if ((await accepts(false)) && (await accepts(0))) return true;
   }
   return false;
+}
+
+/**
+ * JSON writes an invalid time, and `undefined` in an array, as null. Resolves to such a value if the schema accepts the null
+ * but not the value, or coerces the null to another value. A schema may also drop the value, or replace it with a fallback.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse
+ * @param {unknown} output
+ * @param {Change[]} changes
+ */
+async function findMisreadNull(schema, parse, output, changes) {
+  const times = changes.filter(({ invalid }) => invalid);
+  const holes = changes.filter(({ kind, path }) => kind === 'undefined' && isCoercedNull(valueAt(output, path)));
+  for (const suspects of [times, holes].filter(({ length }) => length > 0)) {
+    const data = suspects.reduce((all, { path, invalid }) => replaceAt(all, [path], () => invalid), parse());
+    const meant = await outputOf(schema, data);
+    const parts = new Set();
+    readDeeply(meant?.value, parts);
+    const isRejected = !meant || (suspects === times && [...parts].some(isInvalidTime));
+    const differing = suspects.find(({ path }) => {
+      const arrived = valueAt(output, path);
+      return (arrived === null || isCoercedNull(arrived)) && !isDeepStrictEqual(arrived, valueAt(meant?.value, path));
+    });
+    if (differing || isRejected) return differing ?? suspects[0];
+  }
+  return undefined;
+}
+
+/** Whether it is what `Number`, `String` or `Date` makes of null. @param {unknown} value */
+const isCoercedNull = (value) => value === 0 || value === 'null' || (types.isDate(value) && value.getTime() === 0);
+
+/**
+ * Resolves to nothing if the schema rejects the data, or if one of its transforms throws.
+ *
+ * @param {Schema} schema
+ * @param {unknown} data
+ */
+async function outputOf(schema, data) {
+  try {
+    const result = await schema['~standard'].validate(data);
+    return result.issues ? undefined : result;
+  } catch {
+    return undefined;
+  }
 }
 
 /**

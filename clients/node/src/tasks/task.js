@@ -198,6 +198,8 @@ class Task {
     const reading = this.#schema ? await applySchema(this.#schema, json, 'producer') : { value: JSON.parse(json) };
     const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
     if (reading.problem) throw misfit(reading.problem);
+    const misread = await reading.findMisread?.(changes);
+    if (misread) refuseLoss({ loss: 'is undefined, and would arrive as a coerced null', ...misread });
     const shadowed = await reading.findShadowed?.();
     if (shadowed) throw misfit(`${describeLoss([shadowed])}. Give each member of the union a literal field`);
     const warn = (/** @type {string} */ text) =>
@@ -207,6 +209,7 @@ class Task {
     if (text) warn(`${text} is text, and arrives as a Date`);
     const parsed = changes.length > 0 ? JSON.parse(json) : undefined;
     for (const { path, kind } of changes) {
+      if (kind === 'undefined' && path.length === 0) continue; // The task has no data.
       const arrived = valueAt(reading.value, path);
       if (!isDeepStrictEqual(arrived, valueAt(parsed, path))) continue;
       const form = typeof arrived === 'string' ? 'text' : 'plain JSON';

@@ -186,4 +186,4 @@ function readDeeply(value, seen) {
     readDeeply(inner, seen);
 }
 
-module.exports = { findShadowedField, findUnknownFields };
+module.exports = { findShadowedField, findUnknownFields, readDeeply };
