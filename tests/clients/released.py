@@ -114,6 +114,8 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
         ),
     ],
 }
+#: The releases whose private Python modules were all in one folder.
+WITH_FLAT_MODULES = ("b9bbd65", "b4779a2d", "2d50b9f3", "6414dd58")
 #: .ci/lint-scripts installs it. Without it, modules that were only reformatted count as changed.
 PRETTIER = ROOT / "target/lint/node_modules/.bin/prettier"
 #: What tests take from documents: code blocks, and ACL rules in the text.
@@ -184,8 +186,9 @@ def unpack(release, old):
     for path, line, replacement in REPLACED_LINES.get(release, []):
         before, after = (old / path).read_text().split(line)
         (old / path).write_text(before + replacement + after)
-    for path in (old / PYTHON_TESTS).glob("*.py"):
-        path.write_text(with_todays_private_modules(path.read_text()))
+    if release in WITH_FLAT_MODULES:
+        for path in (old / PYTHON_TESTS).glob("*.py"):
+            path.write_text(with_todays_private_modules(path.read_text()))
 
 
 def with_todays_private_modules(source):
