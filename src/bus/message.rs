@@ -8,6 +8,7 @@
 mod bodies;
 mod generate;
 pub(super) mod kind;
+mod needs;
 mod notice;
 mod table;
 mod to_static;

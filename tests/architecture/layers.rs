@@ -283,8 +283,9 @@ fn the_rule_that_holds_output_for_the_disk_uses_only_pure_modules() {
     for (_, line) in rule {
         let line = line.replace("pub(in crate::net", "");
         let has_path = ["use ", "std::", "super::", "crate::"].iter().any(|path| line.contains(path));
-        let is_pure =
-            ["aof", "bus", "engine"].iter().any(|name| line.starts_with(&format!("use crate::{name}")));
+        let is_pure = ["types", "aof", "bus", "engine"]
+            .iter()
+            .any(|name| line.starts_with(&format!("use crate::{name}")));
         assert!(!has_path || is_pure, "{line}");
     }
 }

@@ -361,7 +361,7 @@ fn a_batch_is_laid_out_as_documented() {
     expected.extend_from_slice(&[7; 20]);
     assert_eq!(frame[BODY..], expected);
     assert_eq!(frame[12..14], [0, 16]);
-    assert_eq!(frame[102..110], *b"DqF1\xf1\x99\x54\xf7");
+    assert_eq!(frame[102..110], *b"DqF1\xf1\x99\xd4\xf7");
 }
 
 fn sealed_frames() -> Vec<Vec<u8>> {

@@ -12,6 +12,7 @@ use std::borrow::Cow;
 
 use super::Durability::{self, AfterLog, AfterLogAndNodeTable, Immediate};
 use super::generate::messages;
+use super::needs::*;
 use super::to_static::ToStatic;
 use super::{Gossip, Notice, Totals};
 use crate::bus::header::Features;
@@ -22,23 +23,6 @@ use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
     PolicyRow, QueueFigures, UnixMillis,
 };
-
-// The values of the features column. `RC1` means that every peer understands the message.
-const RC1: Option<Features> = None;
-const BATCH: Option<Features> = Some(Features::BATCH);
-const DISK: Option<Features> = Some(Features::BATCH.union(Features::DISK));
-const LOSSES: Option<Features> = Some(Features::BATCH.union(Features::LOSSES));
-const SKIPS: Option<Features> = Some(Features::BATCH.union(Features::SKIPS));
-const MATCHES: Option<Features> = Some(Features::BATCH.union(Features::MATCHES));
-const KEYS: Option<Features> = Some(Features::BATCH.union(Features::KEYS));
-const EXTENSIONS: Option<Features> = Some(Features::BATCH.union(Features::SKIPS).union(Features::EXTENSIONS));
-const OWNERSHIP: Option<Features> = Some(Features::BATCH.union(Features::SKIPS).union(Features::OWNERSHIP));
-
-const SILENCE: Option<Features> = Some(Features::BATCH.union(Features::SKIPS).union(Features::SILENCE));
-const BATCH_POLLS: Option<Features> =
-    Some(Features::BATCH.union(Features::SKIPS).union(Features::BATCH_POLLS));
-const DEPENDENCIES: Option<Features> =
-    Some(Features::BATCH.union(Features::SKIPS).union(Features::DEPENDENCIES));
 
 messages! {
     // The messages of Disque 1.0-rc1. Each can be a frame of its own (`encode.rs`), and all but the heartbeats can also be

@@ -54,6 +54,8 @@ const PERMIT_IN_TRANSACTION: &str =
     "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI";
 const TOO_MANY_HANDSHAKES: &str =
     "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer";
+const HAND_OFFS_UNWRITTEN: &str = "MISCONF A node cannot write to its AOF that jobs of this queue were fanned out, dead-lettered or moved, \
+    so a purge could delete them after a restart. Free disk space first, or remove the queue's jobs with CANCEL IN";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
@@ -109,9 +111,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         }
         Refusal::DiskLow => return Cow::Owned(CommandError::AofBroken(DISK_LOW.to_owned()).text().to_vec()),
         Refusal::DiskFails => "MISCONF Errors writing to the AOF file: the last write has failed",
-        Refusal::HandOffsUnwritten => {
-            "MISCONF A node cannot write to its AOF that jobs of this queue were fanned out, dead-lettered or moved, so the purge could delete them after a restart. Free disk space first; other queues can be purged"
-        }
+        Refusal::HandOffsUnwritten => HAND_OFFS_UNWRITTEN,
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
         Refusal::TooManyNodes => TOO_MANY_NODES,
         Refusal::TooManyHandshakes => TOO_MANY_HANDSHAKES,

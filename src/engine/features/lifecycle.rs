@@ -3,8 +3,9 @@
 
 use super::FeatureSet;
 use super::bulk::moving::Moves;
+use super::bulk::purge_guard::Purge;
 use crate::engine::admission::unique::Searches;
-use crate::engine::api::Effects;
+use crate::engine::api::{ClientId, Effects};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::Lifecycle;
@@ -63,6 +64,18 @@ impl FeatureSet {
             | Lifecycle::CatchingUp(_)
             | Lifecycle::Leaving(false) => {}
         }
+    }
+
+    /// Runs a client's purge of the queues that match `name`, as soon as that is safe.
+    pub(crate) fn purge(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        name: &[u8],
+        purge: Purge,
+        out: &mut Effects,
+    ) {
+        self.purge_guard.begin(local, &mut self.purges, client, (name, purge), out);
     }
 
     /// Applies a purge of the queues that match `name`, from this or another node.

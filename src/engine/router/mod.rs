@@ -368,13 +368,7 @@ impl Engine {
             QueueRequest::QConf(QConf::Set { queue, values })
                 if values.iter().any(|(field, _)| *field == PolicyField::PurgedUntil) =>
             {
-                return features.purge_guard.begin(
-                    local,
-                    &mut features.purges,
-                    client,
-                    (queue, Purge::SetPolicy(values)),
-                    out,
-                );
+                return features.purge(local, client, queue, Purge::SetPolicy(values), out);
             }
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
             QueueRequest::Global(request) => {
@@ -414,13 +408,7 @@ impl Engine {
                 return features.purges.reply_when_purged(client, None);
             }
             QueueRequest::QPurge { queue, filter } => {
-                return features.purge_guard.begin(
-                    local,
-                    &mut features.purges,
-                    client,
-                    (queue, Purge::Jobs(filter)),
-                    out,
-                );
+                return features.purge(local, client, queue, Purge::Jobs(filter), out);
             }
         };
         out.reply(client, reply);
