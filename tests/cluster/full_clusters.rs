@@ -287,3 +287,15 @@ fn tentative_jobs_take_a_bounded_share_of_memory() {
     run.net.lose = None;
     assert!(run.run((true, true), Millis(1500), |run| run.accepted.len() == 3));
 }
+
+#[test]
+fn keyed_jobs_that_wait_for_a_third_replica_hold_up_no_other_keyed_job() {
+    let mut net = Run::new(0, Shortage::Memory, Vec::new(), (0, 0)).net;
+    net.set_short_of_memory(2, true);
+    for key in 0..40 {
+        net.tell(0, &format!("ADDJOB q {} 0 REPLICATE 3 DEDUP {key}", body(&key.to_string())));
+    }
+    net.run(Millis(200));
+    assert_eq!(net.nodes[0].engine.job_counts()[0], 40);
+    net.add_job(0, "ADDJOB other x 100 DEDUP k");
+}

@@ -37,7 +37,10 @@ impl Replicator {
         }
         local.store.confirm_replicas(index, NodeSet::only(sender));
         if phase == Phase::Replicating {
-            local.store.jobs.marks(index).flags_mut().remove(JobFlags::TENTATIVE);
+            if local.store.jobs[index].is_tentative() {
+                local.store.jobs.marks(index).flags_mut().remove(JobFlags::TENTATIVE);
+                self.pending.end_tentative(index);
+            }
             if self.has_enough_replicas(local, index) {
                 self.on_replicated(local, index, out);
             }

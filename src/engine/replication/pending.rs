@@ -33,14 +33,14 @@ pub(crate) struct ReplicaWait {
 struct Entry {
     wait: ReplicaWait,
     bytes: usize,
-    began_tentative: bool,
+    is_tentative: bool,
 }
 
 /// All jobs that wait for replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     by_job: SlotMap<Entry>,
-    /// The memory of the jobs that began their wait as tentative ones (`tentative.rs`).
+    /// The memory of those that are tentative (`tentative.rs`).
     pub(super) tentative_bytes: usize,
     /// The capacity that these jobs have reserved in their queues.
     reserved: BTreeMap<QueueId, Usage>,
@@ -83,7 +83,7 @@ impl Pending {
         let job = &store.jobs[index];
         let body = job.body().bytes().map_or(0, <[u8]>::len);
         let bytes = Job::FIXED_BYTES + body + store.jobs.extras(job).bytes().len();
-        self.by_job.insert(index, Entry { wait, bytes, began_tentative: job.is_tentative() });
+        self.by_job.insert(index, Entry { wait, bytes, is_tentative: job.is_tentative() });
         if job.is_tentative() {
             self.tentative_bytes += bytes;
         }
@@ -93,6 +93,14 @@ impl Pending {
         store.memory.unconfirmed += bytes;
     }
 
+    /// Records that a tentative job has been stored by another node, and is an ordinary waiting job from now on.
+    pub(super) fn end_tentative(&mut self, index: JobIndex) {
+        if let Some(entry) = self.by_job.get_mut(index).filter(|entry| entry.is_tentative) {
+            entry.is_tentative = false;
+            self.tentative_bytes -= entry.bytes;
+        }
+    }
+
     /// Returns the capacity that waiting jobs have reserved in a queue.
     pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
         self.reserved.get(&queue).copied().unwrap_or_default()
@@ -100,11 +108,11 @@ impl Pending {
 
     /// Unregisters a job's wait, and returns its requester.
     pub(crate) fn remove(&mut self, store: &mut Store, index: JobIndex) -> Requester {
-        let Some(Entry { wait, bytes, began_tentative }) = self.by_job.remove(index) else {
+        let Some(Entry { wait, bytes, is_tentative }) = self.by_job.remove(index) else {
             return Requester::Nobody;
         };
         store.memory.unconfirmed -= bytes;
-        if began_tentative {
+        if is_tentative {
             self.tentative_bytes -= bytes;
         }
         let job = &store.jobs[index];
