@@ -199,7 +199,7 @@ install_extended() {
     provide faults-worker "cargo cannot build the example faults-worker" \
         env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
     provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
-    provide released-packages "the packages of the releases cannot be built" released_packages 2d50b9f3 6414dd58
+    provide released-packages "the packages of the releases cannot be built" released_packages 2d50b9f3 6414dd58 50f23462
 }
 
 install_sentinel() {
