@@ -31,6 +31,8 @@ const SLOW_LATENCY: Millis = Millis(20);
 
 /// A node of the test, by its place in the list.
 pub type Place = usize;
+/// A frame that a link has yet to deliver, and when it was sent.
+type BufferedFrame = (Via, Vec<u8>, UnixMillis);
 
 pub struct Node {
     pub engine: Engine,
@@ -130,7 +132,7 @@ pub struct Net {
     /// The frames that wait for each stalled node.
     unread: BTreeMap<Place, Vec<(Via, Vec<u8>)>>,
     /// The sender and receiver whose frames are buffered, as by TCP on a broken link, and those frames with their times.
-    buffered: BTreeMap<(Place, Place), Vec<(Via, Vec<u8>, UnixMillis)>>,
+    buffered: BTreeMap<(Place, Place), Vec<BufferedFrame>>,
     /// The sender and receiver whose frames take `SLOW_LATENCY`.
     pub slow_link: Option<(Place, Place)>,
     /// A node whose frames take this long, in both directions.

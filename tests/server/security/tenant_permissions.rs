@@ -226,7 +226,7 @@ fn no_command_lets_a_tenant_reach_beyond_its_queues() {
     };
     let listed = listed_commands(&mut operator);
     assert!(listed.contains(&vec!["CLUSTER".to_owned(), "READY".to_owned()]));
-    assert_eq!(Vec::from_iter(listed.iter().filter(|name| !is_tried(name))), [&Vec::<String>::new(); 0]);
+    assert_eq!(Vec::from_iter(listed.iter().filter(|name| !is_tried(name))), Vec::<&Vec<String>>::new());
 
     let job = text(&operator.run("ADDJOB other x 0"));
     let answers_of_tenant = |lines: &[&str]| {
