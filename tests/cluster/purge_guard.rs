@@ -96,3 +96,19 @@ fn a_purge_takes_effect_although_its_client_has_gone() {
     net.run(Millis(1000));
     assert_eq!((net.jobs(), net.nodes[1].engine.blocked_count()), (0, 0));
 }
+
+#[test]
+fn a_job_that_is_added_while_a_purge_waits_stays() {
+    for purge in ["QPURGE q", "QPURGE q WHERE a=1", "QCONF SET q purged-until 4000000000000"] {
+        let mut net = Net::cluster(3);
+        net.turn_files_on(&[0, 1, 2]);
+        let old = net.add_job(0, "ADDJOB q old 0 ATTR a 1");
+        net.freeze(2);
+        let client = net.tell(1, purge);
+        net.run(Millis(100));
+        let new = [0, 1].map(|place| net.add_job(place, "ADDJOB q new 0 REPLICATE 1 ATTR a 1"));
+        assert_eq!(net.await_answer(1, client, Millis(600)).as_deref(), Some("+OK"));
+        net.run(Millis(100));
+        assert_eq!([net.take(0, "q"), net.take(1, "q")], new.map(Some), "{purge} was to end only {old}");
+    }
+}

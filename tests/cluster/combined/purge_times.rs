@@ -45,11 +45,9 @@ fn assert_window_ends_in_time(net: &mut Net, place: Place) {
 fn a_time_in_the_future_counts_as_now() {
     let mut net = cluster(3);
     net.must(0, "ADDJOB q old 0");
-    let sent_at = net.now.0;
-    net.must(0, &format!("QCONF SET q purged-until {}", sent_at + HOUR));
-    let during_command = sent_at..=net.now.0;
-    let until = net.field_of(1, "QCONF GET q purged-until", "purged-until").expect("it is set");
-    assert!(during_command.contains(&until.parse().expect("a time")), "{until}");
+    let now = net.now.0;
+    net.must(0, &format!("QCONF SET q purged-until {}", now + HOUR));
+    assert_eq!(net.field_of(1, "QCONF GET q purged-until", "purged-until"), Some(now.to_string()));
     assert!(net.bodies("q").is_empty());
     assert_window_ends_in_time(&mut net, 1);
 }

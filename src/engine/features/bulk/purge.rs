@@ -24,6 +24,7 @@ use crate::engine::replication::Replicator;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{JobScan, Queue, Store};
 use crate::types::extras::{Pairs, TARGETS};
+use crate::types::value::Value as _;
 use crate::types::{Filter, JobId, UnixMillis};
 
 /// How many jobs one step ends at most, and how many queues it releases.
@@ -262,11 +263,14 @@ pub(crate) fn release_keys(local: &mut Local, queue: &[u8], out: &mut Effects) {
     local.save_policies(out);
 }
 
-/// Runs QPURGE: ends all existing jobs of a queue, or of all queues that match a prefix pattern.
-pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) {
-    // Fix the latest creation time of the jobs that exist now. Jobs that are added from here on get later times.
-    let until = local.store.close_generation(queue).millis();
-    let value: Box<[u8]> = until.0.to_string().into_bytes().into();
+/// Runs QPURGE: ends the jobs of a queue, or of all queues that match a prefix pattern, that were created up to `until`.
+pub(super) fn purge(
+    local: &mut Local,
+    queue: &[u8],
+    filter: Option<&Filter>,
+    until: UnixMillis,
+    out: &mut Effects,
+) {
     let field: Box<[u8]> = match filter {
         // Under `PURGED_WHERE`, a quoted number counts as a number, as it did before 0.2.0. A filter that compares one
         // as text therefore needs the other prefix.
@@ -276,9 +280,15 @@ pub(crate) fn purge(local: &mut Local, queue: &[u8], filter: Option<&Filter>, ou
         Some(filter) => [PURGED_WHERE, filter.text()].concat().into(),
         None => PolicyField::PurgedUntil.name().as_bytes().into(),
     };
+    // A later purge may have overtaken this one, and must stay in force.
+    let policies = &local.store.queues.policies;
+    let time_of =
+        |field: &[u8]| policies.value(queue, field).and_then(|time| UnixMillis::parse(&[time]).ok());
+    let until = until.max(time_of(&field).filter(|time| *time <= local.store.now).unwrap_or_default());
     // A purge of all jobs makes the earlier ones with a filter redundant.
-    let redundant =
-        if filter.is_none() { local.store.queues.policies.purge_fields_of(queue) } else { Vec::new() };
+    let mut redundant = if filter.is_none() { policies.purge_fields_of(queue) } else { Vec::new() };
+    redundant.retain(|field| time_of(field) <= Some(until));
+    let value: Box<[u8]> = until.0.to_string().into_bytes().into();
     let values = [(field, Some(value))].into_iter().chain(redundant.into_iter().map(|field| (field, None)));
     local.store.journal.hold_replies(Hold::Policy);
     publish::change_policy(local, queue, values.collect(), out);

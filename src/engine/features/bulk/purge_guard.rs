@@ -18,6 +18,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
+use crate::types::value::Value as _;
 use crate::types::{Filter, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a round waits for a member.
@@ -51,6 +52,8 @@ struct HeldPurge {
     name: Box<[u8]>,
     purge: Purge,
     began: UnixMillis,
+    /// The latest creation time of the jobs that existed at `began`. Jobs that are added while the purge waits stay.
+    until: UnixMillis,
     /// The answers of the current round.
     hand_offs: HandOffs,
 }
@@ -82,8 +85,9 @@ impl PurgeGuard {
         out: &mut Effects,
     ) {
         local.rt.blocked.insert(client, WaitsFor::Nodes);
-        let (name, began) = (name.into(), local.store.now);
-        self.ask(local, purges, HeldPurge { client, name, purge, began, hand_offs: HandOffs::Written }, out);
+        let (began, until) = (local.store.now, local.store.close_generation(name).millis());
+        let held = HeldPurge { client, name: name.into(), purge, began, until, hand_offs: HandOffs::Written };
+        self.ask(local, purges, held, out);
     }
 
     /// Begins a round.
@@ -173,10 +177,16 @@ fn hand_offs(store: &Store, name: &[u8], began: UnixMillis) -> HandOffs {
 fn run(local: &mut Local, purges: &mut Purges, held: HeldPurge, out: &mut Effects) {
     match held.purge {
         Purge::Jobs(filter) => {
-            purge::purge(local, &held.name, filter.as_deref(), out);
+            purge::purge(local, &held.name, filter.as_deref(), held.until, out);
             purges.reply_when_purged(held.client, filter);
         }
-        Purge::SetPolicy(values) => {
+        Purge::SetPolicy(mut values) => {
+            // A purge ends only existing jobs, so a future time means the same as QPURGE.
+            for (_, time) in values.iter_mut().filter(|(field, _)| *field == PolicyField::PurgedUntil) {
+                if UnixMillis::parse(&[time]).is_ok_and(|time| time > held.until) {
+                    *time = held.until.show().into();
+                }
+            }
             let reply = qconf::qconf(local, QConf::Set { queue: &held.name, values }, out);
             local.rt.blocked.answer(held.client, reply, out);
         }

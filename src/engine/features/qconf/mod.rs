@@ -21,8 +21,8 @@ use crate::engine::local::policies::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
 use crate::engine::store::{Cost, Purpose, Store};
+use crate::types::Millis;
 use crate::types::value::Value as _;
-use crate::types::{Millis, UnixMillis};
 
 /// QCONF.
 pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) -> Reply {
@@ -37,14 +37,8 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             } else {
                 Vec::new()
             };
-            let values = values.into_iter().map(|(field, value)| {
-                let value = if field == PolicyField::PurgedUntil {
-                    not_after_now(&mut local.store, queue, value)
-                } else {
-                    value
-                };
-                (field.name().as_bytes().into(), Some(value))
-            });
+            let values =
+                values.into_iter().map(|(field, value)| (field.name().as_bytes().into(), Some(value)));
             let values = values.chain(ended).collect();
             publish::change_policy(local, queue, values, out);
             local.save_policies(out);
@@ -65,15 +59,6 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             });
             Reply::Words(rows.collect())
         }
-    }
-}
-
-/// Caps a `purged-until` time at the present. A purge ends only existing jobs, so a future time means the same as
-/// QPURGE.
-fn not_after_now(store: &mut Store, queue: &[u8], time: Box<[u8]>) -> Box<[u8]> {
-    match UnixMillis::parse(&[&time]) {
-        Ok(until) if until > store.now => until.min(store.close_generation(queue).millis()).show().into(),
-        _ => time,
     }
 }
 
