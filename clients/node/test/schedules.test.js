@@ -35,8 +35,10 @@ describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
     const { server, address, disque } = await single(t);
     await disque.setSchedule('disque-task:q:b', { cron: '@yearly', queue: 'q', body: 'null' });
     await disque.pauseSchedule('disque-task:q:b');
-    await deploy(t, address, 'a', 'b');
-    await eventually(async () => (await disque.schedule('disque-task:q:b')).options.dedup, 'both are set');
+    const { rounds } = await deploy(t, address, 'a', 'b');
+    // Waits for the end of the first round. A schedule is visible before its CRON SET has been saved and answered.
+    await rounds(2);
+    assert.ok((await disque.schedule('disque-task:q:b')).options.dedup);
     await hasSchedules(disque, 'a', 'b paused');
     await server.remove();
     server.dir = mkdtempSync(join(tmpdir(), 'disque-node-'));
