@@ -187,6 +187,7 @@ class CutOffNode(ServerTest):
         # NOREPL comes only shortly before a call's deadline, which is not the subject here.
         self.enter(mock.patch("disque._connection._pool.LEAST_SILENCE", PATIENCE))
         self.nodes = self.cluster("--cluster-secret", "a" * 32)
+        self.client(self.nodes[0]).command("CLUSTER", "SAVECONFIG")
         self.nodes[0].kill()
         self.nodes[0].options += ("--cluster-secret", "b" * 32)
         self.nodes[0].start()
