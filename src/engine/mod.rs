@@ -5,8 +5,8 @@
 //! scripted tests and the simulator run the same code. Whichever of them calls the engine is its *driver*.
 //!
 //! The glossary in `docs/concepts.md` defines the terms that these modules share, such as holder and outcome.
-//! `docs/internals/engine.md` adds owner, term, bid, END, source and successor, line, extras, the start
-//! barrier, and the node states such as reachable and linked.
+//! `docs/internals/engine.md` adds owner, term, bid, END, source and successor, line, extras and the start
+//! barrier.
 //!
 //! The contract between the engine and its driver:
 //!

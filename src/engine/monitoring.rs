@@ -3,8 +3,8 @@
 //!
 //! The *driver* is the event loop that calls the engine, and a *step* is one such call.
 
-use super::admission::admit;
 use super::api::input::HandedJob;
+use super::cluster::health::{Capacity, Pace, Process};
 use super::local::Local;
 use super::replication::Replicator;
 use super::replication::bootstrap::Bootstrap;
@@ -95,9 +95,12 @@ impl Monitoring<'_> {
         self.0.store.wall_now()
     }
 
-    /// Whether too few nodes are reachable for a job with the default replication.
+    /// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes.
     pub(crate) fn lacks_nodes(self) -> bool {
-        admit::lacks_nodes(self.0)
+        let (nodes, minimum) = (&self.0.nodes, self.0.rt.settings.default_replicate_min);
+        let unable = nodes.with(Process::Exited(self.0.store.now)).union(nodes.with(Capacity::AnnouncedFull));
+        let replicas = nodes.expected_targets().without(unable).len() + u32::from(!nodes.is_leaving());
+        replicas < u32::from(nodes.default_replicate().min(minimum))
     }
 
     /// How many of this node's jobs have too few replicas.
@@ -138,7 +141,7 @@ impl Monitoring<'_> {
 
     /// Whether jobs may exist only on members that are down.
     pub(crate) fn may_miss_jobs(self) -> bool {
-        !self.0.nodes.heard().contains_all(self.0.nodes.unverified())
+        !self.0.nodes.readiness_sources().contains_all(self.0.nodes.unverified())
     }
 
     /// How many retryable jobs would be lost with this node, because they have a single replica.
@@ -154,18 +157,25 @@ impl Monitoring<'_> {
     /// The members that this node has trouble with.
     pub fn troubled_peers(self) -> Vec<TroubledPeer> {
         let nodes = &self.0.nodes;
-        let failed = nodes.members().without(nodes.trusted()).union(nodes.exited(self.0.store.now));
-        let unstable = nodes.unstable_members();
+        let failed = nodes.members().without(nodes.reported_holders(self.0.store.now));
+        let unstable = nodes.with(Process::InCrashLoop);
         let describe = |node| {
             let trouble = match failed.contains(node) {
-                true if nodes.replaced().contains(node) => PeerTrouble::Replaced,
+                true if nodes.with(Process::Replaced).contains(node) => PeerTrouble::Replaced,
                 true => PeerTrouble::Failed,
                 false if unstable.contains(node) => PeerTrouble::Unstable,
                 false => PeerTrouble::Lagging,
             };
             TroubledPeer { id: nodes.id(node), name: nodes.name(node), trouble }
         };
-        failed.union(nodes.avoided()).union(unstable).iter().map(describe).collect()
+        failed.union(nodes.with(Pace::Slow)).union(unstable).iter().map(describe).collect()
+    }
+
+    /// Returns each purpose of docs/internals/health.md, and whether it includes this member.
+    pub fn purposes_of(self, member: &NodeId) -> [(&'static str, bool); 16] {
+        let node = self.0.nodes.find_member(member);
+        let purposes = self.0.nodes.purposes(self.0.store.now);
+        purposes.map(|(name, nodes)| (name, node.is_some_and(|node| nodes.contains(node))))
     }
 
     /// How many jobs have matched no binding of their topic since the start.
@@ -176,7 +186,7 @@ impl Monitoring<'_> {
     /// Returns the names of the members that report being too full to accept replicas.
     pub(crate) fn full_peers(self) -> Vec<String> {
         let nodes = &self.0.nodes;
-        nodes.members_with(Features::FULL).iter().map(|node| nodes.name(node)).collect()
+        nodes.with(Capacity::AnnouncedFull).iter().map(|node| nodes.name(node)).collect()
     }
 
     /// Whether the lease of this delivery is still running.

@@ -34,23 +34,17 @@ impl SentinelView {
     pub fn of(engine: &Engine) -> SentinelView {
         let monitoring = engine.monitoring();
         let (local, nodes) = (monitoring.0, &monitoring.0.nodes);
-        let answering =
-            nodes.mutual_members().without(nodes.silent()).filter(|node| nodes.is_answering(node));
-        let mut available =
-            nodes.without_leaving(answering).intersection(nodes.members_with(Features::SENTINEL));
+        let mut available = nodes.sentinel_candidates();
         available.set(NodeIndex::MYSELF, !nodes.is_leaving());
 
-        // A full node may refuse jobs, and its producers would be sent back to it.
-        let mut full = nodes.members_with(Features::FULL);
+        let mut full = nodes.last_resort_masters();
         full.set(NodeIndex::MYSELF, engine.header().features.is_some_and(|own| own.contains(Features::FULL)));
         let stable = available.intersection(local.coordinators.candidates());
         let key = RendezvousKey::of_queue(MASTER_NAME.as_bytes());
         let first_of = |set: NodeSet| nodes.coordinator_of(key, set);
         let master = [stable.without(full), stable, available].into_iter().find_map(first_of);
 
-        // Members that have exited cannot be the other side of a partition.
-        let may_be_running = nodes.members().without(nodes.exited(local.store.now));
-        let is_minority = 2 * (answering.len() + 1) < may_be_running.len() + 1;
+        let is_minority = nodes.is_in_minority(local.store.now);
         let describe = |node| nodes.hello_node(node, &local.rt.settings);
         SentinelView {
             master: describe(master.unwrap_or(NodeIndex::MYSELF)),

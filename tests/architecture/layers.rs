@@ -140,6 +140,25 @@ fn each_kind_of_change_has_one_owner() {
 }
 
 #[test]
+fn only_the_cluster_and_monitoring_see_the_conditions_of_a_member() {
+    for (file, line) in
+        lines().into_iter().filter(|(file, _)| !file.starts_with("cluster/") && file != "monitoring.rs")
+    {
+        // The router builds this node's own announcement.
+        let reads_full =
+            line.contains("Features::FULL") && !["router/membership.rs", "sentinel.rs"].contains(&&*file);
+        assert!(!line.contains("cluster::health") && !reads_full, "{file}: {line}");
+    }
+}
+
+#[test]
+fn every_purpose_is_listed_for_its_table() {
+    let source = read("src/engine/cluster/purposes.rs");
+    let names = source.split("pub(crate) fn ").skip(1).filter_map(|rest| rest.split('(').next());
+    names.for_each(|name| assert!(source.contains(&format!("(\"{name}\", ")), "{name}"));
+}
+
+#[test]
 fn the_store_sees_neither_the_cluster_nor_a_way_to_send() {
     for (file, line) in lines().into_iter().filter(|(file, _)| file.starts_with("store/")) {
         let ways = ["Message", "Outgoing", "Notice", "cluster::", "Runtime"];

@@ -204,15 +204,6 @@ pub(crate) fn validate(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
     if terms.retry.is_zero() && policy.is_topic() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
 }
 
-/// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes that take a replica.
-pub(crate) fn lacks_nodes(local: &Local) -> bool {
-    let (nodes, minimum) = (&local.nodes, local.rt.settings.default_replicate_min);
-    // `Features::FULL` is announced by a node that is out of space.
-    let unable = nodes.exited(local.store.now).union(nodes.members_with(Features::FULL));
-    let replicas = nodes.reachable().without(unable).len() + u32::from(!nodes.is_leaving());
-    replicas < u32::from(nodes.default_replicate().min(minimum))
-}
-
 /// Whether a client's job for `queue` would wait for other nodes, instead of being confirmed or refused at once.
 pub(super) fn would_wait_for_peers(
     local: &mut Local,
@@ -360,7 +351,7 @@ fn check_cluster(
     is_stored_locally: bool,
 ) -> Result<(), Refusal> {
     if is_strictly_ordered(job, policy)
-        && local.nodes.reachable().len() + 1 < u32::from(local.nodes.majority())
+        && local.nodes.expected_targets().len() + 1 < u32::from(local.nodes.majority())
     {
         return Err(Refusal::NoMajority);
     }
@@ -390,8 +381,9 @@ fn check_replicas(
     if needed == 0 {
         return Ok(());
     }
-    let reachable = u64::from(local.nodes.reachable().len());
-    let disks = || local.nodes.members_maybe_with(DISK_FEATURES).intersection(local.nodes.reachable()).len();
+    let reachable = u64::from(local.nodes.expected_targets().len());
+    let disks =
+        || local.nodes.members_maybe_with(DISK_FEATURES).intersection(local.nodes.expected_targets()).len();
     match needed <= reachable {
         true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
         true => Ok(()),

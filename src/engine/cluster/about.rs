@@ -75,7 +75,7 @@ impl Cluster {
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.
     pub(in crate::engine) fn skewed_members(&self) -> impl Iterator<Item = (NodeIndex, i64)> {
-        self.members().iter().filter(|node| self.is_answering(*node)).filter_map(|node| {
+        self.reliable_owners().iter().filter_map(|node| {
             let [last, earlier] = self.table[node].about.clock_ahead;
             let [last, earlier] = [last?, earlier?].map(|ahead| ahead.saturating_sub(self.wall_ahead));
             (last.unsigned_abs().min(earlier.unsigned_abs()) > MAX_SKEW.0).then_some((node, last))

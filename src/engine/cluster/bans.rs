@@ -48,7 +48,7 @@ impl Cluster {
         let is_just_discovered = row.is_discovered
             && row.admitted_at.is_some_and(|at| at > removed_at && step.now.since(at) < timeout);
         // The PONGs of the previous run have the time of this run's start.
-        let has_stayed_down = !self.trusted().contains(node)
+        let has_stayed_down = !self.counted_holders().contains(node)
             && row.pong_received <= Some(removed_at.max(self.started_at))
             && step.now.since(removed_at) >= timeout;
         is_just_discovered || has_stayed_down

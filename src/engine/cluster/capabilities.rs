@@ -6,6 +6,7 @@
 //! jobs.
 
 use super::Cluster;
+use super::health::{Connection, Pace};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -17,20 +18,14 @@ impl Cluster {
         self.members_with(Features::BATCH.union(Features::SKIPS))
     }
 
-    /// Returns the other members that have a link up and can be sent a request (they announced `SKIPS`).
-    pub(crate) fn responsive(&self) -> NodeSet {
-        self.members_with(Features::SKIPS).intersection(self.linked())
+    /// Returns the recipients that can be sent a request (they announced `SKIPS`).
+    pub(crate) fn request_recipients(&self) -> NodeSet {
+        self.members_with(Features::SKIPS).intersection(self.with(Connection::Up))
     }
 
-    /// Returns the responsive members that are not lagging, and so are expected to answer in time.
-    pub(crate) fn timely(&self) -> NodeSet {
-        self.responsive().without(self.lagging())
-    }
-
-    /// Returns the other members that have no link, are suspected, or have failed.
-    pub(crate) fn unresponsive(&self) -> NodeSet {
-        let unlinked = self.members().without(self.linked());
-        self.suspected_or_failed().fold(unlinked, |nodes, node| nodes.union(NodeSet::only(node)))
+    /// Returns those of them that a cluster-wide query asks and waits for.
+    pub(crate) fn query_recipients(&self) -> NodeSet {
+        self.request_recipients().without(self.with(Pace::Lagging))
     }
 
     /// Returns the members that support jobs with keys.

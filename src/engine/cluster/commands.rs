@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use super::handshake::Origin;
+use super::health::Connection;
 use super::invitations::Invitations;
 use super::node_table::{Address, Node, Standing};
 use super::seeds::Seeds;
@@ -32,7 +33,7 @@ impl Cluster {
         self.leaving = leaving;
         self.unsaved = true;
         // Disque 1.0-rc1 waits for the next regular ping, which may take half the node timeout.
-        for node in self.table.linked().iter() {
+        for node in self.with(Connection::Up).iter() {
             self.ping(node, step);
         }
     }

@@ -104,7 +104,7 @@ impl Cluster {
     pub(in crate::engine) fn info(&self) -> ClusterInfo {
         ClusterInfo {
             known_nodes: self.known(),
-            reachable_nodes: self.reachable().len().into(),
+            reachable_nodes: self.expected_targets().len().into(),
             size: self.size(),
             refused: self.is_refused(),
             translated_nodes: self.table.iter().filter(|(_, node)| node.is_translated).count() as u64,
@@ -141,7 +141,7 @@ impl Cluster {
             return HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };
         }
         // Members that refuse this node still answer its pings, but are of no use to its clients.
-        hello_member(&self.table[node], self.is_refused() || self.unheard().contains(node))
+        hello_member(&self.table[node], self.is_refused() || self.lag.unheard.contains(node))
     }
 }
 

@@ -10,6 +10,7 @@
 
 use rand::Rng as _;
 
+use super::health::{Connection, Pace, Verdict};
 use super::{Cluster, Event, StepContext};
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -113,7 +114,10 @@ impl Cluster {
         self.fail_if_majority_agrees(node, step);
         if self.table[node].pfail {
             // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
-            self.table.linked().without(NodeSet::only(node)).iter().for_each(|other| self.ping(other, step));
+            self.with(Connection::Up)
+                .without(NodeSet::only(node))
+                .iter()
+                .for_each(|other| self.ping(other, step));
         }
     }
 
@@ -179,7 +183,7 @@ impl Cluster {
 
     /// Returns a suffix for the log that says which jobs are refused now that fewer nodes are reachable.
     fn refusal_log_suffix(&self) -> String {
-        let (replicas, size) = (u64::from(self.table.reachable().len()) + 1, self.size());
+        let (replicas, size) = (u64::from(self.expected_targets().len()) + 1, self.size());
         match replicas {
             1 => {
                 "; no other node can be reached, and jobs that need 2 replicas or more are refused".to_owned()
@@ -259,7 +263,7 @@ impl Cluster {
         if is_first_on_link || was_suspected || had_failed {
             self.events.push(Event::Back(node));
         }
-        if self.lagging().contains(node) {
+        if self.with(Pace::Lagging).contains(node) {
             self.review_lag(step);
         }
         // A late answer does not show that the node answers in time again.
@@ -308,7 +312,7 @@ impl Cluster {
         };
         // The 1 is this node's own vote.
         let votes = 1 + row.reports.iter().filter(counts).count() as u32;
-        if votes <= self.alive().len() / 2 {
+        if votes <= self.possible_holders().len() / 2 {
             return;
         }
         let id = row.id;
@@ -317,7 +321,7 @@ impl Cluster {
             row.name()
         );
         self.set_fail(node);
-        self.send_all(self.table.linked(), &Message::Fail { node: id }, step.out);
+        self.send_all(self.with(Connection::Up), &Message::Fail { node: id }, step.out);
     }
 
     /// Turns a member's state to FAIL, and reports the event.
@@ -368,15 +372,9 @@ impl Cluster {
         }
     }
 
-    /// Returns the members that this node suspects (PFAIL), but that are not marked as failed.
-    pub(in crate::engine) fn suspects(&self) -> impl Iterator<Item = NodeIndex> {
-        let members: NodeSet = self.table.members();
-        members.iter().filter(|node| self.table[*node].pfail)
-    }
-
     /// Returns the suspected members, followed by the failed ones.
-    pub(in crate::engine) fn suspected_or_failed(&self) -> impl Iterator<Item = NodeIndex> {
-        self.suspects().chain(self.table.members().iter().filter(|node| self.table[*node].fail))
+    pub(super) fn suspected_or_failed(&self) -> impl Iterator<Item = NodeIndex> {
+        self.members().filter(|node| self.table[node].pfail).iter().chain(self.with(Verdict::Failed).iter())
     }
 
     /// Returns this node and the members whose latest report says that they cannot reach `suspect` either.

@@ -1,13 +1,5 @@
 //! Tracks the members that are neither healthy nor failed, so that this node stops relying on a slow member long
-//! before the node timeout (docs/internals/protocol/bus.md, "Lagging nodes").
-//!
-//! | State | Begins when | Effect |
-//! |---|---|---|
-//! | lagging | a ping or another request to it times out | Requests that can do without its answer do not wait for it. |
-//! | avoided | it lags, keeps stalling (`stalls.rs`), is in a crash loop, or was recently too slow to confirm a replica | New jobs get their replicas elsewhere, or get fewer. |
-//! | silent | a ping is unanswered for the takeover timeout | It coordinates no queues. |
-//! | unstable | it announces that it has crashed repeatedly, or is catching up | It coordinates queues only if no stable node can, or if half of the nodes are unstable. |
-//! | down | it is silent for a majority of the nodes | Its jobs are taken over. |
+//! before the node timeout (`Pace` in `health.rs`, and docs/internals/health.md).
 //!
 //! A node stays unstable for a probation period, whose end it announces itself. After an unconfirmed replica, a member
 //! is sent *trial* replicas that nobody waits for, and is avoided until it has confirmed those promptly for a while.
@@ -15,9 +7,9 @@
 //! a node with a hung disk still answers pings. So a member that let another kind of request time out keeps lagging
 //! until it answers such a request, or until some seconds have passed.
 //!
-//! A *coordinator* is the node that matches a queue's jobs with workers and enforces its limits. A *takeover* is
-//! another node with a replica queueing the jobs of a lost node. `review_lag` recomputes the states on every tick.
+//! `review_lag` recomputes the states on every tick.
 
+use super::health::{Connection, Process};
 use super::links::TICK;
 use super::stalls::Stalls;
 use super::{Cluster, StepContext};
@@ -35,7 +27,7 @@ const PING_TIMEOUT: Millis = Millis(1000);
 ///
 /// It must be at most `BID_TIMEOUT`, `QUORUM_TIMEOUT`, `ANSWER_TIMEOUT` and `REPLICA_TIMEOUT`. Otherwise their
 /// waits would not count against a silent node, and every later request would wait for it again.
-const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
+pub(super) const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
 /// How long a member is avoided after it has failed to confirm a replica. The time doubles if that happens again soon.
 const AVOIDANCE_TIME: ExpBackoff = ExpBackoff::new(Millis(10_000), Millis(40_000));
 /// A member that lags within this time after its recovery is avoided.
@@ -71,7 +63,7 @@ enum Probation {
 /// The content of a SILENT message: the members that are silent for its sender.
 #[derive(Clone, Copy, Debug, Default)]
 struct SilenceReport {
-    silent: NodeSet,
+    pub(super) silent: NodeSet,
     /// When this node sent or received the report.
     at: UnixMillis,
 }
@@ -110,20 +102,20 @@ impl PeerLag {
 #[derive(Debug)]
 pub(super) struct Lag {
     takeover_timeout: Millis,
-    lagging: NodeSet,
-    avoided: NodeSet,
+    pub(super) lagging: NodeSet,
+    pub(super) avoided: NodeSet,
     /// The members that have not confirmed their last trial replica.
     on_trial: NodeSet,
     /// The members that have left a ping unanswered for [`PING_TIMEOUT`].
-    unheard: NodeSet,
+    pub(super) unheard: NodeSet,
     /// The members that announce that they accept no replicas.
-    full: NodeSet,
-    silent: NodeSet,
-    down: NodeSet,
+    pub(super) full: NodeSet,
+    pub(super) silent: NodeSet,
+    pub(super) down: NodeSet,
     last_down_at: Option<UnixMillis>,
     /// Whether all members have [`Features::SILENCE`], and so replace a silent or unstable coordinator. Otherwise this
     /// node keeps such a coordinator until the node timeout, like the older members, so that all choose the same one.
-    all_support_silence: bool,
+    pub(super) all_support_silence: bool,
     /// The senders of messages since the last review.
     recent_senders: NodeSet,
     /// The members that the next tick pings.
@@ -195,41 +187,6 @@ impl Cluster {
         Millis(PING_INTERVAL_PER_NODE.0 * self.size()).max(MIN_PING_INTERVAL)
     }
 
-    /// Returns the members that have let a request time out, and have not answered in time since.
-    #[inline]
-    pub(in crate::engine) fn lagging(&self) -> NodeSet {
-        self.lag.lagging
-    }
-
-    /// Returns the lagging members with which this node has not exchanged a ping recently either.
-    pub(in crate::engine) fn unanswering(&self, now: UnixMillis) -> NodeSet {
-        let is_quiet =
-            |node| self.table[node].last_exchange().is_none_or(|at| now.since(at) >= MIN_REQUEST_TIMEOUT);
-        self.lag.lagging.intersection(self.members()).filter(is_quiet)
-    }
-
-    /// Returns the members that are not expected to confirm a replica in time.
-    #[inline]
-    pub(in crate::engine) fn avoided(&self) -> NodeSet {
-        self.lag.avoided
-    }
-
-    /// Returns the members whose ping has been unanswered for a second.
-    pub(in crate::engine) fn unheard(&self) -> NodeSet {
-        self.lag.unheard
-    }
-
-    /// Returns the members whose ping has been unanswered for the takeover timeout.
-    pub(in crate::engine) fn silent(&self) -> NodeSet {
-        self.lag.silent
-    }
-
-    /// Whether silent members leave fewer than `count` nodes that answer, including this one.
-    #[inline]
-    pub(in crate::engine) fn hears_fewer_than(&self, count: u32) -> bool {
-        !self.lag.silent.is_empty() && self.reachable().without(self.lag.silent).len() + 1 < count
-    }
-
     /// Returns the round trip to a member, including the time that a ping waits behind other messages. It is the
     /// shorter of the last two, since one may have met a stall.
     pub(in crate::engine) fn round_trip(&self, node: NodeIndex) -> Millis {
@@ -239,7 +196,7 @@ impl Cluster {
     /// Returns those of `nodes` that are avoided and due for a trial replica. The caller must send it.
     pub(in crate::engine) fn begin_trials(&mut self, nodes: NodeSet, now: UnixMillis) -> NodeSet {
         let idle = nodes.intersection(self.lag.avoided).without(self.lag.on_trial.union(self.lag.unheard));
-        let due = idle.intersection(self.linked()).without(self.lag.full).filter(|node| {
+        let due = idle.intersection(self.with(Connection::Up)).without(self.lag.full).filter(|node| {
             let lag = &self.table[node].lag;
             now < lag.avoided_until && now.since(lag.trial_at) >= TRIAL_INTERVAL
         });
@@ -257,7 +214,7 @@ impl Cluster {
     /// Avoids the members that lag again soon after they have recovered, although their links are up. Such a member is
     /// short of processor time, and each of its next stalls would delay producers.
     fn avoid_relapsed(&mut self, now: UnixMillis) {
-        for node in self.lag.lagging.intersection(self.linked()).iter() {
+        for node in self.lag.lagging.intersection(self.with(Connection::Up)).iter() {
             let (_, lag) = self.table.lag_mut(node);
             if now.since(lag.recovered_at) < RELAPSE_WINDOW {
                 lag.prolong_avoidance(now);
@@ -267,7 +224,8 @@ impl Cluster {
 
     /// Prolongs the avoidance of the members whose trial replicas are overdue.
     fn review_trials(&mut self, now: UnixMillis) {
-        self.lag.on_trial = self.lag.on_trial.intersection(self.members()).intersection(self.linked());
+        self.lag.on_trial =
+            self.lag.on_trial.intersection(self.members()).intersection(self.with(Connection::Up));
         for node in self.lag.on_trial.iter() {
             let resumed_at = self.lag.resumed_at;
             let (_, lag) = self.table.lag_mut(node);
@@ -280,21 +238,6 @@ impl Cluster {
             if waited.0 >= timeout.0 + PING_TIMEOUT.0 {
                 self.lag.on_trial.remove(node);
             }
-        }
-    }
-
-    /// Returns the members that announce that they accept no replicas.
-    #[inline]
-    pub(in crate::engine) fn full(&self) -> NodeSet {
-        self.lag.full
-    }
-
-    /// Returns the members that coordinate no queues because they are silent.
-    pub(in crate::engine) fn silent_coordinators(&self) -> NodeSet {
-        if self.lag.all_support_silence {
-            self.lag.silent.intersection(self.members())
-        } else {
-            NodeSet::EMPTY
         }
     }
 
@@ -321,35 +264,6 @@ impl Cluster {
     pub(in crate::engine) fn reasons_not_to_coordinate(&self) -> Features {
         let crashes = if self.lag.probation == Probation::None { Features::NONE } else { Features::UNSTABLE };
         if self.lag.is_catching_up { crashes.union(Features::CATCHING_UP) } else { crashes }
-    }
-
-    /// Returns the members whose last heartbeat, on any link, said that they are in a crash loop.
-    pub(in crate::engine) fn unstable_members(&self) -> NodeSet {
-        self.members_that_last_announced(Features::UNSTABLE)
-    }
-
-    fn members_that_last_announced(&self, feature: Features) -> NodeSet {
-        self.members()
-            .filter(|node| self.table[node].last_features.is_some_and(|last| last.contains(feature)))
-    }
-
-    /// Returns the nodes, possibly including this one, that are passed over as coordinators because they are in a
-    /// crash loop or catching up. Each announces that in every heartbeat, so all nodes that reach it agree.
-    ///
-    /// No node is passed over unless the others are a majority. Their share of a small `in-flight` limit would be zero.
-    pub(in crate::engine) fn unstable_coordinators(&self) -> NodeSet {
-        let mut nodes =
-            self.unstable_members().union(self.members_that_last_announced(Features::CATCHING_UP));
-        if self.reasons_not_to_coordinate() != Features::NONE {
-            nodes = nodes.union(NodeSet::only(NodeIndex::MYSELF));
-        }
-        let are_minority = 2 * nodes.len() < self.members().len() + 1;
-        if self.lag.all_support_silence && are_minority { nodes } else { NodeSet::EMPTY }
-    }
-
-    /// Returns the members that are down: silent for a majority of the nodes.
-    pub(in crate::engine) fn down(&self) -> NodeSet {
-        self.lag.down.intersection(self.members())
     }
 
     /// Returns when a member last went down.
@@ -385,7 +299,7 @@ impl Cluster {
     pub(in crate::engine) fn note_timeout(&mut self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) {
         for node in self.overdue(nodes, asked_at, now).iter() {
             // A linked member may answer pings although its disk hangs, so its PONGs do not end the lag for a while.
-            let until = if self.linked().contains(node) { now + PING_IGNORED_FOR } else { now };
+            let until = if self.with(Connection::Up).contains(node) { now + PING_IGNORED_FOR } else { now };
             let (_, lag) = self.table.lag_mut(node);
             if !std::mem::replace(&mut lag.is_lagging, true) {
                 lag.ping_ignored_until = until;
@@ -412,7 +326,7 @@ impl Cluster {
         asked_at: UnixMillis,
         now: UnixMillis,
     ) {
-        for node in self.overdue(nodes.intersection(self.linked()), asked_at, now).iter() {
+        for node in self.overdue(nodes.intersection(self.with(Connection::Up)), asked_at, now).iter() {
             self.table.update(node, |row| {
                 let lag = &mut row.lag;
                 // A replica that was sent before the last avoidance ended does not start another one.
@@ -518,7 +432,7 @@ impl Cluster {
         self.avoid_relapsed(now);
         self.review_trials(now);
         let slow = members.filter(|node| now < self.table[node].lag.avoided_until);
-        self.lag.avoided = slow.union(self.lag.lagging).union(self.unstable_members());
+        self.lag.avoided = slow.union(self.lag.lagging).union(self.with(Process::InCrashLoop));
         self.lag.full = self.members_with(Features::FULL);
         self.lag.all_support_silence = !self.has_member_without(Features::SILENCE);
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
@@ -551,14 +465,14 @@ impl Cluster {
     /// messages is not down, because its PONG may be waiting behind a large transfer.
     fn find_down_members(&mut self, timeout: Millis, now: UnixMillis) {
         let down = self.lag.silent.filter(|node| {
-            let voters = self.alive();
+            let voters = self.possible_holders();
             // The 1 is this node's own vote.
             let votes = 1 + self.reporters_of_silence(node).intersection(voters).len();
             let row = &self.table[node];
             let last_message_at = row.lag.last_message_at.max(row.ping_received.unwrap_or_default());
             now.since(last_message_at) >= timeout && votes > voters.len() / 2
         });
-        for node in down.without(self.lag.down).iter().filter(|node| !self.is_gone(*node, now)) {
+        for node in down.without(self.lag.down).iter().filter(|node| !self.is_lost_owner(*node, now)) {
             tracing::warn!(
                 "node {} is silent for most nodes; its jobs are taken over",
                 self.table[node].name()

@@ -22,6 +22,7 @@ mod failure;
 mod forgotten_nodes;
 mod gossip;
 mod handshake;
+pub(super) mod health;
 mod invitations;
 mod lag;
 mod links;
@@ -29,8 +30,10 @@ mod node_table;
 mod non_members;
 pub(super) mod placement;
 mod presence;
+mod purposes;
 pub(super) mod references;
 mod seeds;
+mod special_cases;
 mod stalls;
 #[cfg(test)]
 mod tests;
@@ -51,6 +54,7 @@ use crate::bus::{Features, NodeFlags, NodeLine, NodesConf};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 use forgotten_nodes::Forgotten;
 use handshake::Handshake;
+use health::Connection;
 use node_table::{Address, Node, NodeTable, Standing};
 use references::NodeReferences;
 use seeds::Seeds;
@@ -252,21 +256,6 @@ impl Cluster {
         self.refused || self.is_removed()
     }
 
-    /// Whether a member is missing: it has no address, or does not answer.
-    pub(in crate::engine) fn misses_members(&self) -> bool {
-        self.table.members().iter().any(|node| !self.table[node].answers())
-    }
-
-    /// Returns the members that answer, or to which no connection attempt has failed yet.
-    pub(in crate::engine) fn maybe_up(&self) -> NodeSet {
-        let up = |node: &NodeIndex| self.table[*node].dial.failures == 0 || self.table[*node].answers();
-        self.table
-            .members()
-            .iter()
-            .filter(up)
-            .fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
-    }
-
     /// Whether a seed or a handshake may soon add a member.
     pub(in crate::engine) fn is_meeting(&self) -> bool {
         self.has_untried_seeds() || self.handshakes.iter().any(|handshake| handshake.dial.failures == 0)
@@ -280,21 +269,6 @@ impl Cluster {
     /// Returns the other members.
     pub(in crate::engine) fn members(&self) -> NodeSet {
         self.table.members()
-    }
-
-    /// Returns the other members whose link is up.
-    pub(in crate::engine) fn linked(&self) -> NodeSet {
-        self.table.linked()
-    }
-
-    /// Returns the linked members that are known to treat this node as a member too.
-    pub(in crate::engine) fn mutual_members(&self) -> NodeSet {
-        self.table.mutual_members()
-    }
-
-    /// Returns the other members that can take replicas, now or as soon as their link is up.
-    pub(in crate::engine) fn reachable(&self) -> NodeSet {
-        self.table.reachable()
     }
 
     /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
@@ -325,24 +299,6 @@ impl Cluster {
     /// Finds another member by its ID. Returns `None` for this node's own ID.
     pub(in crate::engine) fn find_member(&self, id: &NodeId) -> Option<NodeIndex> {
         self.table.find_member(id)
-    }
-
-    /// Returns this node and the members that are not marked as failed.
-    pub(in crate::engine) fn alive(&self) -> NodeSet {
-        let alive = self.table.members().iter().filter(|node| !self.table[*node].fail);
-        alive.fold(NodeSet::only(NodeIndex::MYSELF), |set, node| set.union(NodeSet::only(node)))
-    }
-
-    /// Returns this node and the members that are neither suspected nor failed. Only their replicas count.
-    pub(in crate::engine) fn trusted(&self) -> NodeSet {
-        self.table.trusted().union(NodeSet::only(NodeIndex::MYSELF))
-    }
-
-    /// Returns `nodes` without the other members that are leaving. Those give their replicas away, although jobs
-    /// still list them as holders.
-    pub(in crate::engine) fn without_leaving(&self, nodes: NodeSet) -> NodeSet {
-        let leaving = nodes.iter().filter(|node| self.table.get(*node).is_some_and(|row| row.leaving));
-        leaving.fold(nodes, |set, node| set.without(NodeSet::only(node)))
     }
 
     /// Returns the non-members that jobs name as holders.
@@ -491,7 +447,7 @@ impl Cluster {
         message: &Message<'static>,
         out: &mut Effects,
     ) {
-        for node in nodes.intersection(self.table.linked()).iter() {
+        for node in nodes.intersection(self.with(Connection::Up)).iter() {
             self.send(node, Outgoing::Other(Box::new(message.clone())), out);
         }
     }

@@ -213,12 +213,6 @@ impl Node {
         self.link.filter(|link| link.up && self.is_member()).map(|link| link.id)
     }
 
-    /// Whether the node can take replicas. A link is not required: an unsuspected node whose link is down is most
-    /// likely restarting, and will answer shortly.
-    fn is_reachable(&self) -> bool {
-        self.is_member() && self.address.is_some() && !self.leaving && !self.pfail && !self.fail
-    }
-
     /// Whether the node has answered on its current link, so that its features are known.
     fn has_announced_features(&self) -> bool {
         self.link.is_some_and(|link| link.answered)
@@ -280,6 +274,31 @@ impl Node {
     }
 }
 
+/// The nodes in those conditions of `health.rs` that follow from a row alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct HealthSets {
+    pub(super) addressed: NodeSet,
+    pub(super) linked: NodeSet,
+    pub(super) answered: NodeSet,
+    pub(super) mutual: NodeSet,
+    pub(super) trusted: NodeSet,
+    pub(super) failed: NodeSet,
+    pub(super) leaving: NodeSet,
+}
+
+impl HealthSets {
+    fn update(&mut self, node: NodeIndex, row: Option<&Node>) {
+        let is_member_with = |test: fn(&Node) -> bool| row.is_some_and(|row| row.is_member() && test(row));
+        self.addressed.set(node, is_member_with(|row| row.address.is_some()));
+        self.linked.set(node, is_member_with(|row| row.link_up().is_some()));
+        self.answered.set(node, is_member_with(Node::answers));
+        self.mutual.set(node, is_member_with(|row| row.link_up().is_some() && !row.needs_meet));
+        self.trusted.set(node, is_member_with(|row| !row.pfail && !row.fail));
+        self.failed.set(node, is_member_with(|row| row.fail));
+        self.leaving.set(node, row.is_some_and(|row| row.leaving));
+    }
+}
+
 /// The rows of all known nodes, with cached sets of members for the frequent queries.
 #[derive(Debug)]
 pub(super) struct NodeTable {
@@ -292,11 +311,8 @@ pub(super) struct NodeTable {
     members: NodeSet,
     /// The number of members, including this node. Cached because ADDJOB reads it.
     size: u16,
+    sets: HealthSets,
     /// This set and the following ones are described at the methods of the same names.
-    linked: NodeSet,
-    mutual_members: NodeSet,
-    reachable: NodeSet,
-    trusted: NodeSet,
     extended: NodeSet,
     current: NodeSet,
     legacy: NodeSet,
@@ -311,10 +327,7 @@ impl NodeTable {
             last_sender: NodeIndex::MYSELF,
             members: NodeSet::EMPTY,
             size: 1,
-            linked: NodeSet::EMPTY,
-            mutual_members: NodeSet::EMPTY,
-            reachable: NodeSet::EMPTY,
-            trusted: NodeSet::EMPTY,
+            sets: HealthSets::default(),
             extended: NodeSet::EMPTY,
             current: NodeSet::EMPTY,
             legacy: NodeSet::EMPTY,
@@ -335,25 +348,8 @@ impl NodeTable {
         self.members
     }
 
-    /// Returns the other members whose link is up.
-    pub(super) fn linked(&self) -> NodeSet {
-        self.linked
-    }
-
-    /// Returns the linked members that are known to treat this node as a member too. Any other node would ignore
-    /// the jobs that this node sends it.
-    pub(super) fn mutual_members(&self) -> NodeSet {
-        self.mutual_members
-    }
-
-    /// Returns the other members that can take replicas, now or as soon as their link is up.
-    pub(super) fn reachable(&self) -> NodeSet {
-        self.reachable
-    }
-
-    /// Returns the other members that are neither suspected nor failed.
-    pub(super) fn trusted(&self) -> NodeSet {
-        self.trusted
+    pub(super) fn sets(&self) -> &HealthSets {
+        &self.sets
     }
 
     /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
@@ -510,18 +506,11 @@ impl NodeTable {
     /// Brings the cached sets up to date with a row.
     fn refresh_sets(&mut self, node: NodeIndex) {
         let row = self.rows[usize::from(node.0)].as_ref();
-        let state = row.map(|row| {
-            let member = row.is_member();
-            (member, row.link_up().is_some(), row.is_reachable(), member && row.knows(Features::BATCH))
-        });
-        let (member, linked, reachable, extended) = state.unwrap_or_default();
+        let member = row.is_some_and(Node::is_member);
         self.members.set(node, member);
         self.size = 1 + self.members.len() as u16;
-        self.linked.set(node, linked);
-        self.mutual_members.set(node, linked && row.is_some_and(|row| !row.needs_meet));
-        self.reachable.set(node, reachable);
-        self.trusted.set(node, member && row.is_some_and(|row| !row.pfail && !row.fail));
-        self.extended.set(node, extended);
+        self.sets.update(node, row);
+        self.extended.set(node, member && row.is_some_and(|row| row.knows(Features::BATCH)));
         let is_current = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
         self.current.set(node, is_current);
         self.legacy.set(node, member && !is_current && row.is_some_and(Node::has_announced_features));
@@ -537,16 +526,7 @@ impl NodeTable {
                 return Err(format!("{} is not found in its row {node:?}", row.id));
             }
         }
-        let sets = |table: &NodeTable| {
-            [
-                table.members,
-                table.linked,
-                table.mutual_members,
-                table.reachable,
-                table.trusted,
-                table.extended,
-            ]
-        };
+        let sets = |table: &NodeTable| (table.members, table.sets, table.extended);
         if sets(&rebuilt) != sets(self) || self.by_id.len() != self.iter().count() {
             return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&rebuilt)));
         }

@@ -3,6 +3,7 @@
 //!
 //! A *lease* is the time for which a worker has a job to itself. A node that shuts down gracefully sends STOPPING.
 
+use super::health::{Pace, Verdict};
 use super::links::Owner;
 use super::{Cluster, StepContext};
 use crate::engine::api::input::LinkId;
@@ -78,32 +79,9 @@ impl Cluster {
         self.table.update(node, |row| row.absence = Absence::default());
     }
 
-    /// Whether a member has shut down gracefully, so that the state of all its jobs is known.
-    pub(in crate::engine) fn has_stopped(&self, node: NodeIndex) -> bool {
-        self.stopped_at(node).is_some()
-    }
-
     /// Returns when a member sent STOPPING.
     pub(in crate::engine) fn stopped_at(&self, node: NodeIndex) -> Option<UnixMillis> {
         self.table.get(node)?.absence.stopped_at
-    }
-
-    /// Whether a node has stopped, refuses connections, is silent for a majority, or is forgotten.
-    pub(in crate::engine) fn is_gone(&self, node: NodeIndex, now: UnixMillis) -> bool {
-        self.table.get(node).is_some_and(|row| {
-            row.fail || self.down().contains(node) || row.absence.has_exited(now) || self.is_forgotten(node)
-        })
-    }
-
-    /// Returns the members whose process has ended: they have stopped, or refuse connections.
-    pub(in crate::engine) fn exited(&self, now: UnixMillis) -> NodeSet {
-        let exited = self.members().iter().filter(|node| self.table[*node].absence.has_exited(now));
-        exited.fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
-    }
-
-    /// Returns the members whose address another node has taken, and that have not been found elsewhere.
-    pub(in crate::engine) fn replaced(&self) -> NodeSet {
-        self.members().without(self.table.trusted()).filter(|node| self.table[node].address.is_none())
     }
 
     /// When a member last exited, or became silent for a majority.
@@ -135,21 +113,6 @@ impl Cluster {
         (row.pong_received?.since(since) > timeout).then_some(since)
     }
 
-    /// Whether a member has answered on a link that is still up, and is neither suspected nor failed.
-    pub(in crate::engine) fn is_answering(&self, node: NodeIndex) -> bool {
-        self.table.get(node).is_some_and(|row| row.answers() && !row.pfail && !row.fail)
-    }
-
-    /// Returns the members that are answering, and not silent.
-    pub(in crate::engine) fn heard(&self) -> NodeSet {
-        self.members().filter(|node| self.is_answering(node)).without(self.silent())
-    }
-
-    /// Returns this node and the members that are neither suspected nor failed, and have not exited.
-    pub(in crate::engine) fn live(&self, now: UnixMillis) -> NodeSet {
-        self.trusted().without(self.exited(now))
-    }
-
     /// Finds out which members are left now that `newcomer` has arrived, since it may have replaced one. Suspects
     /// those that are gone or silent, without waiting for the node timeout, and pings those that have not answered since.
     ///
@@ -161,10 +124,12 @@ impl Cluster {
     ) -> bool {
         let since = self.table[newcomer].link.map_or(step.now, |link| link.opened);
         let mut is_complete = true;
-        for node in self.table.trusted().iter() {
+        for node in self.with(Verdict::Trusted).iter() {
             let row = &self.table[node];
             // Silence suffices, since the newcomer has not met such a member and cannot vote on it.
-            if node != newcomer && (self.is_gone(node, step.now) || self.silent().contains(node)) {
+            if node != newcomer
+                && (self.is_lost_owner(node, step.now) || self.with(Pace::Silent).contains(node))
+            {
                 self.suspect(node, step);
             } else if !row.answers() || row.pong_received.is_none_or(|pong| pong < since) {
                 is_complete = false;

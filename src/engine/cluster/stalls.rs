@@ -8,6 +8,7 @@
 //! as fast as its link allows. Two other members are pinged often meanwhile, because their own stalls do not show while
 //! producers wait for this one.
 
+use super::health::Pace;
 use super::{Cluster, StepContext};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -105,7 +106,7 @@ impl Cluster {
         let stall = now.since(since + self.round_trip(node) + self.round_trip(node));
         let total_of = |stalls: Stalls| stalls.confirmations.at(now).max(stalls.pongs.at(now));
         let least = self.peers_to_compare(node).map(|other| total_of(self.table[other].lag.stalls)).min();
-        let limit = if self.avoided().contains(node) { TOTAL_TO_PROLONG } else { TOTAL_TO_AVOID };
+        let limit = if self.with(Pace::Slow).contains(node) { TOTAL_TO_PROLONG } else { TOTAL_TO_AVOID };
         let (_, lag) = self.table.lag_mut(node);
         lag.stalls.confirmations.add(stall, now);
         let total = lag.stalls.confirmations.at(now);
@@ -122,7 +123,7 @@ impl Cluster {
     }
 
     fn peers_to_compare(&self, node: NodeIndex) -> impl Iterator<Item = NodeIndex> {
-        self.heard().without(self.avoided()).without(NodeSet::only(node)).iter().take(2)
+        self.readiness_sources().without(self.with(Pace::Slow)).without(NodeSet::only(node)).iter().take(2)
     }
 
     /// Pings a member now, or when it has answered the outstanding ping.

@@ -9,6 +9,7 @@
 //! lost together stay unverified, which stops a bootstrap and `disque --cluster wait`. `nodes.conf` stores the mark.
 
 use super::Cluster;
+use super::health::{Process, Verdict};
 use super::node_table::Node;
 use crate::bus::Features;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -33,24 +34,26 @@ impl Cluster {
     /// Returns the members that may hold the last replica of a job. Replaced ones are left out, since waiting does not
     /// bring them back.
     pub(in crate::engine) fn unverified(&self) -> NodeSet {
-        self.members().filter(|node| !self.table[node].losses.is_empty()).without(self.replaced())
+        self.members()
+            .filter(|node| !self.table[node].losses.is_empty())
+            .without(self.with(Process::Replaced))
     }
 
     /// Returns the members whose jobs have ended with their process, because they had no AOF. A member that has not
     /// answered in this run is taken to be configured like this node.
     pub(in crate::engine) fn exited_without_aof(&self, has_aof: bool, now: UnixMillis) -> NodeSet {
-        self.exited(now).filter(|node| {
+        self.with(Process::Exited(now)).filter(|node| {
             !self.table[node].last_features.map_or(has_aof, |last| last.contains(Features::DISK))
         })
     }
 
     /// Records the loss of a member. Call this before it is marked as suspected or failed.
     pub(super) fn note_loss(&mut self, lost: NodeIndex) {
-        let (row, trusted) = (&self.table[lost], self.table.trusted());
+        let (row, trusted) = (&self.table[lost], self.with(Verdict::Trusted));
         if !trusted.contains(lost) {
             return;
         }
-        if row.leaving && (row.answers() || self.has_stopped(lost)) {
+        if row.leaving && (row.answers() || self.stopped_at(lost).is_some()) {
             // A drained node has handed its jobs over.
             return self.edit_losses(NodeSet::only(lost), |losses| *losses = Losses::default());
         }
@@ -77,8 +80,11 @@ impl Cluster {
     /// Records that a node, which may be this one, has restarted without its jobs. It cannot report on those any more,
     /// so the members with which it may have shared one alone must.
     pub(in crate::engine) fn note_empty_restart(&mut self, node: NodeIndex) {
-        let others =
-            if node == NodeIndex::MYSELF { self.table.trusted() } else { self.table[node].losses.down };
+        let others = if node == NodeIndex::MYSELF {
+            self.with(Verdict::Trusted)
+        } else {
+            self.table[node].losses.down
+        };
         self.edit_losses(others, |losses| losses.has_permanent = true);
     }
 

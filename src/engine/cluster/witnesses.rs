@@ -5,6 +5,7 @@
 //! job is not taken over while one of its holders is a witness for its owner. A lost node has no witness, so its jobs
 //! are taken over as fast as without the request.
 
+use super::health::Pace;
 use super::{Cluster, StepContext};
 use crate::bus::internal::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -31,7 +32,7 @@ impl Cluster {
             let is_overdue =
                 row.ping_sent.is_some_and(|ping| now >= ping + DOUBT_AFTER + self.round_trip(node));
             let Hearsay { witnesses: [last, earlier, _], asked_at, .. } = row.hearsay;
-            if !is_overdue || row.fail || self.down().contains(node) {
+            if !is_overdue || row.fail || self.with(Pace::Down).contains(node) {
                 if !self.witnesses(node).is_empty() {
                     self.table.update(node, |row| row.hearsay.witnesses = Default::default());
                 }
@@ -41,7 +42,7 @@ impl Cluster {
                 self.table.update(node, |row| {
                     (row.hearsay.witnesses, row.hearsay.asked_at) = ([NodeSet::EMPTY, last, earlier], now);
                 });
-                self.send_if_supported(others.without(self.lagging()), &message, step.out);
+                self.send_if_supported(others.without(self.with(Pace::Lagging)), &message, step.out);
             }
         }
     }

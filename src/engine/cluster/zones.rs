@@ -3,6 +3,7 @@
 //! There is one rule: the confirmed replicas of a job span two zones, if the cluster has two and the job wants two
 //! replicas. A node that announces no zone is a zone of its own, so the rule changes nothing by default.
 
+use super::health::Connection;
 use super::{Cluster, Event};
 use crate::types::{NodeIndex, NodeSet};
 
@@ -40,7 +41,7 @@ impl Cluster {
         }
         let changed = shared.iter().filter(|zone| !self.zones.shared.contains(zone));
         let nodes = changed.fold(NodeSet::EMPTY, |nodes, zone| nodes.union(*zone));
-        self.events.extend(nodes.intersection(self.linked()).iter().next().map(Event::Back));
+        self.events.extend(nodes.intersection(self.with(Connection::Up)).iter().next().map(Event::Back));
         self.zones.version = self.zones.version.wrapping_add(u32::from(shared != self.zones.shared));
         self.zones.shared = shared;
     }

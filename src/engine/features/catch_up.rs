@@ -86,7 +86,8 @@ impl CatchUps {
         local.rt.catching_up = NodeSet::EMPTY;
         self.passes.retain(|id, pass| {
             // Drop the scan of a node without a link. It will probe again.
-            let Some(node) = local.nodes.find_member(id).filter(|node| local.nodes.linked().contains(*node))
+            let Some(node) =
+                local.nodes.find_member(id).filter(|node| local.nodes.recipients().contains(*node))
             else {
                 return false;
             };
@@ -134,6 +135,6 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
 
 /// Answers a probe. `follows_policies` marks the last answer.
 fn answer(local: &mut Local, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
-    let reply = Message::ProbeReply { follows_policies, reached: local.nodes.reachable().len() };
+    let reply = Message::ProbeReply { follows_policies, reached: local.nodes.expected_targets().len() };
     local.nodes.send_if_supported(NodeSet::only(node), &reply, out);
 }

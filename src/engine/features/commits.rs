@@ -67,7 +67,7 @@ pub(super) fn commit_elsewhere(local: &mut Local, ids: impl Iterator<Item = JobI
     };
     let jobs: Vec<JobId> = ids.filter(is_elsewhere).collect();
     if !jobs.is_empty() {
-        local.nodes.send_all(local.nodes.responsive(), &Message::Commit { jobs }, out);
+        local.nodes.send_all(local.nodes.request_recipients(), &Message::Commit { jobs }, out);
     }
 }
 
@@ -109,12 +109,12 @@ impl JobCommands {
             let local = &*cx.local;
             let Some(job) = local.store.jobs.by_id(id) else { continue };
             let has_owner = job.has_announcing_owner()
-                && job.owner().is_some_and(|owner| local.nodes.is_answering(owner));
+                && job.owner().is_some_and(|owner| local.nodes.reliable_owners().contains(owner));
             let is_mine = job.is_owned()
                 || !has_owner
                     && is_first_of(
                         local,
-                        job.replicas().confirmed().intersection(local.nodes.responsive()),
+                        job.replicas().confirmed().intersection(local.nodes.request_recipients()),
                         *id,
                     );
             if is_mine && job.phase != Phase::Replicating && is_prepared(&local.store, id) {

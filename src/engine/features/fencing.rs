@@ -195,7 +195,7 @@ impl Forwards {
         }
         // A holder that is asked to acquire the job is the last resort, so it is waited for even if it lags.
         let awaited =
-            if command.get(HOLDER).is_some() { asked } else { asked.without(local.nodes.lagging()) };
+            if command.get(HOLDER).is_some() { asked } else { asked.without(local.nodes.unawaited_peers()) };
         let request = self.rounds.begin(Some(worker), asked, awaited, deadline);
         local.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
         // This node takes part in every round, and has nothing to add. If no other node is awaited, that ends the
@@ -393,7 +393,9 @@ impl JobCommands {
 fn asked_with(local: &Local, sender: NodeIndex, command: &Extras<'_>) -> NodeSet {
     let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
     let silent = silent.filter_map(|id| local.nodes.find_member(&NodeId::from_bytes(*id)));
-    silent.chain([sender]).fold(local.nodes.responsive(), |nodes, node| nodes.without(NodeSet::only(node)))
+    silent
+        .chain([sender])
+        .fold(local.nodes.request_recipients(), |nodes, node| nodes.without(NodeSet::only(node)))
 }
 
 /// Sends the result of a forwarded command to the node that forwarded it.
@@ -418,7 +420,7 @@ pub(super) fn send_result(
 
 /// Returns the members to which a command can be forwarded now.
 fn peers(local: &Local) -> NodeSet {
-    local.nodes.responsive().intersection(local.nodes.members_with(Features::EXTENSIONS))
+    local.nodes.request_recipients().intersection(local.nodes.members_with(Features::EXTENSIONS))
 }
 
 /// The members that take forwarded commands when they can be reached.

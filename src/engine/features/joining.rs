@@ -242,18 +242,18 @@ impl Joining {
 impl Wait {
     /// Whether every peer that may be up has sent everything, and a new member reaches as many nodes as its peers do.
     fn is_over(&self, local: &Local) -> bool {
-        let maybe_up = local.nodes.maybe_up();
+        let maybe_up = local.nodes.barrier_peers();
         if maybe_up.is_empty() {
             return !local.nodes.is_meeting();
         }
         // Older versions cannot be probed.
         self.synced.contains_all(maybe_up.intersection(local.nodes.members_maybe_with(Features::EXTENSIONS)))
-            && (!self.is_new_member || local.nodes.reachable().len() >= self.reached_by_peers)
+            && (!self.is_new_member || local.nodes.expected_targets().len() >= self.reached_by_peers)
     }
 
     /// Probes the peers that have not sent everything. A new member also pings one, to learn of the other members.
     fn probe(&mut self, local: &mut Local, out: &mut Effects) {
-        let awaited = local.nodes.linked().without(self.synced);
+        let awaited = local.nodes.recipients().without(self.synced);
         local.nodes.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
         if self.repeat_at <= local.store.now {
             self.repeat_at = local.store.now + PEER_TIMEOUT;

@@ -193,7 +193,7 @@ impl EndWaits {
         let asks_holders = wait.polled_at >= wait.asks_holders_at;
         let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         // Neither a node that does not know a job nor a frozen holder answers a poll. A PONG tells them apart.
-        let members = local.nodes.members().intersection(local.nodes.alive());
+        let members = local.nodes.members().intersection(local.nodes.possible_holders());
         let have_all_answered_ping = local.nodes.answered_since(wait.last_polled_at).contains_all(members);
         let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
         for (id, answers) in wait.open.range_mut(rest).take(most) {
@@ -388,8 +388,8 @@ fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Clai
 /// Whether a node that may hold the job is unreachable: one that has not been declared failed yet, or the one that
 /// added the job.
 fn may_have_unreachable_holder(local: &Local, id: &JobId) -> bool {
-    let away = local.nodes.members().without(local.nodes.mutual_members()).union(local.nodes.unresponsive());
-    away.iter().any(|node| local.nodes.alive().contains(node) || id.is_from(&local.nodes.id(node)))
+    let away = local.nodes.unpollable_peers();
+    away.iter().any(|node| local.nodes.possible_holders().contains(node) || id.is_from(&local.nodes.id(node)))
 }
 
 /// The outcome of a job without its retained body, which WAITJOB does not return.

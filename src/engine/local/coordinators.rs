@@ -127,11 +127,7 @@ impl Local {
     /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if the active or the unstable nodes
     /// have changed. Call this after any change to the cluster.
     pub(super) fn update_coordinators(&mut self) {
-        let others = self
-            .nodes
-            .mutual_members()
-            .intersection(self.nodes.reachable())
-            .without(self.nodes.silent_coordinators());
+        let others = self.nodes.coordinator_candidates();
         self.coordinators.legacy = self.nodes.members_known_without(Features::MATCHES);
         // A node's other features change only together with its link, so they need not be part of the comparison.
         let active = ActiveNodes {

@@ -204,7 +204,7 @@ impl Bootstrap {
 
 /// Returns the members that answer, but do not know ASKREPLICAS.
 fn earlier_releases(local: &Local) -> NodeSet {
-    local.nodes.heard().without(local.nodes.members_with(Features::REPLICA_STATUS))
+    local.nodes.readiness_sources().without(local.nodes.members_with(Features::REPLICA_STATUS))
 }
 
 impl Wait {
@@ -237,7 +237,8 @@ impl Wait {
 
     /// Returns the members whose answers the running round lacks.
     fn awaited(&self, local: &Local) -> NodeSet {
-        let able = local.nodes.heard().intersection(local.nodes.members_with(Features::REPLICA_STATUS));
+        let able =
+            local.nodes.readiness_sources().intersection(local.nodes.members_with(Features::REPLICA_STATUS));
         able.filter(|node| !self.answers.contains_key(&local.nodes.id(node)))
     }
 
@@ -255,12 +256,12 @@ impl Wait {
         let sender = |test: fn(&ReplicaStatus) -> bool| {
             self.answers.iter().find(|(_, status)| test(status)).map(|(id, _)| *id)
         };
-        let (heard, earlier) = (nodes.heard(), earlier_releases(local));
+        let (heard, earlier) = (nodes.readiness_sources(), earlier_releases(local));
         // Newcomers know nothing of earlier losses, so unless another node answers, every member must.
         let are_all_new =
             self.is_newcomer && earlier.is_empty() && sender(|status| !status.is_bootstrapping).is_none();
         let unheard = if are_all_new || heard.is_empty() {
-            nodes.members().without(heard).without(nodes.replaced())
+            nodes.returnable_members().without(heard)
         } else {
             NodeSet::EMPTY
         };

@@ -157,7 +157,7 @@ pub(crate) fn notify_created(local: &mut Local, requester: Requester, id: JobId,
 /// short of memory if there are enough other nodes. With too few, it keeps accepting the jobs for which it has
 /// capacity.
 pub(crate) fn keeps_no_replica(local: &Local, replicate: u16) -> bool {
-    let others = local.nodes.reachable();
+    let others = local.nodes.expected_targets();
     let enough_others = !others.is_empty() && u32::from(replicate) <= others.len();
     local.nodes.is_leaving() || (enough_others && local.store.memory_level() >= MemoryLevel::High)
 }

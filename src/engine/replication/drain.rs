@@ -242,7 +242,7 @@ impl Replicator {
             is_at_most_once,
             is_owned: job.is_owned(),
             is_stub: job.is_stub(),
-            owner: match job.owner().filter(|owner| local.nodes.alive().contains(*owner)) {
+            owner: match job.owner().filter(|owner| local.nodes.possible_holders().contains(*owner)) {
                 Some(owner) if local.nodes.current().contains(owner) => Owner::Answering(owner),
                 Some(_) => Owner::Alive,
                 None => Owner::Lost,
@@ -390,16 +390,7 @@ fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
         return wanted;
     }
-    // A node that is restarting, or that only a minority cannot reach, will soon take jobs again. A failed node will
-    // not.
-    let alive = local.nodes.alive().intersection(local.nodes.members());
-    let mut expected_back = local.nodes.without_leaving(alive);
-    // A leaving node that is cut off may have stopped leaving since.
-    for node in
-        alive.without(expected_back).iter().filter(|node| !local.nodes.is_gone(*node, local.store.now))
-    {
-        expected_back.set(node, local.nodes.silent_since(node, SILENCE_TIMEOUT, local.store.now).is_some());
-    }
+    let expected_back = local.nodes.future_targets(SILENCE_TIMEOUT, local.store.now);
     wanted.min(possible_holders(local, index).union(expected_back).len()).max(1)
 }
 

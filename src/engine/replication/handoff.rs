@@ -124,13 +124,11 @@ pub(crate) fn is_in_transit(local: &Local, source: &JobId) -> bool {
     local.store.jobs.find_ended(source).is_some_and(|index| {
         let job = &local.store.jobs[index];
         let awaited = job.holders().without(job.replicas().acknowledged());
-        // A `reachable` node is neither leaving, suspected nor failed, and a `linked` one is connected now. A `full`
-        // node accepts no replicas, and an `avoided` one has been slow to answer.
-        let responsive = local.nodes.reachable().intersection(local.nodes.linked());
+        let able = local.nodes.expected_targets().intersection(local.nodes.recipients());
         !awaited
-            .intersection(responsive)
-            .without(local.nodes.full())
-            .without(local.nodes.avoided())
+            .intersection(able)
+            .without(local.nodes.refusing_targets())
+            .without(local.nodes.avoided_targets())
             .is_empty()
     })
 }
@@ -158,7 +156,8 @@ pub(super) fn send_successor_ahead(
     out: &mut Effects,
 ) -> EndPlan {
     let job = &local.store.jobs[index];
-    let (id, is_repeated, nodes) = (job.id, job.end_repeats() > 0, nodes.intersection(local.nodes.linked()));
+    let (id, is_repeated, nodes) =
+        (job.id, job.end_repeats() > 0, nodes.intersection(local.nodes.recipients()));
     let mut plan = EndPlan::default();
     if nodes.is_empty()
         || job.is_at_most_once()
@@ -188,7 +187,7 @@ pub(super) fn send_successor_ahead(
             unreadable::note_source(local, successor, id);
             replica_sender::add_replicas(local, successor, missing, out);
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
-            let unconfirmed_legacy = legacy.intersection(local.nodes.reachable()).without(confirmed);
+            let unconfirmed_legacy = legacy.intersection(local.nodes.expected_targets()).without(confirmed);
             plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_legacy);
         }
     }
@@ -209,7 +208,7 @@ fn send_bound_jobs_ahead(local: &mut Local, index: JobIndex, nodes: NodeSet, out
         local.store.jobs.reset_confirmation(bound, new);
         let job = &local.store.jobs[bound];
         // Replicas on nodes that are marked as failed do not count.
-        let confirmed = job.replicas().confirmed().intersection(local.nodes.alive());
+        let confirmed = job.replicas().confirmed().intersection(local.nodes.possible_holders());
         if confirmed.len() < u32::from(job.replicate()) && !confirmed.contains_all(nodes) {
             lacking = lacking.union(nodes.without(confirmed));
             local.store.add_holders(bound, nodes);
@@ -272,8 +271,11 @@ pub(super) fn is_kept_for_another(
         // An owner normally *announces* its changes to the holders. `keep_until_replaced` records the instructing
         // node as the owner without that flag, which tells a kept source from one whose owner has only announced the
         // hand-off. The instruction counts while that node is `current` (not legacy), connected and not suspected.
-        let is_other =
-            |node| node != sender && local.nodes.current().contains(node) && local.nodes.is_answering(node);
+        let is_other = |node| {
+            node != sender
+                && local.nodes.current().contains(node)
+                && local.nodes.reliable_owners().contains(node)
+        };
         job.stage() == Stage::HandingOff
             && !job.has_announcing_owner()
             && job.owner().is_some_and(is_other)
@@ -337,7 +339,9 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
         let creator = successor
             .filter(|successor| successor.phase != Phase::Ended && successor.is_in_first_term())
             .and_then(Job::owner);
-        creator.is_some_and(|node| local.nodes.current().contains(node) && local.nodes.is_answering(node))
+        creator.is_some_and(|node| {
+            local.nodes.current().contains(node) && local.nodes.reliable_owners().contains(node)
+        })
     };
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(is_made_elsewhere)
         || follow_successor(local, index, out)

@@ -28,7 +28,7 @@ const MUTABLE_EXTRAS: [Tag; 8] =
 /// Returns the nodes that can be sent the whole job now. A node on a new link is treated as Disque 1.0-rc1 until it has
 /// announced its features, and would get the job without its extras. A later attempt reaches it.
 pub(super) fn possible_receivers(local: &Local, index: JobIndex) -> NodeSet {
-    let linked = local.nodes.linked();
+    let linked = local.nodes.recipients();
     if local.store.jobs.extras_at(index).is_empty() {
         linked
     } else {
@@ -137,7 +137,7 @@ pub(super) fn image_with_reference(
     let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
     let mut flags = job.flags;
     // A legacy node would write this bit to its AOF, where it has another meaning.
-    if flags.contains(JobFlags::GROWS) && !local.nodes.current().contains_all(local.nodes.linked()) {
+    if flags.contains(JobFlags::GROWS) && !local.nodes.current().contains_all(local.nodes.recipients()) {
         flags.remove(JobFlags::GROWS);
     }
     if flags.contains(JobFlags::TENTATIVE)

@@ -37,8 +37,8 @@ impl Replicator {
         let neighbours = local.nodes.zone_of(NodeIndex::MYSELF).without(NodeSet::only(NodeIndex::MYSELF));
         let unsuitable = local
             .nodes
-            .avoided()
-            .union(local.nodes.full())
+            .avoided_targets()
+            .union(local.nodes.refusing_targets())
             .union(neighbours.intersection(local.nodes.members()));
         if unsuitable.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
             return;

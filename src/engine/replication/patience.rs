@@ -64,6 +64,6 @@ impl Confirmations {
             let round_trip = local.nodes.round_trip(node).min(MAX_ROUND_TRIP);
             since + sending + round_trip + round_trip + ANSWER_TIME
         };
-        nodes.iter().map(|node| local.nodes.linked().contains(node).then(|| of_node(node))).min()?
+        nodes.iter().map(|node| local.nodes.recipients().contains(node).then(|| of_node(node))).min()?
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
 
 /// Returns the other nodes that can be asked for a replica now.
 pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
-    let mut reachable = local.nodes.reachable().intersection(local.nodes.mutual_members());
+    let mut reachable = local.nodes.replica_targets();
     let extended = local.nodes.extended();
     if !extended.contains_all(reachable) {
         // Exclude a node that has just returned and has not announced its features, since it would not get the job's
@@ -57,8 +57,8 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
 /// gap, since they refuse at once. Slow nodes are used only for the `needed` replicas that the job cannot do without.
 #[inline]
 pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, needed: u32) -> NodeSet {
-    let slow = nodes.intersection(local.nodes.avoided());
-    let full = nodes.intersection(local.nodes.full()).without(slow);
+    let slow = nodes.intersection(local.nodes.avoided_targets());
+    let full = nodes.intersection(local.nodes.refusing_targets()).without(slow);
     if slow.union(full).is_empty() {
         return nodes;
     }
@@ -90,7 +90,7 @@ pub(super) fn across_zones(
 #[inline]
 pub(super) fn trial_holders(local: &mut Local, index: JobIndex, nodes: NodeSet) -> NodeSet {
     let job = &local.store.jobs[index];
-    if local.nodes.avoided().is_empty() || job.replicate() < 2 || job.waits_for_disks() {
+    if local.nodes.avoided_targets().is_empty() || job.replicate() < 2 || job.waits_for_disks() {
         return NodeSet::EMPTY;
     }
     local.nodes.begin_trials(nodes.intersection(local.nodes.current()), local.store.now)

@@ -17,11 +17,6 @@ use crate::types::{Millis, NodeSet, UnixMillis};
 /// It must be longer than a round trip.
 pub(crate) const QUORUM_TIMEOUT: Millis = Millis(500);
 
-/// Returns the other nodes to which requests are sent. Every version that supports keys also supports groups.
-pub(crate) fn voters(local: &Local) -> NodeSet {
-    local.nodes.mutual_members().intersection(local.nodes.members_with(Features::KEYS))
-}
-
 /// Whether the nodes in `answered` suffice for a request that was first sent at `since`.
 ///
 /// The request waits up to [`QUORUM_TIMEOUT`] for all connected nodes, and then needs a majority. A soft group does
@@ -30,24 +25,22 @@ pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, ord
     let members = local.nodes.members();
     let silent = members.without(answered).without(local.nodes.members_known_without(Features::KEYS));
     let expected = silent
-        .intersection(local.nodes.linked())
-        .intersection(local.nodes.alive())
-        .without(local.nodes.lagging());
+        .intersection(local.nodes.recipients())
+        .intersection(local.nodes.possible_holders())
+        .without(local.nodes.unawaited_peers());
     if !expected.is_empty() && local.store.now < since + QUORUM_TIMEOUT {
         return false;
     }
     // The 1 is this node.
     let is_majority = answered.intersection(members).len() + 1 >= u32::from(local.nodes.majority());
-    // A node that has just started has no links yet, and must not mistake that for a network partition.
-    let is_cut_off =
-        silent.intersection(local.nodes.reachable()).without(local.nodes.exited(local.store.now)).is_empty();
+    let is_cut_off = silent.intersection(local.nodes.missed_voters(local.store.now)).is_empty();
     is_majority || (order == GroupOrder::Soft && is_cut_off)
 }
 
 /// Marks the nodes as lagging that have not answered a request from `asked_at` in time.
 pub(crate) fn note_timeouts(local: &mut Local, answered: NodeSet, asked_at: UnixMillis) {
     if asked_at + QUORUM_TIMEOUT <= local.store.now {
-        local.nodes.note_timeout(voters(local).without(answered), asked_at, local.store.now);
+        local.nodes.note_timeout(local.nodes.voters().without(answered), asked_at, local.store.now);
     }
 }
 

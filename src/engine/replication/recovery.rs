@@ -39,7 +39,7 @@ impl Replicator {
     /// Starts sending LOSTJOBS, because the AOF lacked records.
     pub(crate) fn records_were_lost(&mut self, local: &mut Local, out: &mut Effects) {
         self.recovery.ask_until = Some(local.store.now + LOSS_REPORT_PERIOD);
-        for node in local.nodes.linked().iter() {
+        for node in local.nodes.recipients().iter() {
             self.ask_about_losses(local, node, out);
         }
     }

@@ -111,15 +111,18 @@ fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
-    let live = job.replicas().confirmed().intersection(local.nodes.trusted());
-    let missing =
-        local.nodes.missing_replicas(local.replicas_wanted(job).into(), live, local.nodes.reachable());
+    let counted = job.replicas().confirmed().intersection(local.nodes.counted_holders());
+    let missing = local.nodes.missing_replicas(
+        local.replicas_wanted(job).into(),
+        counted,
+        local.nodes.expected_targets(),
+    );
     if missing == 0 {
         return None;
     }
     // Legacy nodes know no owners, and leave repair to the holder of the highest rank.
-    let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, live, job.id);
-    let is_possible = !live.contains_all(local.nodes.reachable())
+    let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, counted, job.id);
+    let is_possible = !counted.contains_all(local.nodes.expected_targets())
         && job.expires_at().since(local.store.now) > MIN_REMAINING_TTL;
     (is_responsible && is_possible).then_some(missing)
 }
@@ -199,13 +202,18 @@ impl Replicator {
             self.repairs.schedule(local, index, VERIFY_AFTER);
             return false;
         }
-        if local.nodes.lagging().contains_all(local.nodes.reachable().without(job.replicas().confirmed())) {
+        if local
+            .nodes
+            .unawaited_peers()
+            .contains_all(local.nodes.expected_targets().without(job.replicas().confirmed()))
+        {
             // All possible receivers are lagging, so the replicas would only pile up in the links' buffers.
             self.repairs.schedule(local, index, RETRY_BACKOFF.delay(0u8));
             return false;
         }
         // The first attempt relies on the unconfirmed holders, so that the job gains no more holders than it needs.
-        let lacking = job.holders().without(job.replicas().confirmed()).intersection(local.nodes.reachable());
+        let lacking =
+            job.holders().without(job.replicas().confirmed()).intersection(local.nodes.expected_targets());
         let new_holders = if attempts == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         local.store.raise_replicate(index, local.replicas_wanted(job));
         local.store.jobs.marks(index).set_repair_attempts(attempts + 1);

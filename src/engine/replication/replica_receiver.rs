@@ -274,7 +274,7 @@ fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, o
 fn is_requested(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool {
     image.retry.is_zero()
         && image.state == JobState::Active as u8
-        && !local.nodes.without_leaving(NodeSet::only(sender)).is_empty()
+        && !local.nodes.departing_holders().contains(sender)
         && !local.nodes.is_leaving()
         && !local.store.disk.fails
         && image.expires_at > local.store.now

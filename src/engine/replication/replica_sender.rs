@@ -143,7 +143,7 @@ fn choose_new_holders(
     let job = &local.store.jobs[index];
     let (mut holders, mut useful) = (job.holders(), unasked);
     if local.nodes.has_zones() {
-        holders = holders.intersection(local.nodes.trusted());
+        holders = holders.intersection(local.nodes.counted_holders());
         holders.set(NodeIndex::MYSELF, holders.contains(NodeIndex::MYSELF) && !local.nodes.is_leaving());
         // A job that lacks only a second zone gains nothing from another replica in its first.
         let elsewhere = local.nodes.outside_only_zone(holders, local.nodes.members());

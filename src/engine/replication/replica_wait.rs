@@ -256,8 +256,8 @@ impl Replicator {
         let awaited = if is_needed { silent } else { silent.without(not_awaited(local, index)) };
         let unasked =
             placement::candidates(local, replication_of(&local.store, index)).without(job.holders());
-        let can_ask_more =
-            holders.len() < job.replicate().into() && !unasked.without(local.nodes.avoided()).is_empty();
+        let can_ask_more = holders.len() < job.replicate().into()
+            && !unasked.without(local.nodes.avoided_targets()).is_empty();
         if can_ask_more || holders.len() < wait.min_replicas || self.has_enough_replicas(local, index) {
             return None;
         }
@@ -383,7 +383,7 @@ fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
     if local.store.jobs[index].waits_for_disks() {
         NodeSet::EMPTY
     } else {
-        local.nodes.avoided().union(local.nodes.full())
+        local.nodes.avoided_targets().union(local.nodes.refusing_targets())
     }
 }
 
@@ -397,7 +397,7 @@ fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
     if job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {
         let silent = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
         // The wait for a lagging holder ends before its timeout.
-        let slow = if has_timed_out { silent } else { silent.intersection(local.nodes.lagging()) };
+        let slow = if has_timed_out { silent } else { silent.intersection(local.nodes.unawaited_peers()) };
         local.nodes.note_unconfirmed(slow, wait.min_suffices_at - REPLICA_TIMEOUT, now);
     }
 }
@@ -423,7 +423,9 @@ fn keep_replica_if_stuck(local: &mut Local, index: JobIndex, wait: ReplicaWait, 
     if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
         return;
     }
-    if local.nodes.reachable().is_empty() || !create::keeps_no_replica(local, u16::from(job.replicate())) {
+    if local.nodes.expected_targets().is_empty()
+        || !create::keeps_no_replica(local, u16::from(job.replicate()))
+    {
         become_holder(local, index, out);
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn is_first_of(local: &Local, holders: NodeSet, id: JobId) -> bool {
 /// Whether this node performs a task that one holder must do, given that the holders among `others` could do it too.
 /// Nodes that are leaving are not considered.
 pub(crate) fn acts_for_holders(local: &Local, job: &Job, others: NodeSet) -> bool {
-    is_first_of(local, local.nodes.without_leaving(job.holders().intersection(others)), job.id)
+    is_first_of(local, job.holders().intersection(others).without(local.nodes.departing_holders()), job.id)
 }
 
 /// Whether this node counts an end that all holders see, such as an expiry. The owner counts it, or else the holder of
@@ -41,7 +41,7 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
         Some(NodeIndex::MYSELF) if legacy.is_empty() => true,
         // Another node owns the job and is running, so that node counts the end.
         Some(owner)
-            if legacy.is_empty() && job.has_announcing_owner() && !local.nodes.is_gone(owner, now) =>
+            if legacy.is_empty() && job.has_announcing_owner() && !local.nodes.is_lost_owner(owner, now) =>
         {
             false
         }
@@ -52,7 +52,7 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
                 Phase::Ended => NodeSet::EMPTY,
                 _ => job.holders().without(job.replicas().confirmed()),
             };
-            acts_for_holders(local, job, local.nodes.alive().without(lacking))
+            acts_for_holders(local, job, local.nodes.possible_holders().without(lacking))
         }
     }
 }

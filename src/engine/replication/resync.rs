@@ -287,6 +287,6 @@ fn remind_legacy(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut E
 /// with such a replica make themselves known.
 pub(super) fn suspect_unknown_holders(local: &mut Local, index: JobIndex) {
     if local.store.jobs[index].id.is_at_least_once() {
-        local.store.add_holders(index, local.nodes.unresponsive());
+        local.store.add_holders(index, local.nodes.absent_peers());
     }
 }

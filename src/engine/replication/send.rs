@@ -29,7 +29,7 @@ pub(crate) fn send_notice_to_all(
     notice: Notice,
     out: &mut Effects,
 ) {
-    for node in nodes.intersection(local.nodes.linked()).iter() {
+    for node in nodes.intersection(local.nodes.recipients()).iter() {
         send_notice(local, node, job, notice, out);
     }
 }

@@ -102,7 +102,7 @@ impl Replicator {
         let request = local.store.next_group_number();
         quorum::send_group_message(
             local,
-            quorum::voters(local),
+            local.nodes.voters(),
             &GroupWord::AskClock { question: request },
             out,
         );

@@ -50,9 +50,9 @@ struct CountedNodes {
 impl CountedNodes {
     fn of(local: &Local) -> CountedNodes {
         let cluster = &local.nodes;
-        let staying = cluster.without_leaving(cluster.members()).without(cluster.replaced());
+        let staying = cluster.returnable_members().without(cluster.departing_holders());
         CountedNodes {
-            live: cluster.live(local.store.now),
+            live: cluster.reported_holders(local.store.now),
             max_replicas: staying.len() + u32::from(!cluster.is_leaving()),
             staying,
             zones: cluster.zones_version(),

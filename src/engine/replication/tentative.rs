@@ -32,8 +32,8 @@ impl Replicator {
     /// Whether one more tentative job may be created now.
     #[inline]
     pub(crate) fn has_capacity_for_tentative_job(&self, local: &Local) -> bool {
-        let (limit, full) = (local.store.memory.limit, local.nodes.full());
-        (full.is_empty() || !full.contains_all(local.nodes.reachable()))
+        let (limit, full) = (local.store.memory.limit, local.nodes.refusing_targets());
+        (full.is_empty() || !full.contains_all(local.nodes.expected_targets()))
             && (limit == 0 || self.pending.tentative_bytes as u64 <= limit / MEMORY_SHARE)
     }
 

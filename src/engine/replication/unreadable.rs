@@ -85,7 +85,7 @@ impl Replicator {
             let holders = store.jobs.find(&id).map_or(NodeSet::EMPTY, |index| store.jobs[index].holders());
             let (others, now) = (holders.without(NodeSet::only(NodeIndex::MYSELF)), store.now);
             if !others.is_empty() && self.body_requests.admit(id, at, now) {
-                let unsent = others.without(local.nodes.linked());
+                let unsent = others.without(local.nodes.recipients());
                 self.body_requests.open.insert(id, Request { made_at: now, unsent });
                 local.nodes.send_if_supported(others, &Message::NeedBody { job: id, lacking: None }, out);
             }

@@ -21,7 +21,7 @@ impl Replicator {
             return;
         }
         self.verify_at = now + ASK_INTERVAL;
-        let asked = local.nodes.unverified().intersection(local.nodes.heard());
+        let asked = local.nodes.unverified().intersection(local.nodes.readiness_sources());
         // An earlier release cannot report, so it only has to be running.
         for node in asked.without(local.nodes.members_with(Features::REPLICA_STATUS)).iter() {
             local.nodes.verify(node, &[], now);
@@ -32,7 +32,8 @@ impl Replicator {
     /// Returns the answer to ASKREPLICAS of `requester`.
     pub(crate) fn replica_status(&self, local: &Local, requester: NodeIndex, round: u32) -> ReplicaStatus {
         // The requester may have lost its replicas, which the scan after its first PONG finds out.
-        let is_settled = local.nodes.is_answering(requester) && !self.resync.follows_node_change();
+        let is_settled =
+            local.nodes.reliable_owners().contains(requester) && !self.resync.follows_node_change();
         let gaps = self.shortage_scan.gaps(local).filter(|_| is_settled);
         let ids = |nodes: NodeSet| nodes.iter().map(|node| local.nodes.id(node)).collect();
         ReplicaStatus {
@@ -41,7 +42,7 @@ impl Replicator {
             needs_receiver: gaps.is_some_and(|gaps| gaps.needed_nodes.contains(requester)),
             has_last_replicas: gaps.is_some_and(|gaps| gaps.has_last_replicas),
             is_bootstrapping: local.nodes.is_bootstrapping(),
-            counted: ids(local.nodes.members().intersection(local.nodes.live(local.store.now))),
+            counted: ids(local.nodes.members().intersection(local.nodes.reported_holders(local.store.now))),
             unverified: ids(local.nodes.unverified()),
         }
     }

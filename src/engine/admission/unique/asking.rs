@@ -45,16 +45,18 @@ impl Searches {
     ) {
         let search = &self.by_key[&key];
         // A leaving node still holds jobs, and may be adding one.
-        let answering = local.nodes.members().without(local.nodes.unresponsive());
-        let others =
-            local.nodes.reachable().union(answering).intersection(local.nodes.members_maybe_with(KEYS));
+        let answering = local.nodes.members().without(local.nodes.absent_peers());
+        let others = local
+            .nodes
+            .expected_targets()
+            .union(answering)
+            .intersection(local.nodes.members_maybe_with(KEYS));
         let rest = others.without(search.asked);
         // The nodes that can be asked now: they have a link, and have announced that they support keys.
-        let able = rest.intersection(local.nodes.linked()).intersection(local.nodes.holders_of_keys());
+        let able = rest.intersection(local.nodes.recipients()).intersection(local.nodes.holders_of_keys());
         if able.is_empty() {
-            // Wait for missing links, because a node that has just started connects to the others shortly. One in
-            // a crash loop would cost this wait at every crash.
-            let missing = rest.without(local.nodes.lagging()).without(local.nodes.unstable_members());
+            // Wait for missing links, because a node that has just started connects to the others shortly.
+            let missing = rest.without(local.nodes.unawaited_links());
             if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIMEOUT {
                 return self.schedule_search(local, key, local.store.now + LINK_CHECK_INTERVAL);
             }
@@ -71,7 +73,7 @@ impl Searches {
 
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         search.asked = search.asked.union(asked);
-        search.silent = asked.without(local.nodes.lagging());
+        search.silent = asked.without(local.nodes.unawaited_peers());
         search.timed_out = search.timed_out.union(asked.without(search.silent));
         let is_answered = search.silent.is_empty();
         let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());

@@ -82,7 +82,7 @@ impl Searches {
         out: &mut Effects,
     ) {
         let nodes = &local.nodes;
-        if !nodes.is_alone() && (nodes.reachable().is_empty() || nodes.hears_fewer_than(2)) {
+        if !nodes.is_alone() && (nodes.expected_targets().is_empty() || nodes.hears_fewer_than(2)) {
             self.schedule_search(local, key, UnixMillis::NEVER);
             return self.refuse_front(local, key, Refusal::NotReplicated, out);
         }

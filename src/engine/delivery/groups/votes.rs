@@ -277,7 +277,7 @@ impl Delivery {
 
 /// Sends a motion to all other voters.
 fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
-    let mut voters = quorum::voters(local);
+    let mut voters = local.nodes.voters();
     if motion.in_flight == BARRIER_MOTION {
         // A node that is too old for barriers may have joined since the job was added. It would name no jobs under the
         // limit 0, so it gets the limit 1.
@@ -297,7 +297,7 @@ fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
 fn new_attempt(local: &Local, renewals: u8) -> Attempt {
     Attempt {
         started_at: local.store.now,
-        has_long_retention: !quorum::voters(local).contains_all(local.nodes.members()),
+        has_long_retention: !local.nodes.voters().contains_all(local.nodes.members()),
         renewals,
     }
 }

@@ -70,18 +70,15 @@ pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
     let queue = local.store.queues.queue(queue_id);
     let limits = queue.map_or(Limits::default(), |queue| Limits::of(queue.policy()));
     let (now, side, members) = (local.store.now, local.coordinators.side(), local.nodes.members());
-    let (leaving, suspected) = (members.without(local.nodes.without_leaving(members)), suspected(local));
     let ranks_first_among = |others: NodeSet| {
         let key = RendezvousKey::of_queue(local.store.queues.name(queue_id));
         local.nodes.coordinator_of(key, others.union(NodeSet::only(NodeIndex::MYSELF)))
             == Some(NodeIndex::MYSELF)
     };
-    // Only a node that has announced that it leaves or stops needs no share. Refused connections prove nothing, because
-    // a firewall can cause them too.
-    let retired = members.filter(|node| leaving.contains(node) || local.nodes.has_stopped(node));
     // A node that still reaches a lost node of higher rank asks that node for permits.
-    let lost = suspected.union(local.nodes.silent_coordinators());
-    let represented = lost
+    let represented = local
+        .nodes
+        .lost_coordinators()
         .iter()
         .filter(|node| !ranks_first_among(NodeSet::only(*node)))
         .fold(side, |side, rival| side.intersection(local.nodes.unable_to_reach(rival)));
@@ -89,14 +86,10 @@ pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
     let inputs = Inputs {
         now,
         limits,
-        // All members and this node, without the retired ones that are neither on this side nor suspected.
-        sharing_nodes: members.len() + 1 - retired.without(side).without(suspected).len(),
+        sharing_nodes: members.len() + 1 - local.nodes.retired_coordinators().without(side).len(),
         represented,
         others_on_side: local.coordinators.others_on_side(),
-        accounted_for: side
-            .union(leaving)
-            .union(local.nodes.exited(now))
-            .union(local.nodes.unstable_coordinators()),
+        accounted_for: side.union(local.nodes.inactive_coordinators(now)),
         former_sides: if members.is_empty() { &[] } else { local.coordinators.former_sides() },
         confirmed_stable_at: confirmed_stable_at(local),
         needs_pace: !has_granted || pace::record_id(&local.store, queue_id).is_some(),
@@ -148,9 +141,4 @@ fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> A
     } else {
         Allowance::Grant(inputs.limits.share(share_nodes, inputs.sharing_nodes))
     }
-}
-
-/// Returns the members that this node suspects, or that are marked as failed.
-pub(super) fn suspected(local: &Local) -> NodeSet {
-    local.nodes.suspected_or_failed().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
 }

@@ -67,13 +67,7 @@ impl Delivery {
         if local.coordinator(queue_id).is_some_and(|coordinator| coordinator != me) {
             return self.resign(&mut local.store, queue_id);
         }
-        // Only running nodes keep their accounts. That includes a leaving node, whose workers still have their leases.
-        let running = local
-            .nodes
-            .members()
-            .without(budget::suspected(local))
-            .without(local.nodes.exited(now))
-            .without(local.nodes.down());
+        let running = local.nodes.permit_holders(now);
         let keeps_account = |node: &NodeId, requested_at| {
             // A restarted node reports its leases only once, and may do so before it has answered a ping.
             let has_restarted = |node| local.nodes.stopped_at(node).is_some_and(|at| at < requested_at);

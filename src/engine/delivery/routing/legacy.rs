@@ -91,7 +91,7 @@ impl Delivery {
         count: u32,
         out: &mut Effects,
     ) {
-        let linked = nodes.intersection(local.nodes.linked());
+        let linked = nodes.intersection(local.nodes.recipients());
         if linked.is_empty() {
             return;
         }
@@ -174,7 +174,7 @@ impl Delivery {
 
     /// Sends HAVEJOBS to one requester per job, if the queue has jobs and no blocked clients.
     pub(super) fn notify_requesters(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        let (now, linked) = (local.store.now, local.nodes.linked());
+        let (now, linked) = (local.store.now, local.nodes.recipients());
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         if !queue.has_next_for(Taker::Node) || !queue.line.is_empty() {
             return;

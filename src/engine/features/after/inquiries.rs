@@ -156,7 +156,7 @@ impl Inquiries {
             return ended;
         }
         let message = Message::AskJobs { round: number, jobs: jobs.clone() };
-        local.nodes.send_if_supported(local.nodes.responsive(), &message, out);
+        local.nodes.send_if_supported(local.nodes.request_recipients(), &message, out);
         self.rounds.insert(number, Round { jobs, answered: NodeSet::EMPTY, until: now + ROUND_TIMEOUT });
         self.last_round = number;
         ended.extend(self.finish_if_complete(local, number));
@@ -199,8 +199,7 @@ impl Inquiries {
 
     /// Ends a round if it has all answers. Returns the members that turn out to have ended.
     fn finish_if_complete(&mut self, local: &Local, number: u64) -> Vec<JobId> {
-        // A node that has come back may still be marked as failed.
-        let present = local.nodes.alive().union(local.nodes.reachable());
+        let present = local.nodes.possible_holders();
         let expected = local.nodes.members_maybe_with(Features::DEPENDENCIES).intersection(present);
         if !self.rounds[&number].answered.contains_all(expected) {
             return Vec::new();

@@ -54,7 +54,7 @@ impl Renewal {
             jobs.extend((!others.is_empty()).then_some(member));
             nodes = nodes.union(others);
         }
-        let nodes = nodes.intersection(local.nodes.responsive());
+        let nodes = nodes.intersection(local.nodes.request_recipients());
         if !nodes.is_empty() {
             local.nodes.send_if_supported(nodes, &Message::AskJobs { round: ROUND, jobs }, out);
         }

@@ -147,9 +147,7 @@ impl BulkOperations {
 
     /// Stops waiting for the nodes that have stopped answering since an operation began.
     pub(crate) fn give_up_on_silent_nodes(&mut self, local: &mut Local) {
-        let silent =
-            local.nodes.members().without(local.nodes.trusted()).union(local.nodes.silent_coordinators());
-        self.counts.stop_waiting_for(silent, local.store.now);
+        self.counts.stop_waiting_for(local.nodes.lost_coordinators(), local.store.now);
         self.counts.next_deadline().into_iter().for_each(|at| local.store.agenda.work_by(at));
     }
 
@@ -192,7 +190,7 @@ impl BulkOperations {
         (call, user, deadline): (BulkCall, Option<UserName>, UnixMillis),
         out: &mut Effects,
     ) {
-        let (BulkCall { client, order, search }, asked) = (call, local.nodes.timely());
+        let (BulkCall { client, order, search }, asked) = (call, local.nodes.query_recipients());
         let named = search.criteria.job_id().map_or(search.criteria.ids.len() as u64, |_| 1);
         let named = (named > 0).then_some(named);
         let operation = Operation { client, user, named, tally: Tally::default() };

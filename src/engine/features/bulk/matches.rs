@@ -154,7 +154,7 @@ impl Shipments {
 
 /// Continues a shipment's search, or sends its next batch. Returns false when the shipment has ended.
 fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> bool {
-    let takers = local.nodes.without_leaving(local.nodes.responsive());
+    let takers = local.nodes.request_recipients().without(local.nodes.departing_holders());
     let to = local.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));
     let Some(to) = to else { return false };
     if shipment.matches.is_searching() {

@@ -339,8 +339,8 @@ fn is_ordered_dead_letter(extras: &Extras<'_>) -> bool {
 /// that are down or run an older version are not waited for.
 fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool {
     let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
-    let able = local.nodes.responsive().intersection(local.nodes.members_with(Features::EXTENSIONS));
-    *nodes = nodes.intersection(able).intersection(local.nodes.reachable());
+    let able = local.nodes.request_recipients().intersection(local.nodes.members_with(Features::EXTENSIONS));
+    *nodes = nodes.intersection(able).intersection(local.nodes.expected_targets());
     task.last_job_at = local.store.now;
     if nodes.is_empty() {
         task.collection = Collection::Done;
@@ -406,13 +406,16 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     }
     task.refusal = None;
     let is_quiet = local.nodes.is_alone() || local.store.now.since(task.last_job_at) >= DONE_AFTER;
-    let answering = local.nodes.members().without(local.nodes.unresponsive());
+    let answering = local.nodes.members().without(local.nodes.absent_peers());
     // Older nodes do not confirm that they have sent everything, and RC1 nodes are not asked for the matches of a
     // search.
     let confirming = answering.without(local.nodes.members_known_without(Features::EXTENSIONS));
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
-        let asked =
-            if task.matches.is_some() { answering.intersection(local.nodes.responsive()) } else { answering };
+        let asked = if task.matches.is_some() {
+            answering.intersection(local.nodes.request_recipients())
+        } else {
+            answering
+        };
         task.is_partial = !asked.contains_all(local.nodes.members())
             || !task.refused.is_empty()
             || task.has_skipped
@@ -422,7 +425,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     }
     task.next_at = local.store.now + SEARCH_EVERY;
     if let Some(matches) = &mut task.matches {
-        return local.nodes.send_all(local.nodes.responsive(), &matches.begin_again(&task.from), out);
+        return local.nodes.send_all(local.nodes.request_recipients(), &matches.begin_again(&task.from), out);
     }
     local.nodes.send_all(
         local.nodes.members(),
@@ -433,7 +436,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
         task.next_at = local.store.now + ASK_EVERY;
     } else {
         // Ask for matches too, because NEEDJOBS fetches only deliverable jobs, and so none from a paused queue.
-        local.nodes.send_all(local.nodes.responsive(), &matches_request(&task.from, None), out);
+        local.nodes.send_all(local.nodes.request_recipients(), &matches_request(&task.from, None), out);
     }
 }
 

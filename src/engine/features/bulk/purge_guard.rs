@@ -95,7 +95,7 @@ impl PurgeGuard {
         let now = local.store.now;
         held.hand_offs = hand_offs(&local.store, &held.name, held.began);
         let able = local.nodes.members_with(Features::DISK.union(Features::UNWRITTEN));
-        let asked = able.intersection(local.nodes.linked()).without(local.nodes.unanswering(now));
+        let asked = able.intersection(local.nodes.recipients()).without(local.nodes.unanswering_peers(now));
         if asked.is_empty() || held.hand_offs != HandOffs::Written {
             return self.finish_round(local, purges, held, out);
         }

@@ -180,7 +180,7 @@ impl RetainedReads {
         let filter = reading.filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
         // Members of versions without retained jobs have none to miss.
         let members = local.nodes.members_maybe_with(Features::KEYS);
-        let asked = local.nodes.members_with(Features::KEYS).intersection(local.nodes.linked());
+        let asked = local.nodes.members_with(Features::KEYS).intersection(local.nodes.recipients());
         let request_id =
             self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
@@ -250,7 +250,7 @@ impl RetainedReads {
         local.rt.blocked.waits_for(client)?;
         // Refuse instead of skipping a slow node, because a reader that continued to the next page would never see its
         // jobs. The jobs of a failed node are lost with it.
-        let silent = missing.intersection(local.nodes.alive()).len();
+        let silent = missing.intersection(local.nodes.possible_holders()).len();
         if silent > 0 {
             out.reply(client, Reply::Refused(Refusal::RetainedUnanswered(silent)));
         } else if let Some(from) = next.filter(|next| *next > reading.from && !reading.is_full()) {

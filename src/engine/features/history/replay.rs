@@ -289,7 +289,7 @@ impl Replays {
         // The task is put back at the same index below.
         let mut task = self.tasks.remove(at);
         // Without a slow node's jobs the others would be added out of order.
-        let is_slow = !page.missing.intersection(local.nodes.alive()).is_empty();
+        let is_slow = !page.missing.intersection(local.nodes.possible_holders()).is_empty();
         task.waiting = is_slow.then_some("a node does not answer");
         task.is_partial |= !is_slow && !page.missing.is_empty();
         let lanes = if is_slow { Vec::new() } else { lanes_of(page.rows) };

@@ -133,7 +133,8 @@ impl Deletions {
 
 /// Whether every member is linked and supports this agreement.
 fn can_all_confirm(local: &Local) -> bool {
-    let able = local.nodes.responsive().intersection(local.nodes.members_with(Features::LARGE_POLICIES));
+    let able =
+        local.nodes.request_recipients().intersection(local.nodes.members_with(Features::LARGE_POLICIES));
     able.contains_all(local.nodes.members())
 }
 

@@ -60,7 +60,7 @@ impl Transfers {
     /// send.
     fn send_batch(&mut self, local: &mut Local, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
         // Abandon the transfer if the link is gone. The next comparison of digests finds what is missing.
-        if !local.nodes.linked().contains(node) {
+        if !local.nodes.recipients().contains(node) {
             return;
         }
         let mut rows = Vec::new();

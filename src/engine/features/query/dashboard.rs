@@ -58,14 +58,14 @@ const LONG_BODY_OF_ONE: usize = 1 << 20;
 
 /// Returns the nodes that can be asked, including this one, and the number of members that cannot.
 pub(crate) fn nodes_to_ask(local: &Local) -> (Vec<NodeId>, u64) {
-    let able = local.nodes.timely();
+    let able = local.nodes.query_recipients();
     let silent = local.nodes.members().without(able).len();
     (able.iter().chain([NodeIndex::MYSELF]).map(|node| local.nodes.id(node)).collect(), u64::from(silent))
 }
 
 /// Returns the index of the node `id`, which may be this one, if it can be asked.
 pub(crate) fn responsive_index(local: &Local, id: &NodeId) -> Option<NodeIndex> {
-    local.nodes.timely().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
+    local.nodes.query_recipients().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
 
 /// Sends ASKPIECE to another node.
@@ -171,7 +171,7 @@ fn page_of_queues(store: &Store, first: u64) -> Answer {
 fn page_of_tallies(local: &Local, cursor: u64) -> Answer {
     let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
-    let reachable = local.nodes.timely();
+    let reachable = local.nodes.query_recipients();
     let next = local.store.jobs.scan(cursor, JOBS, |_, job| {
         let part = shown_part(&local.store, job, part_of(&local.store, job));
         let letter = dead_letter_source(local.store.jobs.extras(job));

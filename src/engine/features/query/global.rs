@@ -91,7 +91,7 @@ impl GlobalQueries {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
-        let (asked, deadline) = (local.nodes.timely(), local.store.now + ANSWER_TIMEOUT);
+        let (asked, deadline) = (local.nodes.query_recipients(), local.store.now + ANSWER_TIMEOUT);
         let merged = PendingRequest {
             client,
             asked_at: local.store.now,

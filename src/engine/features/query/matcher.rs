@@ -68,7 +68,7 @@ impl<'a> JobMatcher<'a> {
             states: JobStates::from_bits(search.states),
             is_for_dashboard: false,
             queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
-            reachable: local.nodes.timely(),
+            reachable: local.nodes.query_recipients(),
             needle: (!contains.is_empty()).then(|| Needle::new(contains)),
             filter: (!criteria.filter.is_empty()).then(|| Filter::parse(&criteria.filter)),
             find_attribute: split(find),

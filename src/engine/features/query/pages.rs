@@ -118,7 +118,7 @@ impl Pages {
     /// Starts a lookup's next round, for up to `JOBS_AT_ONCE` of its jobs. If no node can be asked, the round takes
     /// all of them.
     fn look_up(&mut self, local: &mut Local, mut lookup: Lookup, out: &mut Effects) {
-        let asked = local.nodes.timely();
+        let asked = local.nodes.query_recipients();
         let first = if asked.is_empty() { 0 } else { lookup.unasked.len().saturating_sub(JOBS_AT_ONCE) };
         let jobs: BTreeSet<JobId> = lookup.unasked.drain(first..).collect();
         lookup.owed = asked.iter().map(|node| (node, jobs.len())).collect();

@@ -21,7 +21,7 @@ const BYTES_PER_PAGE: usize = 1 << 20;
 
 /// Groups the dead letters and the retrying jobs in the job slots from `first` on.
 pub(super) fn page_of_failures(local: &Local, first: u64) -> Answer {
-    let (store, reachable) = (&local.store, local.nodes.timely());
+    let (store, reachable) = (&local.store, local.nodes.query_recipients());
     let mut groups: BTreeMap<FailureKey, FailureGroup> = BTreeMap::new();
     let (mut failures, mut bytes) = (0, 0);
     let next = store.jobs.scan(first, JOBS, |_, job| {

@@ -196,7 +196,8 @@ impl Schedules {
         let noticed = *plan.noticed.get_or_insert(now);
         // A node that was down or partitioned first waits to learn what the others did meanwhile. Nodes that are
         // answering have already sent that at the start barrier.
-        let is_unheard = |node| !local.nodes.current().contains(node) || !local.nodes.is_answering(node);
+        let is_unheard =
+            |node| !local.nodes.current().contains(node) || !local.nodes.reliable_owners().contains(node);
         let was_away =
             noticed.since(store.engine_time(due)) > timeout && local.nodes.members().iter().any(is_unheard);
         let acts_at = noticed + if was_away { delay.max(timeout) } else { delay };
@@ -410,7 +411,7 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
 /// Returns how long this node waits before it handles a tick itself. The wait grows with the number of nodes ahead of
 /// it in the order for this schedule's name.
 fn takeover_delay(local: &Local, name: &[u8]) -> Millis {
-    let able = local.nodes.reachable().intersection(local.nodes.holders_of_keys());
+    let able = local.nodes.expected_targets().intersection(local.nodes.holders_of_keys());
     let order =
         local.nodes.ranked(RendezvousKey::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
     let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);

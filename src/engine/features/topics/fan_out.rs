@@ -199,7 +199,9 @@ fn take_end_from_non_holder(
     let parent = local.store.jobs.by_id(&id).filter(|job| job.phase == Phase::AwaitingFanOut);
     if let Some(owner) = parent.map(Job::owner).filter(|owner| *owner != Some(sender)) {
         let peer = owner.filter(|owner| *owner != NodeIndex::MYSELF);
-        if peer.is_some_and(|peer| local.nodes.members().intersection(local.nodes.alive()).contains(peer)) {
+        if peer.is_some_and(|peer| {
+            local.nodes.members().intersection(local.nodes.possible_holders()).contains(peer)
+        }) {
             return;
         }
         replicate_fan_out(local, replicator, peer.unwrap_or(sender), &id, local.store.now);

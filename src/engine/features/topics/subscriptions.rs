@@ -116,10 +116,10 @@ impl Subscriptions {
             || store.queues.is_wanted_by_pattern(id, store.now - check_interval(idle), &store.jobs);
         if is_used {
             let message = Message::Match { queue: name.to_vec().into(), word: Matching::InUse };
-            local.nodes.send_all(local.nodes.responsive(), &message, out);
+            local.nodes.send_all(local.nodes.request_recipients(), &message, out);
         }
-        let reaches_all =
-            !local.nodes.misses_members() && local.nodes.responsive().contains_all(local.nodes.members());
+        let reaches_all = !local.nodes.misses_members()
+            && local.nodes.request_recipients().contains_all(local.nodes.members());
         let used_at = self.used_at.entry(name.clone()).or_insert(store.now);
         if is_used || !reaches_all {
             *used_at = store.now;

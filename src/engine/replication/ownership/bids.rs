@@ -169,7 +169,7 @@ impl Replicator {
         let (id, number) = (job.id, self.bids.last_number.wrapping_add(1));
         let mut awaited = job.holders().without(NodeSet::only(NodeIndex::MYSELF));
         // Do not wait for the holders that are gone.
-        awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_gone(node, now)));
+        awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_lost_owner(node, now)));
         if self.bids.is_wanted(&id) {
             // Legacy nodes could only object. They are notified of the command's effect instead.
             awaited = awaited.without(local.nodes.legacy());
@@ -180,7 +180,7 @@ impl Replicator {
         local.store.agenda.work_by(now + BID_TIMEOUT);
         if awaited.is_empty() {
             self.take_over(local, index);
-        } else if self.bids.is_wanted(&id) && local.nodes.unanswering(now).contains_all(awaited) {
+        } else if self.bids.is_wanted(&id) && local.nodes.unanswering_peers(now).contains_all(awaited) {
             // These holders answer no pings and their silence would count as consent, so do not keep the client
             // waiting.
             self.send_bid(local, index, awaited, out);
@@ -365,7 +365,7 @@ impl Replicator {
         let (job, now) = (&local.store.jobs[index], local.store.now);
         let (id, term, extras) = (job.id, rules::term_after_bid(job.term()), local.store.jobs.extras(job));
         let has_consented = self.bids.open.remove(&id).is_some_and(|bid| bid.owner_has_consented);
-        let has_stopped = |owner| owner == NodeIndex::MYSELF || local.nodes.has_stopped(owner);
+        let has_stopped = |owner| owner == NodeIndex::MYSELF || local.nodes.stopped_at(owner).is_some();
         let Resume { stage, counts, due, may_have_fanned_out } = resume(WonJob {
             stage: job.stage(),
             is_due: job.requeue_at() <= now,

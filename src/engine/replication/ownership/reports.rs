@@ -111,7 +111,7 @@ pub(in crate::engine::replication) fn report_no_replica(
     }
     // The answer counts as consent to any bid, so a transfer that is still on its way here is void.
     local.store.tombstones.disowned.insert(id, local.store.now);
-    if local.nodes.current().intersection(local.nodes.linked()).contains(node) {
+    if local.nodes.current().intersection(local.nodes.recipients()).contains(node) {
         local.rt.outbox.report_missing(node, id);
     } else if legacy::send_no_replica(local, node, id, out) {
         return;

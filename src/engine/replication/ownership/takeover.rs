@@ -222,7 +222,7 @@ impl Takeovers {
             Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_non_members_until)),
             _ if !job.has_announcing_owner() => UnixMillis(0),
             None if self.is_fast => return Some(now),
-            Some(owner) if self.is_fast && local.nodes.is_gone(owner, now) => return Some(now),
+            Some(owner) if self.is_fast && local.nodes.is_lost_owner(owner, now) => return Some(now),
             Some(owner) if self.is_recalled(local, job, owner) => return Some(now),
             // Only the link to the owner is broken, since another holder still hears it.
             Some(owner) if is_reliable(owner) && is_witnessed(local, job, owner) => return None,
@@ -290,7 +290,7 @@ impl Takeovers {
         let mut late = NodeSet::EMPTY;
         for node in self.watched.iter() {
             late.set(node, self.late_since(local, node).is_some());
-            gone.set(node, self.is_fast && local.nodes.is_gone(node, now));
+            gone.set(node, self.is_fast && local.nodes.is_lost_owner(node, now));
             absent.set(
                 node,
                 gone.contains(node) || !reliable.contains(node) || self.silent_since(local, node).is_some(),
@@ -321,9 +321,12 @@ fn is_witnessed(local: &Local, job: &Job, owner: NodeIndex) -> bool {
 /// Whether no other holder that can take the job ranks higher.
 fn ranks_first(local: &Local, job: &Job) -> bool {
     let rank = |node| Rank::of(&job.id, local.nodes.id(node), Version::UNKNOWN_OWNER);
-    let rivals =
-        job.replicas().confirmed().intersection(local.nodes.current()).intersection(local.nodes.reachable());
-    let mut rivals = rivals.iter().filter(|node| !local.nodes.is_gone(*node, local.store.now));
+    let rivals = job
+        .replicas()
+        .confirmed()
+        .intersection(local.nodes.current())
+        .intersection(local.nodes.expected_targets());
+    let mut rivals = rivals.iter().filter(|node| !local.nodes.is_lost_owner(*node, local.store.now));
     let own = rank(NodeIndex::MYSELF);
     // A leaving node yields to any rival.
     job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !local.nodes.is_leaving())

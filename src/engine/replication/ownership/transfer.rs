@@ -81,7 +81,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
 pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
     let is_answer =
         local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < BID_TIMEOUT)
-            && local.nodes.current().intersection(local.nodes.reachable()).contains(to);
+            && local.nodes.current().intersection(local.nodes.expected_targets()).contains(to);
     if is_answer {
         removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
         let mark = out.images_mark();
