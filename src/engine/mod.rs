@@ -36,6 +36,7 @@ mod store;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod view;
 
 #[cfg(not(test))]

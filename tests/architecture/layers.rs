@@ -6,8 +6,18 @@ use std::path::Path;
 use crate::modules::{code, sources};
 
 /// From the bottom up. A layer may use only itself and the layers before it.
-const LAYERS: [&str; 9] =
-    ["api", "cluster", "runtime", "store", "local", "replication", "delivery", "admission", "features"];
+const LAYERS: [&str; 10] = [
+    "timeouts",
+    "api",
+    "cluster",
+    "runtime",
+    "store",
+    "local",
+    "replication",
+    "delivery",
+    "admission",
+    "features",
+];
 
 /// Every line of the engine outside tests and comments, with the path of its file below `src/engine`.
 fn lines() -> Vec<(String, String)> {

@@ -11,8 +11,8 @@
 //! `links.rs`, `lag.rs`, `stalls.rs`, `failure.rs` and `presence.rs` collect the evidence.
 
 use super::Cluster;
-use super::lag::MIN_REQUEST_TIMEOUT;
 use crate::bus::Features;
+use crate::engine::timeouts::MIN_REQUEST_TIMEOUT;
 use crate::types::{NodeSet, UnixMillis};
 
 /// How far this node's connection to a member has come.

@@ -16,18 +16,11 @@ use super::{Cluster, StepContext};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
+use crate::engine::timeouts::{
+    LAG_TIMEOUT, MIN_REQUEST_TIMEOUT, SILENCE_REPORT_INTERVAL, SILENCE_REPORT_LIFETIME,
+};
 use crate::types::{ExpBackoff, Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
-/// A member lags if it leaves a ping unanswered for this long.
-///
-/// It must be shorter than `cluster-takeover-timeout`, so that requests stop waiting for a slow node before it
-/// loses its jobs.
-const PING_TIMEOUT: Millis = Millis(1000);
-/// An unanswered request counts against its receiver only after this time.
-///
-/// It must be at most `BID_TIMEOUT`, `QUORUM_TIMEOUT`, `ANSWER_TIMEOUT` and `REPLICA_TIMEOUT`. Otherwise their
-/// waits would not count against a silent node, and every later request would wait for it again.
-pub(super) const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
 /// How long a member is avoided after it has failed to confirm a replica. The time doubles if that happens again soon.
 const AVOIDANCE_TIME: ExpBackoff = ExpBackoff::new(Millis(10_000), Millis(40_000));
 /// A member that lags within this time after its recovery is avoided.
@@ -41,13 +34,6 @@ const TRIAL_TIMEOUT: Millis = Millis(250);
 /// The ping interval is this time multiplied by the size of the cluster, which keeps each node's idle traffic constant.
 const PING_INTERVAL_PER_NODE: Millis = Millis(125);
 const MIN_PING_INTERVAL: Millis = Millis(1000);
-/// How often a node repeats its [`SilenceReport`].
-const REPORT_INTERVAL: Millis = Millis(1000);
-/// How long a received [`SilenceReport`] is valid.
-///
-/// It must be longer than `REPORT_INTERVAL`, because a report of a silent node must last until it is repeated, or
-/// the majority would lapse.
-const REPORT_LIFETIME: Millis = Millis(3000);
 /// How long a node in a crash loop must stay up before it coordinates queues again.
 const PROBATION_TIME: Millis = Millis(10_000);
 
@@ -106,7 +92,7 @@ pub(super) struct Lag {
     pub(super) avoided: NodeSet,
     /// The members that have not confirmed their last trial replica.
     on_trial: NodeSet,
-    /// The members that have left a ping unanswered for [`PING_TIMEOUT`].
+    /// The members that have left a ping unanswered for [`LAG_TIMEOUT`].
     pub(super) unheard: NodeSet,
     /// The members that announce that they accept no replicas.
     pub(super) full: NodeSet,
@@ -235,7 +221,7 @@ impl Cluster {
                 lag.prolong_avoidance(now);
             }
             // The replica may have been dropped, so another one follows.
-            if waited.0 >= timeout.0 + PING_TIMEOUT.0 {
+            if waited.0 >= timeout.0 + LAG_TIMEOUT.0 {
                 self.lag.on_trial.remove(node);
             }
         }
@@ -386,10 +372,10 @@ impl Cluster {
             }
             lag.stalls.pongs.add(Millis(round_trip.0 - lag.shortest_round_trip.unwrap_or_default().0.0), now);
             lag.round_trips = [round_trip, lag.round_trips[0]];
-            if lag.is_lagging && round_trip < PING_TIMEOUT && lag.ping_ignored_until <= now {
+            if lag.is_lagging && round_trip < LAG_TIMEOUT && lag.ping_ignored_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
             }
-            std::mem::take(&mut lag.stalls.needs_ping) || round_trip >= PING_TIMEOUT
+            std::mem::take(&mut lag.stalls.needs_ping) || round_trip >= LAG_TIMEOUT
         })
     }
 
@@ -418,13 +404,13 @@ impl Cluster {
         let recent_senders = std::mem::take(&mut self.lag.recent_senders);
         for node in members.iter() {
             let (unanswered_ping_at, lag) = self.table.lag_mut(node);
-            let is_unheard = unanswered_ping_at.is_some_and(|ping| now.since(ping) >= PING_TIMEOUT);
+            let is_unheard = unanswered_ping_at.is_some_and(|ping| now.since(ping) >= LAG_TIMEOUT);
             lag.is_lagging |= is_unheard;
             self.lag.unheard.set(node, is_unheard);
             if recent_senders.contains(node) {
                 lag.last_message_at = now;
             }
-            if now.since(lag.report.at) > REPORT_LIFETIME {
+            if now.since(lag.report.at) > SILENCE_REPORT_LIFETIME {
                 lag.report.silent = NodeSet::EMPTY;
             }
         }
@@ -488,7 +474,7 @@ impl Cluster {
     fn report_silence(&mut self, now: UnixMillis, out: &mut Effects) {
         let silent = self.lag.silent.filter(|node| !self.table[node].fail);
         let last = self.lag.sent_report;
-        if silent != last.silent || !silent.is_empty() && now.since(last.at) >= REPORT_INTERVAL {
+        if silent != last.silent || !silent.is_empty() && now.since(last.at) >= SILENCE_REPORT_INTERVAL {
             self.lag.sent_report = SilenceReport { silent, at: now };
             let message = Message::Silent { nodes: silent.iter().map(|node| self.id(node)).collect() };
             self.send_if_supported(self.members().without(silent), &message, out);

@@ -7,14 +7,9 @@ use super::health::{Pace, Verdict};
 use super::links::Owner;
 use super::{Cluster, StepContext};
 use crate::engine::api::input::LinkId;
+use crate::engine::timeouts::REFUSAL_GRACE;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How long a node's port must refuse connections before its process counts as ended. In this time its workers
-/// reconnect to other nodes, and renew the leases that it did not announce.
-///
-/// It must be longer than a worker takes to reconnect, because leases younger than `LEASE_ANNOUNCEMENT_DELAY` may
-/// be unknown to the holders.
-const REFUSAL_GRACE: Millis = Millis(1000);
 /// How long after STOPPING a PONG may still come from the stopping process, and so does not indicate a restart.
 const LATE_PONG_GRACE: Millis = Millis(2000);
 

@@ -25,15 +25,18 @@ use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::{Queue, Store};
+use crate::engine::timeouts::longer;
 use crate::types::{Millis, UnixMillis};
 use names::NAMES_INTERVAL;
 use prefixes::Indexing;
 
 /// How long `NOHANG` waits in a cluster. This is enough to learn the queues of other nodes, and to fetch a job from one.
-///
-/// It must be longer than `POLL_TIMEOUT`, because `NOHANG` with a pattern must learn the queues' names before it
-/// can poll them.
 const NOHANG_TIMEOUT: Millis = Millis(500);
+longer!(
+    NOHANG_TIMEOUT.0,
+    super::routing::polls::POLL_TIMEOUT.0,
+    "a pattern's queues are polled after their names are known"
+);
 /// How soon a worker fetches again if it cannot join the lines of all queues that may get a job for it.
 pub(super) const RESCAN_DELAY: Millis = Millis(250);
 /// How soon a worker fetches again if the index of its prefix is incomplete.

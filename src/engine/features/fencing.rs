@@ -24,6 +24,7 @@ use crate::engine::replication::ends::collect;
 use crate::engine::replication::responsibility::is_first_of;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::Phase;
+use crate::engine::timeouts::ACQUIRING_TIMEOUT;
 use crate::types::error_text;
 use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
 use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
@@ -31,11 +32,6 @@ use std::borrow::Cow;
 
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
-/// The timeout if a holder has to acquire the job first.
-///
-/// It must be longer than `COMMAND_TIMEOUT` plus `BID_TIMEOUT`, because a node that forwards a command must wait
-/// until the holder's last bid has ended.
-const ACQUIRING_TIMEOUT: Millis = Millis(3000);
 
 // The fields of a forwarded command and its result, beside TOKEN, RESULT, LAST_ERROR and PROGRESS.
 const COMMAND: Tag = Tag(1000);

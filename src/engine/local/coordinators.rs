@@ -11,12 +11,8 @@ use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::runtime::{Event, Lifecycle, QueueId};
 use crate::engine::store::JobFlags;
-use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
-
-/// A node that leaves a ping unanswered for this long is sent no jobs for its workers.
-///
-/// It must be shorter than `RECALL_AFTER`. Otherwise a recalled job could be sent to the same silent node again.
-const PING_TIMEOUT: Millis = Millis(1500);
+use crate::engine::timeouts::STOP_TRANSFERS_AFTER;
+use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A side that this node was on until recently.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +78,7 @@ impl Coordinators {
             includes_me
         } else {
             nodes.find_member(node).is_some_and(|node| {
-                peers.contains(node) && nodes.silent_since(node, PING_TIMEOUT, now).is_none()
+                peers.contains(node) && nodes.silent_since(node, STOP_TRANSFERS_AFTER, now).is_none()
             })
         }
     }

@@ -28,6 +28,7 @@ use crate::engine::api::{Effects, JobState, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobScan, Phase, Store};
+use crate::engine::timeouts::TERM_TIMEOUT;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{DrainStep, HeldJob, Owner};
 
@@ -51,12 +52,6 @@ const CONFIRMATION_TIMEOUT: Millis = Millis(1000);
 const START_DELAY: Millis = Millis(500);
 /// How long another leaving node may leave a ping unanswered before it counts as cut off.
 const SILENCE_TIMEOUT: Millis = Millis(500);
-/// How long the replica of an at-most-once job may wait for the term that makes this node its owner. The sender issues
-/// the term soon after the replica is confirmed, or never.
-///
-/// It must be longer than `RESERVATION_TIMEOUT`, because a leaving node must keep the replica of an at-most-once
-/// job while its sender may still issue the term.
-const TERM_TIMEOUT: Millis = Millis(10_000);
 
 /// A job whose new replicas are not confirmed yet.
 #[derive(Debug)]

@@ -27,16 +27,11 @@ use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Draft, Job, JobFlags, Phase, Store, is_derived, successor_of};
+use crate::engine::timeouts::HAND_OFF_TIMEOUT;
 use crate::types::extras::{DEAD_LETTER, KEY};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
-/// How long no node delivers a source whose hand-off has begun. After that, its owner checks whether the successor
-/// exists.
-///
-/// It must be longer than the first `END_BACKOFF` delays, so that the owner can resend the successor several times
-/// before a holder bids for the source.
-pub(crate) const HAND_OFF_TIMEOUT: Millis = Millis(30_000);
 /// The most queues that are searched for a successor's bound jobs, since each costs a hash per job. Bound jobs in
 /// further queues depend on the node that created them, and on repair.
 const MAX_QUEUES_SEARCHED: usize = 256;

@@ -10,12 +10,8 @@ use crate::bus::{Features, GroupWord};
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
-use crate::types::{Millis, NodeSet, UnixMillis};
-
-/// How long a request waits for a silent node before the answers of the others suffice.
-///
-/// It must be longer than a round trip.
-pub(crate) const QUORUM_TIMEOUT: Millis = Millis(500);
+use crate::engine::timeouts::QUORUM_TIMEOUT;
+use crate::types::{NodeSet, UnixMillis};
 
 /// Whether the nodes in `answered` suffice for a request that was first sent at `since`.
 ///

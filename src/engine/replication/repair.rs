@@ -16,12 +16,11 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Job, Phase, Store, Todo};
+use crate::engine::timeouts::VERIFY_AFTER;
 use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
 
 /// The delay before the first attempt, since a confirmation may be on its way.
 const FIRST_ATTEMPT_DELAY: Millis = Millis(100);
-/// The delay before the first attempt for a new job whose producer has not waited for all replicas.
-const VERIFY_AFTER: Millis = Millis(3000);
 /// The delay between attempts.
 const RETRY_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
 /// A job that expires within this time is not repaired.

@@ -23,22 +23,12 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, WaitsFor};
 use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::{Draft, Due, JobFlags, Phase, Store};
+use crate::engine::timeouts::{MIN_PRODUCER_TIMEOUT, REPLICA_TIMEOUT};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{NextStep, WaitStatus};
 
-/// The lower limit of a producer's timeout. Disque 1.0-rc1 checks timeouts only this often, so its clients may rely on
-/// shorter ones being extended.
-const MIN_PRODUCER_TIMEOUT: Millis = Millis(100);
-
 /// How long a node that keeps no replica looks for other holders of an ASYNC job.
 const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
-
-/// How long a job waits for a silent node before its minimum of replicas suffices. The minimum is below the requested
-/// number only if ADDJOB has no REPLICATE.
-///
-/// It must be long enough for four attempts, which start `ATTEMPT_INTERVAL` apart, so that a silent holder is
-/// avoided for later jobs only after four attempts.
-const REPLICA_TIMEOUT: Millis = Millis(1000);
 
 impl Replicator {
     /// Starts the wait of a job that was just inserted, and whose producer waits for its replicas.

@@ -8,6 +8,7 @@ use super::responsibility::is_first_of;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase};
+use crate::engine::timeouts::TIME_TO_CONFIRM;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The pause between two batches of a scan. It limits a scan to a few percent of the time, and to 800,000 jobs per
@@ -16,12 +17,6 @@ const BATCH_INTERVAL: Millis = Millis(5);
 
 /// The delay before a scan, in which the answers to the latest reports about jobs can arrive.
 const SCAN_DELAY: Millis = Millis(300);
-
-/// For this long after a job's creation, a replica counts even if its holder has not confirmed it yet.
-///
-/// It must be at least `VERIFY_AFTER`, so that an unconfirmed replica of a new job is not reported as missing
-/// before repair checks it.
-const TIME_TO_CONFIRM: Millis = Millis(3000);
 
 /// The result of the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -17,15 +17,9 @@ use super::phase::Phase;
 use super::profile::SharedProfile;
 use crate::engine::api::{BodyView, JobState};
 use crate::engine::runtime::QueueId;
+use crate::engine::timeouts::MIN_HOLDER_TIMEOUT;
 use crate::types::ownership::Stage;
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
-
-/// The minimum time that a holder waits for another node to act on a job. RC1 has no shorter RETRY, and a timeout that
-/// fires before a reply can arrive would deliver a waiting job repeatedly.
-///
-/// It is the least RETRY that holders apply, and how long they wait beyond the end of a lease or backoff. It must
-/// be longer than `BID_TIMEOUT`, because a bid starts up to that much early, and must leave the owner time to act.
-pub(crate) const MIN_HOLDER_TIMEOUT: Millis = Millis(1000);
 
 /// This node's record of one job.
 ///

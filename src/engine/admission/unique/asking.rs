@@ -16,14 +16,10 @@ use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::replication::{Replicator, tentative};
+use crate::engine::timeouts::KEY_TIMEOUT;
 use crate::types::extras::PREPARED;
 use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
 
-/// How long to wait for a node's answer, or for a link to it. After that, the node is assumed not to know the
-/// key, and is marked as lagging so that later searches do not wait for it.
-///
-/// It must be longer than a round trip.
-pub(super) const ANSWER_TIMEOUT: Millis = Millis(500);
 /// How often to check whether a missing link has come up.
 const LINK_CHECK_INTERVAL: Millis = Millis(20);
 /// How many nodes are asked in the first round.
@@ -57,7 +53,7 @@ impl Searches {
         if able.is_empty() {
             // Wait for missing links, because a node that has just started connects to the others shortly.
             let missing = rest.without(local.nodes.unawaited_links());
-            if !missing.is_empty() && local.store.now.since(search.began) < ANSWER_TIMEOUT {
+            if !missing.is_empty() && local.store.now.since(search.began) < KEY_TIMEOUT {
                 return self.schedule_search(local, key, local.store.now + LINK_CHECK_INTERVAL);
             }
             local.nodes.note_timeout(missing, search.began, local.store.now);
@@ -84,7 +80,7 @@ impl Searches {
         if is_answered {
             return self.ask_next_nodes(local, replicator, key, out);
         }
-        self.schedule_search(local, key, local.store.now + ANSWER_TIMEOUT);
+        self.schedule_search(local, key, local.store.now + KEY_TIMEOUT);
     }
 
     /// Handles ASKKEY: answers another node's search for a key.

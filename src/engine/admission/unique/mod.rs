@@ -48,6 +48,7 @@ use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{JobIndex, Lifecycle, WaitsFor};
 use crate::engine::store::derived::RESEND_KEY_PREFIX;
 use crate::engine::store::{Phase, Reservation, Store, successor_of};
+use crate::engine::timeouts::KEY_TIMEOUT;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, JobId, KeyMark, Millis, NodeSet, UnixMillis, limits};
@@ -250,7 +251,7 @@ impl Searches {
     /// that a key is free, although it has been taken since.
     pub(crate) fn note_stall(&mut self, now: UnixMillis, stall: Millis) {
         const UNREAD_REQUESTS_TIME: Millis = Millis(10_000);
-        if stall < asking::ANSWER_TIMEOUT {
+        if stall < KEY_TIMEOUT {
             return;
         }
         self.searches_all_until = now + UNREAD_REQUESTS_TIME;
@@ -469,7 +470,7 @@ impl Searches {
             if search.stage == SearchStage::Asking {
                 let silent = std::mem::take(&mut search.silent);
                 search.timed_out = search.timed_out.union(silent);
-                local.nodes.note_timeout(silent, local.store.now - asking::ANSWER_TIMEOUT, local.store.now);
+                local.nodes.note_timeout(silent, local.store.now - KEY_TIMEOUT, local.store.now);
                 self.ask_next_nodes(local, replicator, key, out);
             } else if search.stage == SearchStage::AwaitingCapacity {
                 self.refuse_front(local, key, Refusal::NotReplicated, out);

@@ -27,21 +27,13 @@ use crate::engine::api::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
-use crate::engine::replication::quorum::{self, QUORUM_TIMEOUT};
+use crate::engine::replication::quorum::{self};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::queue::groups::{Head, Stage};
+use crate::engine::timeouts::{QUORUM_TIMEOUT, VOTE_LIFETIME, VOTE_RETENTION};
 use crate::types::extras::{BARRIER, GROUP, TOKEN};
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
-
-/// How long after a motion its ballots are valid. In a strict queue, a worker must also get the job within this time.
-///
-/// It must be longer than `QUORUM_TIMEOUT`, and shorter than `VOTE_RETENTION`, because a vote that has waited for a
-/// silent node must still be usable, and voters must remember it for as long as it is.
-const VOTE_LIFETIME: Millis = Millis(2000);
-
-/// How long voters remember a strict vote in which all members take part.
-const VOTE_RETENTION: Millis = Millis(60_000);
 
 /// How often a strict vote is repeated for a job that no worker fetches. The worker that wanted the job may have taken
 /// another one meanwhile, and must find this one granted when it returns.

@@ -20,16 +20,8 @@ use crate::engine::replication::outcome::known_end;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase};
-use crate::types::{EndReason, ExpBackoff, JobId, Millis, NodeIndex, NodeSet};
-
-/// The delay before an unconfirmed END is repeated.
-///
-/// The first delay must be longer than `STORED_TIMEOUT` plus `RANGE_INTERVAL`, so that SETTLED arrives before the
-/// holders start to repeat the END.
-const END_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(180_000));
-
-/// The most that is added to that delay at random, so that the ENDs of many jobs are spread out.
-const MAX_JITTER_MS: u64 = 500;
+use crate::engine::timeouts::{END_BACKOFF, END_JITTER_MS};
+use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet};
 
 /// Removes a job here, and sends DELJOB to its other holders.
 pub(in crate::engine::replication) fn delete_everywhere(
@@ -51,7 +43,7 @@ pub(in crate::engine::replication) fn delete_everywhere(
 /// Sets the timer that repeats an ended job's END.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
-    let jitter = local.rt.rng.next_u64() % MAX_JITTER_MS;
+    let jitter = local.rt.rng.next_u64() % END_JITTER_MS;
     let delay = END_BACKOFF.delay(local.store.jobs[index].end_repeats()).0;
     local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay + jitter)));
 }

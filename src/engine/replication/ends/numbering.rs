@@ -22,22 +22,11 @@ use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::engine::timeouts::{NUMBER_RETENTION, RANGE_INTERVAL, STORED_TIMEOUT};
+use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 
-/// The shortest time between two rounds of STORED, or of SETTLED.
-const RANGE_INTERVAL: Millis = Millis(50);
 /// A range with this many ends is sent without waiting for the next round.
 const MAX_RANGE_LEN: u32 = 1000;
-/// How long an end waits for its confirmations before later ends are settled without it.
-///
-/// It must be longer than `RANGE_INTERVAL` plus a round trip. Otherwise STORED arrives too late, and every end is
-/// confirmed singly.
-const STORED_TIMEOUT: Millis = Millis(500);
-/// How long a receiver remembers the number of an end. By then it has begun to repeat the END itself.
-///
-/// It must be longer than the first `END_BACKOFF` delay plus its jitter of 500 ms, so that a holder forgets an
-/// END's number only when it no longer depends on SETTLED.
-const NUMBER_RETENTION: Millis = Millis(2000);
 
 /// A numbered END that this node has sent to the nodes `to`.
 #[derive(Clone, Copy, Debug)]

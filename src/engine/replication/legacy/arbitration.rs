@@ -9,7 +9,6 @@
 
 use std::cmp::Ordering;
 
-use super::super::handoff::HAND_OFF_TIMEOUT;
 use super::super::ownership::{self, live_job, rules};
 use super::super::{Replicator, cancel};
 use super::announce;
@@ -21,6 +20,7 @@ use crate::engine::replication::images::ownership_of;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Change, Phase, Store};
+use crate::engine::timeouts::HAND_OFF_TIMEOUT;
 use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 

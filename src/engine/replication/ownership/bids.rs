@@ -24,28 +24,9 @@ use crate::engine::local::Local;
 use crate::engine::replication::images::{ownership_of, report_of};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Phase, Store, Todo};
+use crate::engine::timeouts::{BID_TIMEOUT, COMMAND_TIMEOUT, DELAY_AFTER_CONSENT, HAND_OFF_GRACE};
 use crate::types::extras::{FAN_OUT_DEFERRED, KEY, NO_FAN_OUT, TARGETS};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
-
-/// How long a bidder waits for objections. Must exceed a round trip.
-///
-/// A bidder takes silence for consent, so a live owner's refusal must arrive first.
-pub(super) const BID_TIMEOUT: Millis = Millis(500);
-/// How long a command waits for its job in total. Then this node takes the job despite any objection.
-///
-/// It must be several times `BID_TIMEOUT`, so that a command can bid repeatedly before it takes the job despite
-/// objections.
-const COMMAND_TIMEOUT: Millis = Millis(2000);
-/// How long a holder that has consented to a bid waits before it bids itself.
-///
-/// It must be longer than `BID_TIMEOUT` plus a round trip, because a holder that has consented must receive the
-/// winner's STATE before it bids itself.
-const DELAY_AFTER_CONSENT: Millis = Millis(1500);
-/// How long the new owner of a job that was being dead-lettered or moved waits for its successor to arrive.
-///
-/// It must be longer than `BID_TIMEOUT` plus a round trip, because another holder must be able to take the
-/// successor over and send it before the source's new owner delivers the source.
-const HAND_OFF_GRACE: Millis = Millis(2000);
 
 /// The most open bids while the holders answer. More could keep a holder so busy that it appears silent.
 const MAX_OPEN_BIDS: usize = 2000;

@@ -9,13 +9,13 @@
 use super::super::ends::collect;
 use super::super::images::{ownership_of, report_of};
 use super::super::{legacy, send};
-use super::bids::BID_TIMEOUT;
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
+use crate::engine::timeouts::BID_TIMEOUT;
 use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 
 /// Sends this node's report of a job to those of `nodes` that speak the ownership protocol.

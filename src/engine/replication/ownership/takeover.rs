@@ -16,15 +16,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::super::Replicator;
-use super::bids::BID_TIMEOUT;
 use super::recheck::Recheck;
 use super::rules::Rank;
 use super::transfer;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::{JobIndex, QueueId};
-use crate::engine::store::job::MIN_HOLDER_TIMEOUT;
 use crate::engine::store::{Job, JobScan, Phase, Store, Todo};
+use crate::engine::timeouts::{BID_TIMEOUT, LOWER_RANK_DELAY, MIN_HOLDER_TIMEOUT, RECALL_AFTER};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -39,16 +38,8 @@ const STUB_DELAY: Millis = Millis(100);
 const PING_INTERVAL: Millis = Millis(1000);
 /// The shortest time for which a ping must be unanswered before its node counts as silent.
 const MIN_SILENCE_TIMEOUT: Millis = Millis(250);
-/// How long a ping must be unanswered before its node loses the jobs that were transferred to it after its last answer.
-///
-/// It must be longer than a round trip, because the sender assumes that those transfers were never read.
-const RECALL_AFTER: Millis = Millis(2000);
 /// The most that is added to a replica's timer, so that the holders of a job do not bid at the same instant.
 const MAX_JITTER_MS: u64 = 500;
-/// How long a holder leaves a job to one of higher rank.
-///
-/// It must be longer than `BID_TIMEOUT`, so that the highest-ranking holder can win before the others bid.
-const LOWER_RANK_DELAY: Millis = Millis(1000);
 /// How long after a start this node waits for holders that are not members to rejoin it.
 const NON_MEMBER_TIMEOUT: Millis = Millis(3000);
 const BIDS_PER_STEP: usize = 500;

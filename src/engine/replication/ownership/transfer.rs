@@ -13,7 +13,6 @@
 //! Routing calls `send_to_queue` for queued jobs, and `hand_over` transfers a job in any stage.
 
 use super::super::{Replicator, holders, legacy, placement, removed_bindings};
-use super::bids::BID_TIMEOUT;
 use super::report;
 use crate::bus::Features;
 use crate::engine::api::{Effects, Outgoing, Replication};
@@ -22,11 +21,10 @@ use crate::engine::replication::images::{Report, image_of, ownership_of};
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase, Store};
+use crate::engine::timeouts::{BID_TIMEOUT, RESERVATION_TIMEOUT};
 use crate::types::ownership::Stage;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
-/// How long an at-most-once job waits for the confirmation of its reservation before it is queued here again.
-const RESERVATION_TIMEOUT: Millis = Millis(2000);
 /// The delay before a stub repeats its term.
 const STUB_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
 

@@ -1,13 +1,9 @@
 //! The decisions of a new job's wait for its replicas, as pure functions. `replica_wait.rs` applies them.
 
 use super::super::pending::{ReplicaWait, Requester};
+use crate::engine::timeouts::ATTEMPT_INTERVAL;
 use crate::types::{ExpBackoff, KeyMark, Millis, NodeSet, UnixMillis};
 
-/// The time between two attempts, each of which asks one more node and repeats the unconfirmed requests.
-///
-/// It must be shorter than `MIN_PRODUCER_TIMEOUT`, so that every producer's timeout leaves time to ask another
-/// node.
-const ATTEMPT_INTERVAL: Millis = Millis(50);
 /// The longest time between two attempts when no node is left to add. A running node that has not confirmed by then
 /// has refused the replica, for a reason that takes time to pass.
 const MAX_ATTEMPT_INTERVAL: Millis = Millis(800);

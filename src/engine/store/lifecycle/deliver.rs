@@ -13,16 +13,15 @@ use crate::engine::api::Effects;
 use crate::engine::api::input::HandedJob;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
-use crate::engine::store::job::{JobFlags, MIN_HOLDER_TIMEOUT};
+use crate::engine::store::job::JobFlags;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::ownership::Todo;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
+use crate::engine::timeouts::{LEASE_ANNOUNCEMENT_DELAY, MIN_HOLDER_TIMEOUT};
 use crate::types::Millis;
 
-/// How long a lease lasts before it is announced to the other holders.
-const LEASE_ANNOUNCEMENT_DELAY: Millis = Millis(1000);
 /// The backoff for a job whose body could not be read.
 const READ_FAILURE_BACKOFF: Millis = Millis(1000);
 /// The maximum number of at-most-once jobs that one fetch suspends while the disk is failing.

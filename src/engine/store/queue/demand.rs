@@ -31,7 +31,7 @@ const MAX_FETCH_TIME: Millis = Millis(200);
 const FETCHES_AWAY: u64 = 4;
 /// The bounds of the exponential backoff for repeating a message that had no effect.
 const MIN_REPEAT_DELAY: Millis = Millis(1000);
-const MAX_REPEAT_DELAY: Millis = Millis(30_000);
+pub(super) const MAX_REPEAT_DELAY: Millis = Millis(30_000);
 
 /// Measures the rate of an event.
 #[derive(Clone, Copy, Debug)]

@@ -9,13 +9,16 @@
 
 use std::collections::VecDeque;
 
+use crate::engine::timeouts::longer;
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long an entry is valid. Nodes repeat their messages after half a minute at the latest.
-///
-/// It must be longer than twice `MAX_REPEAT_DELAY`, so that the coordinator keeps a request even if one repetition
-/// is lost.
 const ENTRY_TTL: Millis = Millis(65_000);
+longer!(
+    ENTRY_TTL.0,
+    2 * super::demand::MAX_REPEAT_DELAY.0,
+    "a request must last even if one repetition is lost"
+);
 
 /// How long a node whose offer is used up is still polled, before it has made a new offer.
 const EXHAUSTED_POLL_WINDOW: Millis = Millis(1000);

@@ -8,6 +8,7 @@
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
 use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Rate;
+use crate::engine::timeouts::{ROUND_TRIP, longer};
 use crate::types::{ExpBackoff, JobId, Millis, NodeId, UnixMillis};
 
 /// The rate and in-flight limits from a queue's policy.
@@ -244,10 +245,12 @@ impl Limiter {
 }
 
 /// Within this time, every node reports the leases that it owns to the coordinator.
-///
-/// It must be longer than `REPORT_INTERVAL` plus a round trip, because a new coordinator must know of all leases
-/// before it grants `in-flight` permits, even if it ignored the first report.
 pub(crate) const REPORT_TIME: Millis = Millis(500);
+longer!(
+    REPORT_TIME.0,
+    REPORT_INTERVAL.0 + ROUND_TRIP,
+    "a new coordinator must know all leases, even if it ignored the first report"
+);
 /// A new coordinator ignores reports until it knows the limit, so they are repeated this many times, at this interval.
 const REPORTS: u8 = 3;
 const REPORT_INTERVAL: Millis = Millis(200);
