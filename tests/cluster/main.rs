@@ -30,6 +30,7 @@ mod full_clusters;
 mod global_statistics;
 mod groups;
 mod growth;
+mod health;
 mod idle_traffic;
 mod invalid_messages;
 mod joining;
