@@ -15,7 +15,17 @@ const NAMES: &str = "\
     get set mget mset del unlink exists expire pexpire ttl pttl type rename renamenx \
     client|unblock client|caching client|getredir client|trackinginfo client|help \
     cluster|slots cluster|shards cluster|keyslot cluster|replicas cluster|slaves cluster|failover cluster|links \
-    command|getkeys command|getkeysandflags command|help config|help latency|histogram latency|help slowlog|help";
+    command|getkeys command|getkeysandflags command|help config|help latency|histogram latency|help slowlog|help \
+    sentinel|myid sentinel|help sentinel|config sentinel|ckquorum sentinel|debug sentinel|failover sentinel|flushconfig \
+    sentinel|info-cache sentinel|is-master-down-by-addr sentinel|monitor sentinel|pending-scripts sentinel|remove \
+    sentinel|reset sentinel|set sentinel|simulate-failure";
+
+/// Whether a rule names SENTINEL, or one of its subcommands that exist here.
+pub(super) fn is_sentinel_form(name: &[u8]) -> bool {
+    let name = name.to_ascii_lowercase();
+    let forms = ["", "|get-master-addr-by-name", "|master", "|masters", "|sentinels", "|replicas", "|slaves"];
+    name.strip_prefix(b"sentinel").is_some_and(|rest| forms.iter().any(|form| form.as_bytes() == rest))
+}
 
 /// Whether a category, command or subcommand exists only in Redis.
 pub(super) fn is_only_in_redis(name: &[u8]) -> bool {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::category::members;
 use super::command_set::{CommandSet, Form, commands_in_rules, is_part_of_hello};
 use super::needs::Right;
-use super::redis::is_only_in_redis;
+use super::redis::{is_only_in_redis, is_sentinel_form};
 use super::user::{PasswordHash, QueueRule, User, hash};
 use crate::command::internal::{CommandSpec, lookup};
 
@@ -55,6 +55,10 @@ impl User {
                     _ => return Err("a right is written %R~, %W~ or %RW~".to_owned()),
                 };
                 self.add_queues(one_word(&rest[split + 1..])?, right);
+            }
+            // SENTINEL has no permission of its own, so it is granted with HELLO's, and cannot be denied by itself.
+            (_, [b'+', name @ ..]) if is_sentinel_form(name) => {
+                self.commands.set(commands_named(b"hello")?, true)
             }
             (_, [b'+', name @ ..]) => self.commands.set(commands_named(name)?, true),
             (_, [b'-', name @ ..]) => self.commands.set(commands_named(name)?, false),
