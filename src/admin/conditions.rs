@@ -26,10 +26,11 @@ pub(crate) enum ConditionCode {
     ClockSkew,
     CertificateExpired,
     NotReady,
+    NotJoined,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 16] = [
+    pub(crate) const ALL: [ConditionCode; 17] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -46,6 +47,7 @@ impl ConditionCode {
         ConditionCode::ClockSkew,
         ConditionCode::CertificateExpired,
         ConditionCode::NotReady,
+        ConditionCode::NotJoined,
     ];
 
     /// The name that operators and scripts see.
@@ -67,6 +69,7 @@ impl ConditionCode {
             ConditionCode::ClockSkew => "clock-skew",
             ConditionCode::CertificateExpired => "certificate-expired",
             ConditionCode::NotReady => "not-ready",
+            ConditionCode::NotJoined => "not-joined",
         }
     }
 }

@@ -107,6 +107,10 @@ impl Features {
     pub(crate) const SENTINEL: Features = Features(1 << 14);
     /// Refuses the replica of a tentative job whose key is taken. It came in the same release as `SENTINEL`.
     pub(crate) const CHECKS_KEYS: Features = Features::SENTINEL;
+    /// Knows that clients use this cluster in Sentinel mode. Members repeat that to each other.
+    pub(crate) const SENTINEL_IN_USE: Features = Features(1 << 17);
+    /// Accepts no client connections for now, because it has `maxclients` of them.
+    pub(crate) const AT_MAXCLIENTS: Features = Features(1 << 18);
     /// Answers ASKREPLICAS.
     pub(crate) const REPLICA_STATUS: Features = Features(1 << 19);
     /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.

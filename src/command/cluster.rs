@@ -92,11 +92,19 @@ pub(crate) const CLUSTER_HELP: [&str; 10] = [
     "HELP: lists these subcommands",
 ];
 
+impl CommandSpec {
+    /// Whether the command is CLUSTER.
+    #[inline]
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.group == Group::Cluster && self.name == CLUSTER.name
+    }
+}
+
 impl ClusterInShell {
     /// Recognizes such a form in a command.
     #[inline]
     pub(crate) fn of(spec: &CommandSpec, args: &Args<'_>) -> Option<ClusterInShell> {
-        if spec.group != Group::Cluster || spec.name != CLUSTER.name {
+        if !spec.is_cluster() {
             return None;
         }
         let is = |word: &str| args.at(1).eq_ignore_ascii_case(word.as_bytes());

@@ -3,6 +3,8 @@
 //!
 //! The *driver* is the event loop that calls the engine, and a *step* is one such call.
 
+use std::net::SocketAddr;
+
 use super::api::input::HandedJob;
 use super::cluster::health::{Capacity, Pace, Process};
 use super::local::Local;
@@ -26,6 +28,8 @@ pub struct TroubledPeer {
     pub name: String,
     /// What is wrong.
     pub trouble: PeerTrouble,
+    /// The client address of the non-member that has replaced it, if one has.
+    pub(crate) replacement: Option<SocketAddr>,
 }
 
 /// What can be wrong with a member.
@@ -154,6 +158,27 @@ impl Monitoring<'_> {
         self.0.nodes.is_removed()
     }
 
+    /// Returns the client address of a node that expects a member where this lone node runs.
+    pub(crate) fn expected_by(self) -> Option<SocketAddr> {
+        self.0.nodes.expected_by()
+    }
+
+    /// Returns the address of this node's port for clients, once it is known.
+    pub(crate) fn own_address(self) -> Option<SocketAddr> {
+        let me = self.0.nodes.hello_node(crate::types::NodeIndex::MYSELF, &self.0.rt.settings);
+        me.ip.map(|ip| SocketAddr::new(ip, me.port))
+    }
+
+    /// Whether a client has used a member in Sentinel mode.
+    pub(crate) fn is_sentinel_in_use(self) -> bool {
+        self.0.nodes.is_sentinel_in_use()
+    }
+
+    /// Whether this node announces that it refuses new connections.
+    pub(crate) fn is_at_maxclients(self) -> bool {
+        self.0.nodes.is_at_maxclients()
+    }
+
     /// The members that this node has trouble with.
     pub fn troubled_peers(self) -> Vec<TroubledPeer> {
         let nodes = &self.0.nodes;
@@ -166,7 +191,12 @@ impl Monitoring<'_> {
                 false if unstable.contains(node) => PeerTrouble::Unstable,
                 false => PeerTrouble::Lagging,
             };
-            TroubledPeer { id: nodes.id(node), name: nodes.name(node), trouble }
+            TroubledPeer {
+                id: nodes.id(node),
+                name: nodes.name(node),
+                trouble,
+                replacement: nodes.address_of_replacement(node),
+            }
         };
         failed.union(nodes.with(Pace::Slow)).union(unstable).iter().map(describe).collect()
     }

@@ -1,4 +1,4 @@
-//! Selects the node that Redis libraries in Sentinel mode should use, and decides when to tell them of a change.
+//! Selects the node that Redis libraries in Sentinel mode should use, and decides when to move them to another.
 //!
 //! Sentinel calls that node the *master*. Here it is only advice, because every node serves every command. Nodes
 //! agree on it by rendezvous hashing, without messages, and no guarantee depends on their agreement.
@@ -6,6 +6,7 @@
 use super::api::reply::HelloNode;
 use super::cluster::placement::RendezvousKey;
 use super::internal::Engine;
+use super::timeouts::ROUND_TRIP;
 use crate::bus::Features;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -27,6 +28,13 @@ pub struct SentinelView {
     /// The nodes that answer, support Sentinel's commands and are not leaving, in rendezvous order. They may
     /// include this one.
     pub available: Vec<HelloNode>,
+    /// The best guess at the master, for a node that `is_cut_off`. It is never this node.
+    pub likely_master: Option<HelloNode>,
+    /// If this node can no longer be the master of a cluster that is used in Sentinel mode: the time by which the other
+    /// nodes know that too.
+    deposed_at: Option<UnixMillis>,
+    /// How many members have lost their address to another node.
+    replaced: u32,
 }
 
 impl SentinelView {
@@ -38,18 +46,29 @@ impl SentinelView {
         available.set(NodeIndex::MYSELF, !nodes.is_leaving());
 
         let mut full = nodes.last_resort_masters();
-        full.set(NodeIndex::MYSELF, engine.header().features.is_some_and(|own| own.contains(Features::FULL)));
+        let is_full = engine.header().features.is_some_and(|own| own.contains(Features::FULL));
+        full.set(NodeIndex::MYSELF, is_full || nodes.is_at_maxclients());
         let stable = available.intersection(local.coordinators.candidates());
         let key = RendezvousKey::of_queue(MASTER_NAME.as_bytes());
         let first_of = |set: NodeSet| nodes.coordinator_of(key, set);
         let master = [stable.without(full), stable, available].into_iter().find_map(first_of);
 
-        let is_minority = nodes.is_in_minority(local.store.now);
+        let (now, is_minority) = (local.store.now, nodes.is_in_minority(local.store.now));
+        let is_outsider = nodes.is_refused() || nodes.expected_by().is_some();
+        let deposed_at = if is_minority {
+            Some(nodes.deposed_at(now, local.rt.settings.node_timeout))
+        } else {
+            // A node pings all members when it begins to leave.
+            (is_outsider || nodes.is_leaving() && master.is_some()).then_some(now + Millis(ROUND_TRIP))
+        };
         let describe = |node| nodes.hello_node(node, &local.rt.settings);
         SentinelView {
             master: describe(master.unwrap_or(NodeIndex::MYSELF)),
-            is_cut_off: is_minority || nodes.is_refused() || monitoring.lacks_seeds(),
+            is_cut_off: is_minority || is_outsider || monitoring.lacks_seeds(),
             available: nodes.ranked(key, available).into_iter().map(describe).collect(),
+            likely_master: nodes.likely_masters(now).into_iter().find_map(first_of).map(describe),
+            deposed_at: deposed_at.filter(|_| nodes.is_sentinel_in_use()),
+            replaced: nodes.members().without(nodes.returnable_members()).len(),
         }
     }
 
@@ -79,6 +98,7 @@ pub struct FailoverDetector {
     /// on an event, so the loss of each needs one, even if this node's own choice stays the same.
     maybe_in_use: Vec<HelloNode>,
     next_optional_switch: UnixMillis,
+    replaced: u32,
 }
 
 impl FailoverDetector {
@@ -89,6 +109,7 @@ impl FailoverDetector {
             is_cut_off: view.is_cut_off,
             maybe_in_use: view.possible_masters().cloned().collect(),
             next_optional_switch: UnixMillis(0),
+            replaced: view.replaced,
         }
     }
 
@@ -106,12 +127,44 @@ impl FailoverDetector {
         let is_lost = |node: &&HelloNode| node.id != view.master.id && !contains(&view.available, node);
         let is_replaced = view.master.id != self.master.id && self.next_optional_switch <= now;
         let lost = self.maybe_in_use.iter().find(is_lost);
-        let from = lost.or((was_cut_off || is_replaced).then_some(&self.master))?.clone();
+        // A node that has restarted with an empty directory names itself until a member has pinged it.
+        let may_be_misled = std::mem::replace(&mut self.replaced, view.replaced) < view.replaced;
+        let from = lost.or((was_cut_off || is_replaced || may_be_misled).then_some(&self.master))?.clone();
         *self = FailoverDetector {
             next_optional_switch: now + MIN_SWITCH_INTERVAL,
             ..FailoverDetector::new(view)
         };
         Some(Failover { from, to: Some(view.master.clone()) })
+    }
+}
+
+/// Decides when a node disconnects its clients, which is what makes Redis libraries ask for the master again.
+///
+/// That happens once each time the node can no longer be the master, so a client that comes back directly is served. It
+/// must not happen before the other nodes name a new master, or they would send the clients back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Demotion {
+    /// The node can be the master.
+    #[default]
+    None,
+    /// It disconnects its clients at this time.
+    Due(UnixMillis),
+    /// It has disconnected them.
+    Done,
+}
+
+impl Demotion {
+    /// Takes the present view, and returns whether to disconnect the clients now.
+    pub fn update(&mut self, view: &SentinelView, now: UnixMillis) -> bool {
+        let before = *self;
+        *self = match (before, view.deposed_at) {
+            (_, None) => Demotion::None,
+            (Demotion::None, Some(at)) => Demotion::Due(at),
+            (Demotion::Due(at), Some(_)) if at <= now => Demotion::Done,
+            (unchanged, Some(_)) => unchanged,
+        };
+        *self == Demotion::Done && before != Demotion::Done
     }
 }
 

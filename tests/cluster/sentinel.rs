@@ -1,7 +1,7 @@
 //! Which node libraries in Sentinel mode are sent to, and when their subscriptions get an event.
 
 use disque::bus::Features;
-use disque::internals::{FailoverDetector, SentinelView};
+use disque::internals::{Control, Demotion, FailoverDetector, SentinelView};
 use disque::types::{Millis, NodeId};
 
 use crate::net::{Net, Place};
@@ -158,4 +158,110 @@ fn a_node_at_its_memory_limit_switches_once_in_ten_seconds() {
         subscriber.listen(&mut net, 100)
     });
     assert_eq!(events.count(), 1);
+}
+
+/// Lets time pass. Returns after how many milliseconds a node disconnects its clients, each time that it does.
+fn dismissals(net: &mut Net, place: Place, demotion: &mut Demotion, millis: u64) -> Vec<u64> {
+    let due = (1..=millis / STEP.0).filter(|_| {
+        net.run(STEP);
+        let is_due = demotion.update(&view(net, place), net.now);
+        let is_named_by = |other: Place| other != place && answer(net, other) == Some(me(net, place));
+        assert!(!is_due || !(0..net.nodes.len()).any(is_named_by), "the clients would be sent back");
+        is_due
+    });
+    due.map(|step| step * STEP.0).collect()
+}
+
+#[test]
+fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_five_seconds() {
+    let faults: [fn(&mut Net, [Place; 3]); 5] = [
+        |net, [master, ..]| _ = net.say(master, "CLUSTER LEAVING yes"),
+        |net, [master, others @ ..]| others.into_iter().for_each(|other| net.forget(other, me(net, master))),
+        |net, [master, ..]| net.cut_off(master),
+        |net, [master, others @ ..]| others.into_iter().for_each(|other| net.cut(other, master)),
+        |net, [master, others @ ..]| others.into_iter().for_each(|other| net.cut(master, other)),
+    ];
+    for (number, fault) in faults.iter().enumerate() {
+        // The fault falls on different moments between two pings.
+        for (calm, is_in_use) in [(1000, true), (1300, true), (1600, true), (1900, true), (1000, false)] {
+            let (mut net, places) = cluster::<3>();
+            is_in_use.then(|| net.control(places[2], Control::SentinelUsed));
+            let mut demotion = Demotion::default();
+            assert_eq!(dismissals(&mut net, places[0], &mut demotion, calm), [0; 0]);
+            fault(&mut net, places);
+            let times = dismissals(&mut net, places[0], &mut demotion, 20_000);
+            assert!(
+                times.len() == usize::from(is_in_use) && times.iter().all(|at| *at <= 4500),
+                "{number}: {times:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn no_client_is_disconnected_from_a_node_that_can_still_serve_it_best() {
+    let faults: [fn(&mut Net, [Place; 3]); 4] = [
+        |net, [_, second, _]| net.cut_off(second),
+        |net, [master, second, _]| net.cut(master, second),
+        |net, [master, ..]| net.set_short_of_memory(master, true),
+        |net, [_, others @ ..]| others.into_iter().for_each(|other| net.stop(other)),
+    ];
+    for fault in faults {
+        let (mut net, places) = cluster::<3>();
+        net.control(places[0], Control::SentinelUsed);
+        fault(&mut net, places);
+        assert_eq!(dismissals(&mut net, places[0], &mut Demotion::default(), 20_000), [0; 0]);
+    }
+}
+
+#[test]
+fn a_restarted_node_learns_that_sentinel_mode_is_in_use() {
+    let (mut net, [master, second, _]) = cluster::<3>();
+    net.control(second, Control::SentinelUsed);
+    net.run(Millis(500));
+    let [_, master] = [second, master].map(|place| {
+        net.stop(place);
+        let place = net.restart(place);
+        net.run(Millis(2000));
+        place
+    });
+    net.say(master, "CLUSTER LEAVING yes");
+    let mut demotion = Demotion::default();
+    assert!((0..10).any(|_| {
+        net.run(STEP);
+        demotion.update(&view(&net, master), net.now)
+    }));
+}
+
+#[test]
+fn a_minority_guesses_the_master_of_the_majority() {
+    let (mut net, [first, second, third, fourth, fifth]) = cluster::<5>();
+    for (inside, outside) in
+        [first, second].into_iter().flat_map(|node| [third, fourth, fifth].map(|other| (node, other)))
+    {
+        net.cut(inside, outside);
+        net.cut(outside, inside);
+    }
+    for time in [4000, 30_000] {
+        net.run(Millis(time));
+        for place in [first, second] {
+            assert_eq!(answer(&net, place), None);
+            assert_eq!(view(&net, place).likely_master.map(|node| node.id), answer(&net, fifth));
+        }
+    }
+}
+
+#[test]
+fn an_empty_node_at_the_address_of_a_member_names_no_master_and_the_others_repeat_their_event() {
+    let (mut net, [master, second, _]) = cluster::<3>();
+    let mut subscriber = Subscriber::at(&net, second);
+    net.kill(master);
+    assert_eq!(subscriber.listen(&mut net, 5000), [Some(me(&net, second))]);
+    let settings = net.nodes[master].settings.clone();
+    let conf = disque::bus::NodesConf::alone(crate::net::id(9), settings.port);
+    let empty = net.start(net.nodes[master].ip, settings, conf);
+    assert_eq!(subscriber.listen(&mut net, 8000), [Some(me(&net, second))]);
+    assert!(answer(&net, empty).is_none() && view(&net, empty).likely_master.is_none());
+    net.control(empty, Control::SkipBootstrap);
+    assert_eq!(answer(&net, empty), Some(me(&net, empty)));
 }

@@ -23,6 +23,12 @@ impl Condition<'_> {
         matches!(self.code.as_str(), "peer-failed" | "peer-replaced")
     }
 
+    /// Returns the advice to add the node that has taken the address of `member`, if this condition has it.
+    fn offer_to_add(&self, member: &Member) -> Option<&str> {
+        let (first, rest) = self.remedy.split_once(". ")?;
+        (self.code == "peer-replaced" && rest.ends_with(&member.id)).then_some(first)
+    }
+
     /// Whether the condition is only informational, since the cluster still works. Any resulting lack of replicas is
     /// reported as a separate condition.
     pub(super) fn is_note(&self) -> bool {
@@ -130,6 +136,11 @@ impl Node {
     pub(super) fn is_counting_replicas(&self) -> bool {
         self.number("counting_replicas") == 1
     }
+}
+
+/// Returns the advice to add a node that runs at the address of a `missing` member, as after the loss of its directory.
+pub(super) fn replacement_advice(nodes: &[Node], missing: &Member) -> Option<String> {
+    nodes.iter().flat_map(Node::conditions).find_map(|found| found.offer_to_add(missing).map(str::to_owned))
 }
 
 /// Counts the nodes that are not leaving. Only those keep replicas.

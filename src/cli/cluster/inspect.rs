@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::health::{Condition, count_staying, stranded_jobs_warning, too_few_stay_warning};
+use super::health::{
+    Condition, count_staying, replacement_advice, stranded_jobs_warning, too_few_stay_warning,
+};
 use super::node::{self, Member, Node, short};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
@@ -79,7 +81,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
 fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<String>, Fault> {
     await_replica_counts(nodes)?;
     let mut faults =
-        Vec::from_iter(missing.iter().map(|(member, reason)| unreachable(&nodes[0], member, reason)));
+        Vec::from_iter(missing.iter().map(|(member, reason)| unreachable(nodes, member, reason)));
     faults.extend(stranded_jobs_warning(nodes, missing));
     faults.extend(too_few_stay_warning(nodes).filter(|_| nodes.len() > 1));
     nodes.iter().for_each(|node| views(node, nodes, &mut faults));
@@ -112,12 +114,13 @@ fn await_replica_counts(nodes: &mut [Node]) -> Result<(), Fault> {
     Ok(())
 }
 
-fn unreachable(node: &Node, member: &Member, reason: &str) -> String {
+fn unreachable(nodes: &[Node], member: &Member, reason: &str) -> String {
+    let advice = replacement_advice(nodes, member).map_or(String::new(), |advice| format!("{advice}. "));
     format!(
-        "{} ({}) cannot be reached: {reason}. Start it with its directory, or, if it is gone for good: {}",
+        "{} ({}) cannot be reached: {reason}. {advice}Start it with its directory, or, if it is gone for good: {}",
         member.address,
         short(&member.id),
-        node::removal(node.address(), &member.id)
+        node::removal(nodes[0].address(), &member.id)
     )
 }
 

@@ -169,8 +169,12 @@ pub enum Control {
     TakeoverTimeout(Millis),
     /// The previous process crashed soon after its start, so this one coordinates no queues at first.
     CrashLoop,
-    /// CLUSTER READY: the node stops waiting for its replicas.
+    /// CLUSTER READY: the node stops waiting for its replicas, or for a cluster that expects it.
     SkipBootstrap,
+    /// A client has asked for the master in Sentinel mode.
+    SentinelUsed,
+    /// Whether the driver refuses new client connections.
+    AtMaxClients(bool),
     /// The AOF that was loaded lacks records, so the engine asks other nodes which jobs it should hold.
     RecordsLost,
     /// Whether writes to the AOF are failing. While they are, the node accepts no replicas.

@@ -107,6 +107,7 @@ impl Cluster {
         }
         self.forgotten.clear();
         self.is_bootstrapping = false;
+        self.end_expectation();
         (self.seeds, self.invitations) = (Seeds::none(), Invitations::default());
         self.review_lag(step);
         self.review_acceptance(step);

@@ -29,7 +29,7 @@ impl Cluster {
             // The default bus port is left out, since the receiver derives it from the client port.
             bus_port: Some(bus_port).filter(|_| usual != Some(bus_port)),
             leaving: self.leaving,
-            features: Some(features),
+            features: Some(features.union(self.sentinel_features())),
         }
     }
 
@@ -132,6 +132,12 @@ impl Cluster {
             priority: PRIORITY_UNLINKED,
         });
         std::iter::once(myself).chain(members).chain(handshakes).collect()
+    }
+
+    /// Returns the client address that a member has lost to another node, unless that node is a member.
+    pub(in crate::engine) fn address_of_replacement(&self, node: NodeIndex) -> Option<std::net::SocketAddr> {
+        let lost = self.table[node].lost_address?;
+        self.members().iter().all(|member| self.table[member].address != Some(lost)).then(|| lost.client())
     }
 
     /// Describes this node or a member as HELLO does.

@@ -79,9 +79,13 @@ impl Cluster {
         let Some(sender) = self.table.find_member(&header.sender) else {
             if let Via::Peer { from, .. } = via {
                 self.greeted_by(Address::announced(header, from));
+                if heartbeat == Heartbeat::Ping {
+                    self.note_stray_ping(&header.sender, Address::announced(header, from), step.now);
+                }
             }
             return;
         };
+        self.end_expectation();
         let is_first_pong =
             heartbeat == Heartbeat::Pong && self.table[sender].link.is_some_and(|link| !link.answered);
         match via {
@@ -250,7 +254,7 @@ impl Cluster {
         self.close_link(node, step);
         let now = step.now;
         self.table.update(node, |row| {
-            row.address = alternate_address;
+            row.lost_address = std::mem::replace(&mut row.address, alternate_address);
             row.answered_at = None;
             row.ping_sent.get_or_insert(now);
             if alternate_address.is_none() {
@@ -409,6 +413,9 @@ impl Cluster {
             return;
         }
         self.table.update(node, |row| (row.features, row.last_features) = (features, features));
+        if features.is_some_and(|features| features.contains(Features::SENTINEL_IN_USE)) {
+            self.note_sentinel_use();
+        }
         if let Some(link) = self.table.link_up(node) {
             step.out.push(Effect::PeerFeatures { link, features });
             let members = self.table.members();

@@ -67,13 +67,15 @@ pub(in crate::engine) enum Process {
     Replaced,
 }
 
-/// Whether a member has the memory and the disk for replicas.
+/// What a member lacks for more work.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) enum Capacity {
-    /// Its last heartbeat said that it has not.
+    /// Its last heartbeat said that it lacks the memory or the disk for replicas.
     AnnouncedFull,
     /// The same as of the last tick, which is faster to read.
     Full,
+    /// It refuses new client connections.
+    AtMaxClients,
 }
 
 /// What the operator intends for a member.
@@ -162,6 +164,7 @@ impl Condition for Capacity {
         match self {
             Capacity::AnnouncedFull => cluster.members_with(Features::FULL),
             Capacity::Full => cluster.lag.full,
+            Capacity::AtMaxClients => cluster.members_with(Features::AT_MAXCLIENTS),
         }
     }
 }

@@ -33,6 +33,7 @@ mod presence;
 mod purposes;
 pub(super) mod references;
 mod seeds;
+mod sentinel_mode;
 mod special_cases;
 mod stalls;
 #[cfg(test)]
@@ -106,6 +107,7 @@ pub(in crate::engine) struct Cluster {
     acceptance: acceptance::Acceptance,
     lag: lag::Lag,
     zones: zones::Zones,
+    sentinel: sentinel_mode::SentinelMode,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
     /// This node's IP address as its peers see it. Unknown until a peer connects.
@@ -188,6 +190,7 @@ impl Cluster {
             acceptance: acceptance::Acceptance::default(),
             lag: lag::Lag::default(),
             zones: zones::Zones::default(),
+            sentinel: sentinel_mode::SentinelMode::new(is_new),
             wall_ahead: 0,
             ip: None,
             ip_used: now,

@@ -108,6 +108,8 @@ pub(super) struct Node {
     pub(super) address: Option<Address>,
     /// An address to try when `address` does not answer: one that the node has connected from, or its previous one.
     pub(super) alternate_address: Option<Address>,
+    /// The last address at which another node has answered instead.
+    pub(super) lost_address: Option<Address>,
     /// When `address` was last probed because the node appeared at another one.
     pub(super) probed_at: Option<UnixMillis>,
     /// The address at which the node last answered.
@@ -160,6 +162,7 @@ impl Node {
             standing,
             address,
             alternate_address: None,
+            lost_address: None,
             probed_at: None,
             answered_at: address,
             ping_received: None,

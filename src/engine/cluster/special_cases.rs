@@ -141,9 +141,31 @@ impl Cluster {
         2 * (self.peers_on_this_side().len() + 1) < may_be_running.len() + 1
     }
 
-    /// Returns the members that are named as the master only if no other is left. A full node may refuse jobs, and its
-    /// producers would be sent back to it.
+    /// Returns the members that are named as the master only if no other is left. Such a node may refuse jobs or
+    /// connections, and its clients would be sent back to it.
     pub(crate) fn last_resort_masters(&self) -> NodeSet {
-        self.with(Capacity::AnnouncedFull)
+        self.with(Capacity::AnnouncedFull).union(self.with(Capacity::AtMaxClients))
+    }
+
+    /// Returns the members among which the others have probably chosen the master, for a node that cannot speak for them.
+    /// In a minority, these are the ones that it does not reach. The second set is for the case that the first is empty.
+    pub(crate) fn likely_masters(&self, now: UnixMillis) -> [NodeSet; 2] {
+        let may_support =
+            |node| self.table[node].last_features.is_none_or(|last| last.contains(Features::SENTINEL));
+        let staying =
+            self.with(Connection::Addressed).without(self.with(Intent::Leaving)).without(self.rc1_members());
+        let running = staying.without(self.with(Process::Exited(now))).filter(may_support);
+        let best = if self.is_in_minority(now) {
+            running.without(self.peers_on_this_side())
+        } else {
+            self.sentinel_candidates().without(self.last_resort_masters())
+        };
+        [best.without(self.with(Verdict::Failed)), running]
+    }
+
+    /// Returns the time by which the members that this node does not reach have stopped naming it as the master.
+    pub(crate) fn deposed_at(&self, now: UnixMillis, node_timeout: Millis) -> UnixMillis {
+        let lost = self.members().without(self.peers_on_this_side()).without(self.with(Process::Exited(now)));
+        self.loss_is_mutual_at(lost, now, node_timeout)
     }
 }

@@ -243,57 +243,64 @@ impl Engine {
             }
             Input::Notices { .. } => unreachable!("a step sees to them itself"),
             Input::Spill(input) => self.spill_input(input, out),
-            Input::Control(Control::Seeds(seeds)) => {
-                self.in_cluster(out, |nodes, step| nodes.meet_seeds(seeds, step))
-            }
-            Input::Control(Control::UnresolvedSeeds(unresolved)) => {
+            Input::Control(control) => self.control(control, out),
+        }
+    }
+
+    fn control(&mut self, control: Control, out: &mut Effects) {
+        match control {
+            Control::Seeds(seeds) => self.in_cluster(out, |nodes, step| nodes.meet_seeds(seeds, step)),
+            Control::UnresolvedSeeds(unresolved) => {
                 self.local.nodes.set_unresolved_seeds(unresolved);
                 if self.is_alone() {
                     self.features.joining.was_alone(&mut self.local);
                 }
             }
-            Input::Control(Control::Shutdown) => {
+            Control::Shutdown => {
                 self.local.save_policies(out);
                 ownership::announce_stop(&mut self.local, out)
             }
-            Input::Control(Control::Stalled(time)) => {
+            Control::Stalled(time) => {
                 self.searches.note_stall(self.local.store.now, time);
                 self.features.joining.node_stalled(&mut self.local, time)
             }
-            Input::Control(Control::FastTakeover(is_fast)) => {
+            Control::FastTakeover(is_fast) => {
                 self.replicator.set_fast_takeover(&mut self.local.store, is_fast)
             }
-            Input::Control(Control::TakeoverTimeout(timeout)) => {
-                self.local.nodes.set_takeover_timeout(timeout)
+            Control::TakeoverTimeout(timeout) => self.local.nodes.set_takeover_timeout(timeout),
+            Control::SkipBootstrap => {
+                self.local.nodes.end_expectation();
+                self.replicator.bootstrap.skip(&mut self.local)
             }
-            Input::Control(Control::SkipBootstrap) => self.replicator.bootstrap.skip(&mut self.local),
-            Input::Control(Control::CrashLoop) => self.in_cluster(out, |nodes, _| nodes.begin_probation()),
-            Input::Control(Control::RestartHold(longest)) => self.local.nodes.set_restart_hold(longest),
-            Input::Control(Control::Settings(settings)) => {
+            Control::SentinelUsed => self.local.nodes.note_sentinel_use(),
+            Control::AtMaxClients(is_at_limit) => self.local.nodes.set_at_maxclients(is_at_limit),
+            Control::CrashLoop => self.in_cluster(out, |nodes, _| nodes.begin_probation()),
+            Control::RestartHold(longest) => self.local.nodes.set_restart_hold(longest),
+            Control::Settings(settings) => {
                 self.local.store.memory.set_limit(&settings);
                 self.local.rt.settings = settings;
                 self.local.store.relieve_memory();
             }
-            Input::Control(Control::ShellMemory(bytes)) => self.local.store.memory.set_bus_bytes(bytes),
-            Input::Control(Control::Fragmentation(bytes)) => self.local.store.memory.set_fragmentation(bytes),
-            Input::Control(Control::Persist(persistence)) => {
+            Control::ShellMemory(bytes) => self.local.store.memory.set_bus_bytes(bytes),
+            Control::Fragmentation(bytes) => self.local.store.memory.set_fragmentation(bytes),
+            Control::Persist(persistence) => {
                 self.local.store.journal.set_persistent(&self.local.store.jobs, persistence)
             }
-            Input::Control(Control::Users(change)) => publish::change_users(&mut self.local, *change, out),
-            Input::Control(Control::UsersInFile(users)) => self.local.policies.note_users_in_file(users),
-            Input::Control(Control::BusClosed(is_closed)) => self.local.policies.users.are_shared = is_closed,
-            Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.local, out),
-            Input::Control(Control::DiskFailing(fails)) => {
+            Control::Users(change) => publish::change_users(&mut self.local, *change, out),
+            Control::UsersInFile(users) => self.local.policies.note_users_in_file(users),
+            Control::BusClosed(is_closed) => self.local.policies.users.are_shared = is_closed,
+            Control::RecordsLost => self.replicator.records_were_lost(&mut self.local, out),
+            Control::DiskFailing(fails) => {
                 self.local.store.disk.fails = fails;
                 self.features.resumption.scan_for_suspended_jobs(&mut self.local.store);
             }
-            Input::Control(Control::Calendar { ahead }) => {
+            Control::Calendar { ahead } => {
                 self.local.store.set_wall_clock(ahead);
                 self.local.nodes.set_wall_clock(ahead);
                 self.features.schedules.load_schedules(&mut self.local.store);
             }
-            Input::Control(Control::Zone(zone)) => self.in_cluster(out, |nodes, _| nodes.set_zone(zone)),
-            Input::Control(Control::WallClock { ahead }) => self.local.store.journal.set_wall_clock(ahead),
+            Control::Zone(zone) => self.in_cluster(out, |nodes, _| nodes.set_zone(zone)),
+            Control::WallClock { ahead } => self.local.store.journal.set_wall_clock(ahead),
         }
     }
 

@@ -80,6 +80,7 @@ pub(crate) struct ClientDetails {
     pub(super) user: Option<Arc<User>>,
     /// Whether the login came while the AOF was loading, and so was checked against users that may be out of date.
     pub(super) is_login_provisional: bool,
+    pub(super) has_sent_cluster: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: FetchedQueues,
     pub(super) subscriptions: Option<Box<Subscriptions>>,

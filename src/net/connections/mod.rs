@@ -20,6 +20,7 @@ mod addresses;
 mod client;
 mod commands;
 mod deliveries;
+mod dismissal;
 mod fetched_queues;
 mod input;
 mod limits;
@@ -122,6 +123,7 @@ pub(crate) struct Connections {
     /// Slots of the connections that have subscriptions.
     subscribers: BTreeSet<u32>,
     failover: sentinel::FailoverWatch,
+    dismissal: dismissal::Dismissal,
 }
 
 /// Describes the engine step that produced a reply.

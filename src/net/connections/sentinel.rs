@@ -18,10 +18,11 @@ const CUT_OFF: &str = "IDONTKNOW This node is loading or cut off from the cluste
 const UNKNOWN_NAME: &str = "ERR No such master with that name; the name is 'disque'";
 const UNKNOWN_SUBCOMMAND: &str = "ERR Unknown subcommand, try SENTINEL (GET-MASTER-ADDR-BY-NAME | MASTER | MASTERS | SENTINELS | REPLICAS)";
 
-/// The state of the checks for a failover, which run only while there are subscribers.
+/// The state of the checks for a failover, which run only while the cluster is used in Sentinel mode.
 #[derive(Debug, Default)]
 pub(super) struct FailoverWatch {
-    detector: Option<FailoverDetector>,
+    /// `None` without subscribers.
+    pub(super) detector: Option<FailoverDetector>,
     next_check: UnixMillis,
     /// Whether an iteration has skipped its check, so that the loop must wake at `next_check`.
     is_check_pending: bool,
@@ -66,8 +67,12 @@ impl Connections {
             b"masters" => (2, Value::Array(vec![master()])),
             b"master" => (3, if_known(master())),
             b"get-master-addr-by-name" => {
-                let (host, port) = addresses.of(&view.master, client);
-                (3, if_known(Value::Array(vec![host.into(), port.to_string().into()])))
+                // Lettuce asks only the first node that it reaches, so a guess serves it better than an error.
+                let node = if view.is_cut_off { view.likely_master.as_ref() } else { Some(&view.master) };
+                let address = node.map(|node| addresses.of(node, client));
+                let found =
+                    address.map(|(host, port)| Value::Array(vec![host.into(), port.to_string().into()]));
+                (3, found.unwrap_or_else(|| Value::error(CUT_OFF)))
             }
             b"sentinels" => {
                 let others = view.available.iter().filter(|node| node.id != addresses.me);
@@ -96,8 +101,8 @@ impl Connections {
     }
 
     /// Whether to call [`Connections::publish_failover`] now. Call this in every iteration.
-    pub(in crate::net) fn begin_failover_check(&mut self) -> bool {
-        if self.subscribers.is_empty() {
+    pub(in crate::net) fn begin_failover_check(&mut self, is_sentinel_in_use: bool) -> bool {
+        if self.subscribers.is_empty() && !is_sentinel_in_use {
             return false;
         }
         let is_due = self.failover.next_check <= self.now;
@@ -109,6 +114,9 @@ impl Connections {
     /// Tells the subscribers if they should leave their node.
     pub(in crate::net) fn publish_failover(&mut self, view: &SentinelView, addresses: Addresses<'_>) {
         self.failover.next_check = self.now + CHECK_INTERVAL;
+        if self.subscribers.is_empty() {
+            return;
+        }
         let detector = self.failover.detector.get_or_insert_with(|| FailoverDetector::new(view));
         if let Some(failover) = detector.update(view, self.now) {
             let address = |node: &HelloNode, client: &Client| {

@@ -2,7 +2,6 @@
 //!
 //! Events are ordinary output, so the limits of `limits.rs` close a subscriber that does not read.
 
-use super::sentinel::FailoverWatch;
 use super::{Client, Connections};
 use crate::command::internal::{CommandSpec, SubscriptionKind};
 use crate::resp::{Protocol, write};
@@ -115,7 +114,7 @@ impl Connections {
         if self.subscribers.remove(&slot) {
             self.client_mut(slot).details.subscriptions = None;
             if self.subscribers.is_empty() {
-                self.failover = FailoverWatch::default();
+                self.failover.detector = None;
             }
         }
     }

@@ -201,6 +201,17 @@ impl Node<'_> {
                 "Stop it. To use it again, empty its directory and add it with disque --cluster add",
             );
         }
+        let own_address = || monitoring.own_address().map_or("THIS-NODE".to_owned(), |own| own.to_string());
+        if let Some(member) = monitoring.expected_by() {
+            findings.add(
+                ConditionCode::NotJoined,
+                format!("is alone with a new ID where the cluster of {member} expects a member"),
+                format!(
+                    "To join it: disque --cluster add {} {member}. To stay alone: CLUSTER READY",
+                    own_address()
+                ),
+            );
+        }
         let peers = monitoring.troubled_peers();
         let with = |trouble| peers.iter().filter(move |peer| peer.trouble == trouble);
         if with(PeerTrouble::Lagging).next().is_some() {
@@ -234,10 +245,16 @@ impl Node<'_> {
         }
         if let Some(first) = with(PeerTrouble::Replaced).next() {
             let ids = Vec::from_iter(with(PeerTrouble::Replaced).map(|peer| peer.id.to_string()));
+            let offer = first.replacement.map_or(String::new(), |new| {
+                format!(
+                    "To use the node that now runs at its address: disque --cluster add {new} {}. ",
+                    own_address()
+                )
+            });
             findings.add(
                 ConditionCode::PeerReplaced,
                 format!("still counts the replaced node {} as a member", ids.join(" and ")),
-                format!("If that node is gone for good: disque --cluster remove {}", first.id),
+                format!("{offer}If that node is gone for good: disque --cluster remove {}", first.id),
             );
         }
         self.diagnose_replicas(findings);

@@ -2,7 +2,7 @@
 
 use super::Server;
 use crate::command::internal::Discovery;
-use crate::engine::internal::SentinelView;
+use crate::engine::internal::{Control, Input, SentinelView};
 use crate::net::connections::Addresses;
 use crate::types::Args;
 
@@ -11,6 +11,10 @@ impl Server {
     pub(super) fn run_discovery(&mut self, slot: u32, command: Discovery, args: &Args<'_>) {
         match command {
             Discovery::Sentinel => {
+                // Load balancers and direct clients send SENTINEL MASTER as a health check.
+                if !args.at(1).eq_ignore_ascii_case(b"master") {
+                    self.step(Input::Control(Control::SentinelUsed));
+                }
                 let (view, peers) = (self.sentinel_view(), self.engine.cluster_info().size - 1);
                 let addresses =
                     Addresses { me: self.engine.me(), members: self.peers.members(), config: &self.config };
@@ -22,13 +26,19 @@ impl Server {
         }
     }
 
-    /// Tells subscribers if the node that they should use has changed.
+    /// Moves the clients in Sentinel mode if the node that they should use has changed.
     pub(super) fn publish_failover(&mut self) {
-        if self.connections.begin_failover_check() {
+        let is_at_maxclients = self.connections.len() >= self.config.maxclients as usize;
+        if is_at_maxclients != self.engine.monitoring().is_at_maxclients() {
+            self.step(Input::Control(Control::AtMaxClients(is_at_maxclients)));
+        }
+        if self.connections.begin_failover_check(self.engine.monitoring().is_sentinel_in_use()) {
             let view = self.sentinel_view();
             let addresses =
                 Addresses { me: self.engine.me(), members: self.peers.members(), config: &self.config };
             self.connections.publish_failover(&view, addresses);
+            let withdrawn = self.connections.dismiss_clients(&view);
+            self.cancel(withdrawn);
         }
     }
 

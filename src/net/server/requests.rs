@@ -224,8 +224,11 @@ impl Server {
 
     /// Dispatches a command to the engine or to the shell.
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
-        if let Some(form) = ClusterInShell::of(spec, &args) {
-            return self.run_cluster_in_shell(slot, spec, &args, form);
+        if spec.is_cluster() {
+            self.connections.client_mut(slot).note_cluster_command();
+            if let Some(form) = ClusterInShell::of(spec, &args) {
+                return self.run_cluster_in_shell(slot, spec, &args, form);
+            }
         }
         match spec.runs {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {

@@ -4,6 +4,7 @@ use std::io::Read as _;
 
 use disque::resp::Value;
 
+use crate::cli::cluster;
 use crate::cli::stuck_and_failed::disque;
 use crate::security::acl::{all_text, is_denied, log_in};
 use crate::support::{Connection, Server, request};
@@ -130,7 +131,18 @@ fn sentinel_mode_needs_the_permission_for_hello() {
     // Earlier releases accept the last two rules, which must not take HELLO away.
     assert_eq!(operator.run("ACL SETUSER ann on >secret +hello -subscribe -role"), Value::ok());
     assert!(all_text(&operator.run("ACL LIST")).contains("-@all +hello"));
-    assert!(text(&operator.run("ACL SETUSER ann +sentinel|masters")).contains("follows the rule for hello"));
+    assert!(text(&operator.run("ACL SETUSER ann -sentinel|masters")).contains("follows the rule for hello"));
+    let of_redis = "+auth +client|getname +client|id +client|setname +command +hello +ping +role \
+        +sentinel|get-master-addr-by-name +sentinel|master +sentinel|myid +sentinel|replicas +sentinel|sentinels +sentinel|masters";
+    for rules in [of_redis, "+SENTINEL"] {
+        assert_eq!(operator.run(&format!("ACL SETUSER bob reset on >pw -@all {rules}")), Value::ok());
+        let mut bob = server.connect();
+        bob.run("AUTH bob pw");
+        assert!(
+            matches!(bob.run("SENTINEL MASTERS"), Value::Array(_)) && is_denied(&bob.run("QLEN q")),
+            "{rules}"
+        );
+    }
     let (mut ann, requests) = (log_in(&server, "ann"), ["HELLO", ADDRESS, "ROLE", "SUBSCRIBE x"]);
     requests.iter().for_each(|request| assert!(matches!(ann.run(request), Value::Array(_)), "{request}"));
     operator.run("ACL SETUSER ann -hello");
@@ -151,4 +163,55 @@ fn only_the_user_named_sentinel_gets_that_role() {
 fn the_command_line_client_refuses_to_subscribe() {
     let (code, said) = disque(&["SUBSCRIBE", "+sdown"], &Server::start(&[]));
     assert!(code == Some(1) && said.contains("use redis-cli"), "{said}");
+}
+
+#[test]
+fn a_drained_node_disconnects_its_clients_once_and_lets_the_drain_finish() {
+    let [master, second, _third] = cluster();
+    let mut listener = subscriber(&master, "SUBSCRIBE +switch-master");
+    let job = text(&master.connect().run("ADDJOB q x 0 KEEP 60"));
+    let (mut idle, mut waiting, mut operator) = (master.connect(), master.connect(), master.connect());
+    idle.run("INFO");
+    waiting.send(&["WAITJOB", &job]);
+    operator.run("CLUSTER NODES");
+    let (code, output) = cluster::cluster(&["drain", &cluster::address(&master)]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!((idle.rest(), waiting.rest()), (Vec::new(), Vec::new()));
+    assert_eq!(all_text(&second.connect().run(ADDRESS)), address(&second));
+    assert!(all_text(&listener.reply()).ends_with(&address(&second)));
+    assert_eq!(text(&operator.run("CLUSTER LEAVING")), "yes");
+}
+
+#[test]
+fn a_master_at_maxclients_is_passed_over_until_it_has_a_free_connection() {
+    let [master, second, third] = cluster();
+    let (mut operator, mut client) = (master.connect(), third.connect());
+    operator.run("CONFIG SET maxclients 1");
+    wait_until("the next node is named", || all_text(&client.run(ADDRESS)) == address(&second));
+    assert_eq!(all_text(&operator.run(ADDRESS)), address(&second));
+    operator.run("CONFIG SET maxclients 100");
+    wait_until("the first is named again", || all_text(&client.run(ADDRESS)) == address(&master));
+}
+
+#[test]
+fn a_member_that_restarts_with_an_empty_directory_names_no_master_until_it_is_added() {
+    let [lost, second, _third] = cluster();
+    let port = lost.port.to_string();
+    drop(lost);
+    let empty = Server::start(&["--port", &port]);
+    let connect = || Connection::open(port.parse().expect("a port"));
+    let mut operator = connect();
+    operator.run("CLUSTER MYID");
+    wait_until("it names no master", || {
+        text(&operator.run("SENTINEL MASTER disque")).starts_with("IDONTKNOW")
+    });
+    assert!(text(&operator.run(ADDRESS)).starts_with("IDONTKNOW"));
+    let own = format!("127.0.0.1:{port}");
+    let offer = format!("disque --cluster add {own} 127.0.0.1:");
+    for node in [own.clone(), cluster::address(&second)] {
+        wait_until("check offers to add it", || cluster::cluster(&["check", &node]).1.contains(&offer));
+    }
+    assert_eq!(cluster::cluster(&["add", &own, &cluster::address(&second)]).0, Some(0));
+    wait_until("it names a master", || matches!(connect().run("SENTINEL MASTER disque"), Value::Array(_)));
+    drop(empty);
 }

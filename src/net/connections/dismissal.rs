@@ -1,0 +1,72 @@
+//! Disconnects the clients of a node that can no longer be the master, so that libraries in Sentinel mode ask for the new
+//! one. `Demotion` in the engine decides when.
+
+use super::client::Closing;
+use super::{Client, Connections};
+use crate::engine::ClientId;
+use crate::engine::internal::{Demotion, SentinelView};
+
+#[derive(Debug, Default)]
+pub(super) struct Dismissal {
+    demotion: Demotion,
+    /// The slots and serial numbers of the clients that have yet to be disconnected.
+    remaining: Vec<(u32, u64)>,
+}
+
+impl Client {
+    /// Records that the client has sent CLUSTER, as the tools of operators do.
+    pub(in crate::net) fn note_cluster_command(&mut self) {
+        self.details.has_sent_cluster = true;
+    }
+
+    /// Whether the client may be a library's connection to the master. Subscribers need their events, and an operator's
+    /// tool must be able to finish the drain that it has begun.
+    fn may_follow_master(&self) -> bool {
+        let handles_jobs = self.last_command.is_some_and(|spec| {
+            matches!(spec.name, "addjob" | "addjobs" | "getjob" | "ackjob" | "fastack" | "nack" | "working")
+        });
+        !self.is_subscriber()
+            && !self.is_monitor
+            && self.details.relayed.is_none()
+            && (handles_jobs || !self.details.has_sent_cluster)
+    }
+
+    /// Whether the client waits for something that may never come, or for replicas that a cut-off node cannot get.
+    fn waits_in_vain(&self, is_cut_off: bool) -> bool {
+        let waits_in = |names: &[&str]| {
+            self.is_blocked() && self.last_command.is_some_and(|spec| names.contains(&spec.name))
+        };
+        waits_in(&["getjob", "waitjob"])
+            || is_cut_off && (waits_in(&["addjobs", "ackjob"]) || !self.awaiting.is_empty())
+    }
+}
+
+impl Connections {
+    /// Disconnects the clients if that is due, each after its replies. Returns the requests that nobody waits for any more.
+    pub(in crate::net) fn dismiss_clients(&mut self, view: &SentinelView) -> Vec<ClientId> {
+        if self.dismissal.demotion.update(view, self.now) {
+            let clients = self.iter().filter(|(_, client)| client.may_follow_master());
+            self.dismissal.remaining = clients.map(|(slot, client)| (slot, client.details.serial)).collect();
+            let clients = self.dismissal.remaining.len();
+            tracing::info!(
+                clients,
+                "this node can no longer be the master; its clients are disconnected once"
+            );
+        }
+        let mut withdrawn = Vec::new();
+        for (slot, serial) in std::mem::take(&mut self.dismissal.remaining) {
+            let Some(client) = self.get(slot).filter(|client| client.details.serial == serial) else {
+                continue;
+            };
+            if client.waits_in_vain(view.is_cut_off) {
+                withdrawn.extend(self.withdraw(slot));
+                self.close(slot, Closing::Now);
+            } else if client.is_blocked() {
+                self.dismissal.remaining.push((slot, serial));
+            } else {
+                self.close(slot, Closing::AfterReply);
+            }
+        }
+        withdrawn
+    }
+}
