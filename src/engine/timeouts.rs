@@ -112,11 +112,10 @@ longer!(
 /// How long a job waits for a silent node before its minimum of replicas suffices. The minimum is below the requested
 /// number only if ADDJOB has no REPLICATE.
 pub(crate) const REPLICA_TIMEOUT: Millis = Millis(1000);
-longer!(
-    REPLICA_TIMEOUT.0,
-    4 * ATTEMPT_INTERVAL.0,
-    "a silent holder must be avoided only after four attempts"
-);
+/// A holder is overdue when it has been behind another one for this long, beyond two round trips. A slower disk can explain
+/// a shorter delay.
+pub(crate) const MIN_STALL: Millis = Millis(50);
+longer!(REPLICA_TIMEOUT.0, MIN_STALL.0 + 2 * ROUND_TRIP, "a holder must be overdue before it is avoided");
 
 /// The delay before repair checks a new job whose producer has not waited for all replicas.
 pub(crate) const VERIFY_AFTER: Millis = Millis(3000);

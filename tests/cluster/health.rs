@@ -19,6 +19,11 @@ fn cluster_with(condition: &str) -> Net {
     let mut time = Millis(500);
     match condition {
         "healthy" => {}
+        "brief stall" => {
+            net.stall(MEMBER);
+            net.say_within(OBSERVER, "ADDJOB q x 0", Millis(100));
+            time = Millis(0);
+        }
         "stalled" => {
             net.stall(MEMBER);
             net.run_until(Millis(2200), |net| purposes(net).contains(&("unawaited_peers", true)));

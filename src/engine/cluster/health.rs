@@ -31,6 +31,8 @@ pub(in crate::engine) enum Connection {
 /// How promptly a member answers. Each condition is usually preceded by those above it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) enum Pace {
+    /// It has answered no replica for a moment, although another member has. It may be in a garbage collection.
+    Overdue,
     /// It lags, keeps stalling, is in a crash loop, or was recently too slow to confirm a replica.
     Slow,
     /// It has let a ping or another request time out, and has not answered in time since.
@@ -122,6 +124,7 @@ impl Condition for Pace {
     fn members(self, cluster: &Cluster) -> NodeSet {
         let (lag, members) = (&cluster.lag, cluster.members());
         match self {
+            Pace::Overdue => lag.overdue,
             Pace::Slow => lag.avoided,
             Pace::Lagging => lag.lagging,
             Pace::Unanswering(now) => lag.lagging.intersection(members).filter(|node| {

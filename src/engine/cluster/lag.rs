@@ -79,6 +79,10 @@ pub(super) struct PeerLag {
 }
 
 impl PeerLag {
+    pub(super) fn shortest_round_trip(&self) -> Millis {
+        self.shortest_round_trip.unwrap_or_default().0
+    }
+
     pub(super) fn prolong_avoidance(&mut self, now: UnixMillis) {
         self.avoided_until = self.avoided_until.max(now + AVOIDANCE_TIME.delay(self.relapses));
     }
@@ -90,8 +94,9 @@ pub(super) struct Lag {
     takeover_timeout: Millis,
     pub(super) lagging: NodeSet,
     pub(super) avoided: NodeSet,
+    pub(super) overdue: NodeSet,
     /// The members that have not confirmed their last trial replica.
-    on_trial: NodeSet,
+    pub(super) on_trial: NodeSet,
     /// The members that have left a ping unanswered for [`LAG_TIMEOUT`].
     pub(super) unheard: NodeSet,
     /// The members that announce that they accept no replicas.
@@ -108,7 +113,7 @@ pub(super) struct Lag {
     to_ping: NodeSet,
     sent_report: SilenceReport,
     /// When this node last resumed after a stall of its own process.
-    resumed_at: UnixMillis,
+    pub(super) resumed_at: UnixMillis,
     probation: Probation,
     /// Whether this node has restarted with many jobs, and is still at its start barrier.
     is_catching_up: bool,
@@ -122,6 +127,7 @@ impl Default for Lag {
             takeover_timeout: limits::DEFAULT_TAKEOVER_TIMEOUT,
             lagging: NodeSet::EMPTY,
             avoided: NodeSet::EMPTY,
+            overdue: NodeSet::EMPTY,
             on_trial: NodeSet::EMPTY,
             unheard: NodeSet::EMPTY,
             full: NodeSet::EMPTY,
@@ -191,12 +197,6 @@ impl Cluster {
         due
     }
 
-    /// Records that a member has confirmed or refused a replica.
-    #[inline]
-    pub(in crate::engine) fn end_trial(&mut self, node: NodeIndex) {
-        self.lag.on_trial.remove(node);
-    }
-
     /// Avoids the members that lag again soon after they have recovered, although their links are up. Such a member is
     /// short of processor time, and each of its next stalls would delay producers.
     fn avoid_relapsed(&mut self, now: UnixMillis) {
@@ -208,14 +208,14 @@ impl Cluster {
         }
     }
 
-    /// Prolongs the avoidance of the members whose trial replicas are overdue.
+    /// Prolongs the avoidance of the members whose trial replicas have timed out.
     fn review_trials(&mut self, now: UnixMillis) {
         self.lag.on_trial =
             self.lag.on_trial.intersection(self.members()).intersection(self.with(Connection::Up));
         for node in self.lag.on_trial.iter() {
             let resumed_at = self.lag.resumed_at;
             let (_, lag) = self.table.lag_mut(node);
-            let timeout = Millis(TRIAL_TIMEOUT.0 + 2 * lag.shortest_round_trip.unwrap_or_default().0.0);
+            let timeout = Millis(TRIAL_TIMEOUT.0 + 2 * lag.shortest_round_trip().0);
             let waited = now.since(lag.trial_at);
             if waited >= timeout && resumed_at <= lag.trial_at {
                 lag.prolong_avoidance(now);
@@ -281,9 +281,9 @@ impl Cluster {
         self.members().filter(|reporter| self.table[reporter].lag.report.silent.contains(node))
     }
 
-    /// Records that `nodes` have not answered a request sent at `asked_at`. Those that are overdue start to lag.
+    /// Records that `nodes` have not answered a request sent at `asked_at`. Those without an excuse start to lag.
     pub(in crate::engine) fn note_timeout(&mut self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) {
-        for node in self.overdue(nodes, asked_at, now).iter() {
+        for node in self.timed_out(nodes, asked_at, now).iter() {
             // A linked member may answer pings although its disk hangs, so its PONGs do not end the lag for a while.
             let until = if self.with(Connection::Up).contains(node) { now + PING_IGNORED_FOR } else { now };
             let (_, lag) = self.table.lag_mut(node);
@@ -304,34 +304,27 @@ impl Cluster {
         }
     }
 
-    /// Records that `nodes` have neither confirmed nor refused a replica sent at `asked_at`. Those that are overdue
-    /// are avoided.
-    pub(in crate::engine) fn note_unconfirmed(
-        &mut self,
-        nodes: NodeSet,
-        asked_at: UnixMillis,
-        now: UnixMillis,
-    ) {
-        for node in self.overdue(nodes.intersection(self.with(Connection::Up)), asked_at, now).iter() {
-            self.table.update(node, |row| {
-                let lag = &mut row.lag;
-                // A replica that was sent before the last avoidance ended does not start another one.
-                if lag.avoided_until <= asked_at {
-                    let is_relapse = asked_at.since(lag.avoided_until) < AVOIDANCE_TIME.delay(lag.relapses);
-                    lag.relapses = if is_relapse { lag.relapses.saturating_add(1) } else { 0 };
-                    lag.avoided_until = now + AVOIDANCE_TIME.delay(lag.relapses);
-                }
-            });
-            self.lag.avoided.insert(node);
-            self.lag.to_ping.insert(node);
+    /// Avoids a member that has neither confirmed nor refused a replica since `asked_at`, unless it has an excuse.
+    pub(super) fn avoid_unconfirmed(&mut self, node: NodeIndex, asked_at: UnixMillis, now: UnixMillis) {
+        if self.timed_out(NodeSet::only(node), asked_at, now).is_empty() {
+            return;
         }
+        let (_, lag) = self.table.lag_mut(node);
+        // A replica that was sent before the last avoidance ended does not start another one.
+        if lag.avoided_until <= asked_at {
+            let is_relapse = asked_at.since(lag.avoided_until) < AVOIDANCE_TIME.delay(lag.relapses);
+            lag.relapses = if is_relapse { lag.relapses.saturating_add(1) } else { 0 };
+            lag.avoided_until = now + AVOIDANCE_TIME.delay(lag.relapses);
+        }
+        self.lag.avoided.insert(node);
+        self.lag.to_ping.insert(node);
     }
 
     /// Returns those of `nodes` that should have answered a request sent at `asked_at` by now.
     ///
-    /// A member is not overdue if this node has stalled meanwhile, if the member has recovered since the request, or
+    /// A member is excused if this node has stalled meanwhile, if the member has recovered since the request, or
     /// if its link is so slow that the wait is within two round trips.
-    fn overdue(&self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) -> NodeSet {
+    fn timed_out(&self, nodes: NodeSet, asked_at: UnixMillis, now: UnixMillis) -> NodeSet {
         let waited = now.since(asked_at);
         if waited < MIN_REQUEST_TIMEOUT || self.has_stalled_since(asked_at, now) {
             return NodeSet::EMPTY;
@@ -370,7 +363,7 @@ impl Cluster {
             {
                 lag.shortest_round_trip = Some((round_trip, opened));
             }
-            lag.stalls.pongs.add(Millis(round_trip.0 - lag.shortest_round_trip.unwrap_or_default().0.0), now);
+            lag.stalls.pongs.add(Millis(round_trip.0 - lag.shortest_round_trip().0), now);
             lag.round_trips = [round_trip, lag.round_trips[0]];
             if lag.is_lagging && round_trip < LAG_TIMEOUT && lag.ping_ignored_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
@@ -417,6 +410,7 @@ impl Cluster {
         self.lag.lagging = members.filter(|node| self.table[node].lag.is_lagging);
         self.avoid_relapsed(now);
         self.review_trials(now);
+        self.review_overdue(now);
         let slow = members.filter(|node| now < self.table[node].lag.avoided_until);
         self.lag.avoided = slow.union(self.lag.lagging).union(self.with(Process::InCrashLoop));
         self.lag.full = self.members_with(Features::FULL);

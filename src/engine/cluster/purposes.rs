@@ -27,18 +27,24 @@ impl Cluster {
         self.expected_targets().intersection(self.with(Connection::Mutual))
     }
 
-    /// Returns the members that get a replica only if a job would otherwise have too few. A job that has its minimum
-    /// does not wait for them, so that one slow node delays no producer.
+    /// Returns the members that get a replica only if a job would otherwise have too few.
     #[inline]
     pub(crate) fn avoided_targets(&self) -> NodeSet {
         self.with(Pace::Slow)
     }
 
-    /// Returns the members that will probably refuse a replica. They are asked after the others and not waited for, but
+    /// Returns the members that will probably refuse a replica. They are asked after the others, but
     /// before the avoided ones, since a refusal comes at once.
     #[inline]
     pub(crate) fn refusing_targets(&self) -> NodeSet {
         self.with(Capacity::Full)
+    }
+
+    /// Returns the members for which a job that has its minimum of replicas does not wait, so that one troubled node delays
+    /// no producer.
+    #[inline]
+    pub(crate) fn unawaited_targets(&self) -> NodeSet {
+        self.avoided_targets().union(self.refusing_targets()).union(self.with(Pace::Overdue))
     }
 }
 
@@ -126,12 +132,13 @@ impl Cluster {
 
 impl Cluster {
     /// Returns each purpose by its name in the table.
-    pub(in crate::engine) fn purposes(&self, now: UnixMillis) -> [(&'static str, NodeSet); 16] {
+    pub(in crate::engine) fn purposes(&self, now: UnixMillis) -> [(&'static str, NodeSet); 17] {
         [
             ("expected_targets", self.expected_targets()),
             ("replica_targets", self.replica_targets()),
             ("avoided_targets", self.avoided_targets()),
             ("refusing_targets", self.refusing_targets()),
+            ("unawaited_targets", self.unawaited_targets()),
             ("counted_holders", self.counted_holders()),
             ("reported_holders", self.reported_holders(now)),
             ("possible_holders", self.possible_holders()),

@@ -1,21 +1,23 @@
-//! Finds the members that keep stalling, but too briefly to miss a timeout, as a throttled container does.
+//! Finds the members that stall too briefly to miss a timeout, as in a garbage collection or a throttled container.
 //!
-//! A member is *behind* from when another one has promptly confirmed a replica that both were sent, until its own next
-//! confirmation. What its distance does not explain of that time is a *stall*. A member that spends much of its time in
-//! stalls is avoided (`lag.rs`), unless the others stall too.
+//! A member is *behind* from when another one has confirmed a replica that both were sent, until its own next
+//! confirmation or refusal. What its distance does not explain of that time is a *stall*. This measures silence, and not
+//! the age of a job, so a member that is slow but keeps confirming still slows the producers.
+//!
+//! During a stall, the member is overdue. It is avoided (`lag.rs`) if the stall lasts for a second, or if it spends much
+//! of its time in stalls and the others do not.
 //!
 //! To tell stalls from distance, a member is pinged right after a late confirmation. It is running then, so it answers
 //! as fast as its link allows. Two other members are pinged often meanwhile, because their own stalls do not show while
 //! producers wait for this one.
 
-use super::health::Pace;
+use super::health::{Connection, Pace};
 use super::{Cluster, StepContext};
+use crate::engine::timeouts::{MIN_STALL, REPLICA_TIMEOUT};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Shorter delays are not counted.
 const MIN_DELAY: Millis = Millis(10);
-/// A shorter delay never causes an avoidance, since a slower disk can explain it.
-const MIN_STALL: Millis = Millis(50);
 /// One stall counts for no more than this, so that it takes several to be avoided.
 const MAX_COUNTED_STALL: Millis = Millis(400);
 /// A member's total covers about this time.
@@ -68,24 +70,56 @@ impl Cluster {
         sent_at: UnixMillis,
         now: UnixMillis,
     ) {
-        if now < sent_at + MIN_STALL || now < sent_at + MIN_STALL + self.round_trip(sender) {
-            for node in others.intersection(self.members()).iter() {
-                self.table.lag_mut(node).1.stalls.behind_since.get_or_insert(now);
-            }
-        }
+        let is_prompt = now < sent_at + MIN_STALL || now < sent_at + MIN_STALL + self.round_trip(sender);
+        // A late confirmation suggests that all nodes are busy, so the others get as long again.
+        let since = if is_prompt { now.max(sent_at) } else { now + now.since(sent_at).min(REPLICA_TIMEOUT) };
+        others.intersection(self.members()).iter().for_each(|node| self.note_behind(node, since));
     }
 
-    /// Records that a member has confirmed a replica. Returns since when it was behind, if that may be a stall.
+    /// Records that a member is behind, unless that is known.
     #[inline]
-    pub(in crate::engine) fn note_caught_up(
-        &mut self,
-        node: NodeIndex,
-        sent_at: UnixMillis,
-        now: UnixMillis,
-    ) -> Option<UnixMillis> {
-        // The member may have refused the replica with which it fell behind.
-        let since = self.table.lag_mut(node).1.stalls.behind_since.take()?.max(sent_at);
+    pub(in crate::engine) fn note_behind(&mut self, node: NodeIndex, since: UnixMillis) {
+        self.table.lag_mut(node).1.stalls.behind_since.get_or_insert(since);
+    }
+
+    /// Records that a member has confirmed or refused a replica. Returns since when it was behind, if that may have been a
+    /// stall.
+    #[inline]
+    pub(in crate::engine) fn note_caught_up(&mut self, node: NodeIndex, now: UnixMillis) -> Option<UnixMillis> {
+        self.lag.on_trial.remove(node);
+        let since = self.table.lag_mut(node).1.stalls.behind_since.take()?;
+        self.lag.overdue.remove(node);
         (now.since(since) >= MIN_DELAY).then_some(since)
+    }
+
+    /// Returns when the first of `nodes` becomes overdue, unless it answers before.
+    pub(in crate::engine) fn overdue_at(&self, nodes: NodeSet) -> Option<UnixMillis> {
+        let of_node = |node| {
+            let lag = &self.table[node].lag;
+            // The last two pings may both have met a stall, so their round trips would hide the next one.
+            let round_trip = lag.shortest_round_trip();
+            Some(lag.stalls.behind_since?.max(self.lag.resumed_at) + MIN_STALL + round_trip + round_trip)
+        };
+        nodes.intersection(self.members()).iter().filter_map(of_node).min()
+    }
+
+    /// Finds the overdue members, and avoids those that have been behind for [`REPLICA_TIMEOUT`]. Otherwise a node with a
+    /// hung disk would be sent replicas for ever.
+    pub(in crate::engine) fn review_overdue(&mut self, now: UnixMillis) {
+        for node in self.members().iter() {
+            let Some(since) = self.table[node].lag.stalls.behind_since else { continue };
+            // The answer may have been lost with a link.
+            let has_same_link = self.with(Connection::Up).contains(node)
+                && self.table[node].link.is_some_and(|link| link.opened <= since);
+            if !has_same_link || now.since(since.max(self.lag.resumed_at)) >= REPLICA_TIMEOUT {
+                self.table.lag_mut(node).1.stalls.behind_since = None;
+                if has_same_link {
+                    self.avoid_unconfirmed(node, since.max(self.lag.resumed_at), now);
+                }
+            }
+        }
+        self.lag.overdue =
+            self.members().filter(|node| self.overdue_at(NodeSet::only(node)).is_some_and(|at| at <= now));
     }
 
     /// Handles the late confirmation of a member that was behind from `since` on.

@@ -243,9 +243,9 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let first = jobs.first().and_then(|id| local.store.jobs.find(id));
-        local.nodes.end_trial(sender);
+        super::patience::note_confirmation(local, sender, out);
         match first {
-            Some(index) => self.confirmations.note(local, sender, index, out),
+            Some(index) => self.compare_holders(local, sender, index),
             // The batch is gone here, perhaps because it was withdrawn.
             None => self.batch_parts.withdraw_again(local, sender, jobs, out),
         }

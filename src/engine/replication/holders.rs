@@ -10,7 +10,7 @@
 use super::ends::collect;
 use super::ownership::{self, transfer};
 use super::placement::DISK_FEATURES;
-use super::{Replicator, repair};
+use super::{Replicator, patience, repair};
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, JobState, Outgoing};
 use crate::engine::local::Local;
@@ -21,11 +21,11 @@ use crate::types::{JobId, NodeId, NodeIndex, NodeSet};
 impl Replicator {
     /// Handles GOTJOB: a node has stored a replica. Continues whatever was waiting for that confirmation.
     pub(crate) fn got_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        local.nodes.end_trial(sender);
+        patience::note_confirmation(local, sender, out);
         let Some(index) = local.store.jobs.find(&id) else {
             return answer_late_holder(local, sender, id, out);
         };
-        self.confirmations.note(local, sender, index, out);
+        self.compare_holders(local, sender, index);
         let job = &local.store.jobs[index];
         let phase = job.phase;
         if phase == Phase::Ended {

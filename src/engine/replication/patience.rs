@@ -3,6 +3,7 @@
 //! A link loses nothing and keeps the order, so asking again on a slow link only adds to its queue. A job therefore
 //! waits for the link's round trip, for its own bytes to cross, and for as long as the node confirms earlier jobs.
 
+use super::Replicator;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
@@ -32,21 +33,51 @@ impl Default for Confirmations {
     }
 }
 
-impl Confirmations {
-    /// Records that `node` has confirmed its replica of a job, and compares it with the other holders
-    /// (`cluster/stalls.rs`).
+/// Records that `node` has confirmed a replica, which ends a stall of it (`cluster/stalls.rs`).
+#[inline]
+pub(super) fn note_confirmation(local: &mut Local, node: NodeIndex, out: &mut Effects) {
+    if let Some(since) = local.nodes.note_caught_up(node, local.store.now) {
+        local.in_cluster(out, |nodes, step| nodes.count_stall(node, since, step));
+    }
+}
+
+impl Replicator {
+    /// Records that `node` has confirmed its replica of a job, and that the holders that have not answered are behind.
     #[inline]
-    pub(super) fn note(&mut self, local: &mut Local, node: NodeIndex, index: JobIndex, out: &mut Effects) {
+    pub(super) fn compare_holders(&mut self, local: &mut Local, node: NodeIndex, index: JobIndex) {
         let (job, now) = (&local.store.jobs[index], local.store.now);
-        self.0[usize::from(node.0)] = (now, job.ctime);
-        let sent_at = job.ctime.millis() + time_to_send(job.body().len());
-        let others = job.holders().without(job.replicas().confirmed()).without(NodeSet::only(node));
-        if !others.is_empty() && job.phase == Phase::Replicating && !job.waits_for_disks() {
-            local.nodes.note_lead(node, others, sent_at, now);
+        self.confirmations.0[usize::from(node.0)] = (now, job.ctime);
+        let mut others = job.holders().without(job.replicas().confirmed()).without(NodeSet::only(node));
+        if others.is_empty() || job.phase != Phase::Replicating || job.waits_for_disks() {
+            return;
         }
-        if let Some(since) = local.nodes.note_caught_up(node, sent_at, now) {
-            local.in_cluster(out, |nodes, step| nodes.count_stall(node, since, step));
+        // A refusal counts as an attempt, so the wait need not be looked up before the second one.
+        if job.replication_attempts() > 1 && self.pending.is_waited_for(index) {
+            others = others.without(self.pending.of(index).refused_by);
         }
+        local.nodes.note_lead(node, others, job.ctime.millis() + time_to_send(job.body().len()), now);
+    }
+}
+
+impl Confirmations {
+    /// Updates the overdue members when the timer of a waiting job fires.
+    ///
+    /// A holder may stall while it works through earlier jobs, after the others have confirmed all. No further confirmation
+    /// shows that it is behind then, since the producers wait.
+    pub(super) fn find_overdue(&self, local: &mut Local, index: JobIndex, refused_by: NodeSet) {
+        let job = &local.store.jobs[index];
+        let holders = job.holders().intersection(local.nodes.members());
+        let silent = holders.without(job.replicas().confirmed());
+        if silent != holders && !job.waits_for_disks() {
+            let sent_at = job.ctime.millis() + time_to_send(job.body().len());
+            for node in silent.without(refused_by).iter() {
+                let (confirmed_at, created) = self.0[usize::from(node.0)];
+                if created < job.ctime && confirmed_at >= job.ctime.millis() {
+                    local.nodes.note_behind(node, confirmed_at.max(sent_at));
+                }
+            }
+        }
+        local.nodes.review_overdue(local.store.now);
     }
 
     /// Returns until when all of `nodes` can be expected to confirm a job that they were sent at `asked_at`, in a

@@ -53,12 +53,12 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     }
 }
 
-/// Narrows `nodes` to those from which `wanted` new holders are chosen. If too few are healthy, full nodes fill the
-/// gap, since they refuse at once. Slow nodes are used only for the `needed` replicas that the job cannot do without.
+/// Narrows `nodes` to those from which `wanted` new holders are chosen. If too few are healthy, full and overdue nodes fill
+/// the gap, since they are not waited for. Slow nodes are used only for the `needed` replicas that the job cannot do without.
 #[inline]
 pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, needed: u32) -> NodeSet {
     let slow = nodes.intersection(local.nodes.avoided_targets());
-    let full = nodes.intersection(local.nodes.refusing_targets()).without(slow);
+    let full = nodes.intersection(local.nodes.unawaited_targets()).without(slow);
     if slow.union(full).is_empty() {
         return nodes;
     }

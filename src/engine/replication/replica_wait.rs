@@ -143,7 +143,6 @@ impl Replicator {
         out: &mut Effects,
     ) {
         debug_assert_eq!(local.store.jobs[index].phase, Phase::Replicating);
-        local.nodes.end_trial(sender);
         let wait = self.pending.of(index);
         if local.store.jobs.lacks_sequence_number(index) {
             return;
@@ -201,15 +200,15 @@ impl Replicator {
         if is_tentative && wait.requester == Requester::Nobody {
             return self.retry_without_producer(local, index, out);
         }
+        self.confirmations.find_overdue(local, index, wait.refused_by);
         let is_hopeless = is_hopeless(local, index, wait);
         if !is_hopeless && let Some(until) = self.patient_until(local, index, wait) {
-            return local.store.set_due(index, Due::Attempt(until));
+            return continue_at(local, index, wait, until);
         }
         if let Requester::Batch(batch) = wait.requester {
             self.retry_batch_now(local, batch);
         }
         keep_replica_if_stuck(local, index, wait, out);
-        note_slow_holders(local, index, wait);
 
         let status = WaitStatus {
             requester: wait.requester,
@@ -366,30 +365,25 @@ fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: N
     min_replicas.saturating_sub(counted.len())
 }
 
-/// Returns the slow and full nodes, for which a job that has its minimum of replicas does not wait. A job with SYNC
-/// waits for all nodes.
+/// Returns the nodes for which a job that has its minimum of replicas does not wait. A job with SYNC waits for all nodes.
 #[inline]
 fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
     if local.store.jobs[index].waits_for_disks() {
         NodeSet::EMPTY
     } else {
-        local.nodes.avoided_targets().union(local.nodes.refusing_targets())
+        local.nodes.unawaited_targets()
     }
 }
 
-/// Reports the holders that have neither confirmed nor refused in time, so that later jobs do not wait for them.
-fn note_slow_holders(local: &mut Local, index: JobIndex, wait: ReplicaWait) {
-    /// With fewer attempts, the job has spent its time on something else, such as getting its sequence number, or
-    /// waiting behind other jobs on a busy link.
-    const MIN_ATTEMPTS: u8 = 3;
-    let (job, now) = (&local.store.jobs[index], local.store.now);
-    let has_timed_out = wait.min_suffices_at.min(wait.deadline) <= now;
-    if job.replication_attempts() >= MIN_ATTEMPTS && !job.waits_for_disks() {
-        let silent = job.holders().without(job.replicas().confirmed()).without(wait.refused_by);
-        // The wait for a lagging holder ends before its timeout.
-        let slow = if has_timed_out { silent } else { silent.intersection(local.nodes.unawaited_peers()) };
-        local.nodes.note_unconfirmed(slow, wait.min_suffices_at - REPLICA_TIMEOUT, now);
-    }
+/// Sets the timer of a waiting job for `at`, or for when a holder that the job can do without becomes overdue.
+fn continue_at(local: &mut Local, index: JobIndex, wait: ReplicaWait, at: UnixMillis) {
+    let job = &local.store.jobs[index];
+    let confirmed = job.replicas().confirmed();
+    let overdue_at = (confirmed.len() >= wait.min_replicas)
+        .then(|| local.nodes.overdue_at(job.holders().without(confirmed).without(not_awaited(local, index))))
+        .flatten()
+        .filter(|overdue_at| *overdue_at > local.store.now);
+    local.store.set_due(index, Due::Attempt(overdue_at.map_or(at, |overdue_at| overdue_at.min(at))));
 }
 
 /// Counts an attempt, and sets the job's timer for the next one.
@@ -399,7 +393,7 @@ pub(super) fn schedule_next_attempt(local: &mut Local, index: JobIndex, wait: Re
     let attempts = job.replication_attempts();
     job.set_replication_attempts(attempts + 1);
     let at = rules::next_attempt_at(&wait, attempts, candidates.without(job.holders()), local.store.now);
-    local.store.set_due(index, Due::Attempt(at));
+    continue_at(local, index, wait, at);
 }
 
 /// Makes this node a holder of a job that could otherwise wait forever.

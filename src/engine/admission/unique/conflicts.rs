@@ -62,7 +62,7 @@ impl Searches {
         other: Known,
         out: &mut Effects,
     ) {
-        local.nodes.end_trial(sender);
+        local.nodes.note_caught_up(sender, local.store.now);
         let is_outdated = other.stage != KeyStage::Over && local.store.has_ended(&other.id);
         if is_outdated || !local.store.jobs[index].is_tentative() {
             return tentative::resend_unconditionally(local, index, sender, out);

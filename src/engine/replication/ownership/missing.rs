@@ -25,6 +25,7 @@ impl Replicator {
         id: JobId,
         out: &mut Effects,
     ) {
+        local.nodes.note_caught_up(sender, local.store.now);
         let Some(index) = local.store.jobs.find_live(&id) else {
             return;
         };
