@@ -266,7 +266,7 @@ impl EndWaits {
     fn unsubscribe(&mut self, store: &mut Store, id: JobId) -> NodeSet {
         let Some((nodes, until)) = self.subscriptions.remove(&id) else { return NodeSet::EMPTY };
         self.expiries.remove(&(until, id));
-        store.outcomes.unwatch(id, ClientId::NOBODY);
+        store.unwatch_end(id, ClientId::NOBODY);
         store.memory.shrink(&mut self.for_subscriptions, JOB_BYTES);
         nodes
     }
@@ -274,7 +274,7 @@ impl EndWaits {
     /// Removes all subscriptions.
     pub(super) fn forget_subscriptions(&mut self, store: &mut Store) {
         for (id, _) in std::mem::take(&mut self.subscriptions) {
-            store.outcomes.unwatch(id, ClientId::NOBODY);
+            store.unwatch_end(id, ClientId::NOBODY);
         }
         self.expiries.clear();
         self.for_subscriptions = Reservation::default();
@@ -340,7 +340,7 @@ impl EndWaits {
         local.rt.blocked.remove(client);
         local.store.release(wait.reservation);
         for id in &wait.ids {
-            local.store.outcomes.unwatch(*id, client);
+            local.store.unwatch_end(*id, client);
         }
         for id in &wait.ended {
             let pending = self.results.get_mut(id).expect("every ended job has an entry");

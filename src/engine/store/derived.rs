@@ -6,7 +6,7 @@
 //! a job that it has prepared.
 
 use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, KEY, KEY_MARK_LEN, Pairs};
-use crate::types::{Extras, JobId, limits};
+use crate::types::{Extras, JobId, KeyMark, limits};
 
 /// The suffix that turns a queue's name into that of its dead-letter queue, unless `dead-queue` names another.
 pub(crate) const DEAD_SUFFIX: &[u8] = b".dead";
@@ -44,6 +44,12 @@ pub(crate) fn predecessor_of(extras: &Extras<'_>) -> Option<JobId> {
     JobId::parse(key_of(extras)?.strip_prefix(limits::THEN_KEY_PREFIX.as_bytes())?).ok()
 }
 
+/// Returns the fixed-size mark that identifies the job's key, if the job has a key.
+pub(crate) fn mark_of(extras: &Extras<'_>) -> Option<KeyMark> {
+    // The field starts with the mark, a hash of the queue's name and the key. The key itself follows.
+    extras.get(KEY)?.first_chunk().copied().map(KeyMark)
+}
+
 /// Returns the deduplication key as the client wrote it.
 fn key_of<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     extras.get(KEY)?.get(KEY_MARK_LEN..)
@@ -52,6 +58,13 @@ fn key_of<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
 /// Whether the key is a random one that a package has made up, so that it can send ADDJOB again after a lost reply.
 pub(crate) fn is_resend_key(extras: &Extras<'_>) -> bool {
     key_of(extras).is_some_and(|key| key.starts_with(RESEND_KEY_PREFIX))
+}
+
+/// Whether the value of `KEY` is such a key without a label, in which Django names its task. It serves nothing after its
+/// window.
+pub(super) fn is_bare_resend_key(value: &[u8]) -> bool {
+    let random = value.get(KEY_MARK_LEN..).and_then(|key| key.strip_prefix(RESEND_KEY_PREFIX));
+    random.is_some_and(|random| !random.contains(&b':'))
 }
 
 /// Whether the backend of Celery or Django keeps its results in `queue`. No worker fetches those jobs.

@@ -17,13 +17,13 @@ pub(crate) mod groups;
 pub(crate) mod id_index;
 pub(super) mod long_errors;
 pub(crate) mod member_set;
-pub(crate) mod slab;
 pub(crate) mod slot_code;
 
 use std::ops;
 
 use foldhash::fast::FixedState;
 
+use super::slab::{self, Slab};
 use super::job::Job;
 use super::job_fields::{JobMut, Marks, NewJob};
 use super::phase::Phase;
@@ -34,7 +34,6 @@ use crate::types::{Extras, JobId, KeyMark, UnixMillis};
 use extras::ExtrasTable;
 use groups::{GroupIndex, Member};
 use id_index::IdIndex;
-use slab::Slab;
 use slot_code::SlotCode;
 
 /// Which slot a job is inserted into.
@@ -49,7 +48,7 @@ pub(crate) enum SlotChoice {
 
 /// The records of all jobs.
 pub(crate) struct JobTable {
-    slab: Slab,
+    slab: Slab<Job>,
     index: IdIndex,
     code: SlotCode,
     extras: ExtrasTable,
@@ -76,7 +75,7 @@ impl JobTable {
         let mut state = !seed;
         let code = SlotCode::new([(); 2].map(|()| id_index::next_key(&mut state)));
         JobTable {
-            slab: Slab::new(),
+            slab: Slab::default(),
             index: IdIndex::new(seed),
             code,
             extras: ExtrasTable::new(FixedState::with_seed(seed)),
@@ -389,7 +388,7 @@ impl JobTable {
 
     /// Removes all jobs. The caller must also clear the queues and the timer wheel.
     pub(super) fn clear(&mut self) {
-        self.slab = Slab::new();
+        self.slab = Slab::default();
         self.index.clear();
         self.extras.clear();
         self.profiles.clear();

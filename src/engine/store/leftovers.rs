@@ -4,7 +4,7 @@
 //!
 //! * an *outcome* (the record of how a job ended), unless it reserves a user's key or retains its job;
 //! * the long result in any outcome;
-//! * a delivered at-most-once job, which is never delivered again, unless another job waits for it;
+//! * a delivered at-most-once job, which is never delivered again, unless another job or a client waits for it;
 //! * a job that only stores a result for Celery or Django.
 //!
 //! A *tenant* is a set of queues with a quota of its own. Its leftovers do not count against that quota. They have an

@@ -24,7 +24,6 @@ pub(crate) mod job_fields;
 pub(crate) mod job_scan;
 pub(crate) mod job_table;
 pub(crate) mod journal;
-pub(crate) mod key_index;
 mod leftovers;
 pub(crate) mod lifecycle;
 pub(crate) mod membership;
@@ -44,6 +43,7 @@ pub(crate) mod retained;
 mod schedule_record;
 pub(crate) mod sequence;
 pub(crate) mod sharded;
+mod slab;
 pub(crate) mod slot_map;
 pub(crate) mod spill;
 pub(crate) mod tag_set;
@@ -145,7 +145,7 @@ impl Store {
             jobs: JobTable::new(seed),
             queues: QueueTable::new(seed),
             wheel: TimerWheel::new(now),
-            outcomes: Outcomes::default(),
+            outcomes: Outcomes::new(seed),
             tombstones: Tombstones::new(seed),
             memory: Memory::new(seed, settings),
             tenants: Tenants::default(),

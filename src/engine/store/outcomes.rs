@@ -19,10 +19,9 @@ use std::ops::Bound;
 
 use super::Store;
 use super::dependencies::Dependencies;
-use super::derived::is_resend_key;
+use super::derived::{is_resend_key, mark_of};
 use super::heap::{block_bytes, tree_bytes, tree_entry_bytes};
 use super::job_table::JobTable;
-use super::key_index::{KeyIndex, mark_of};
 use super::memory::meter::Cost;
 use super::phase::Phase;
 use super::retained::{self, RetainedIndex};
@@ -36,18 +35,16 @@ use crate::types::extras::{
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 pub(super) use eviction::EvictedFor;
-use expiry::Expiry;
-use rows::Rows;
+use expiry::{Expiry, ExpiryInfo};
+pub(super) use rows::KEY_ENTRY_BYTES;
+use rows::{ROW_BYTES, Rows};
 
 /// How long an outcome is kept if no KEEP was given.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
 
-/// The sort key of an outcome in a scan: a random part of the job's ID, then the whole ID.
-type Key = (u64, JobId);
-
-/// What every outcome counts against the memory limit apart from its extras: its row, and its entry in the expiry
-/// index.
-pub(super) const OUTCOME_BYTES: usize = 2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>());
+/// What every outcome counts against the memory limit apart from its extras: its row, its entry in the expiry index, and
+/// what the allocator adds to the extras on average.
+pub(super) const OUTCOME_BYTES: usize = ROW_BYTES + tree_entry_bytes::<expiry::Entry>() + 16;
 
 /// How one job ended.
 #[derive(Clone, Debug)]
@@ -68,6 +65,15 @@ impl Outcome {
     /// The queue of its job.
     pub(super) fn queue(&self) -> Option<&[u8]> {
         self.extras.get(ENDED_IN)
+    }
+
+    /// Removes a key that a package has made up, if its window has ended. The key is a third of a finished task's memory.
+    fn without_spent_key(mut self, now: UnixMillis) -> Outcome {
+        if ExpiryInfo::of(&self).key_spent_at.is_some_and(|at| at <= now) {
+            self.extras.remove(KEY);
+            self.extras.remove(WINDOW);
+        }
+        self
     }
 
     /// What it counts against the memory limit.
@@ -100,7 +106,6 @@ pub(crate) struct Outcomes {
     purging: purge::Purging,
     /// The bytes of outcomes by queue, so that a new tenant need not visit every row.
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
-    keys: KeyIndex,
     /// The index of the outcomes that retain their job.
     pub(crate) retained: RetainedIndex,
     /// The jobs whose end clients wait for. They get an outcome even without KEEP.
@@ -114,11 +119,11 @@ fn queue_entry_bytes(queue: &[u8]) -> usize {
     tree_entry_bytes::<(Box<[u8]>, u64)>() + block_bytes(queue.len())
 }
 
-fn key_of(id: &JobId) -> Key {
-    (rows::position_of(id), *id)
-}
-
 impl Outcomes {
+    pub(super) fn new(seed: u64) -> Outcomes {
+        Outcomes { rows: Rows::new(seed), ..Outcomes::default() }
+    }
+
     pub(crate) fn get(&self, id: &JobId) -> Option<&Outcome> {
         self.rows.get(id)
     }
@@ -143,21 +148,18 @@ impl Outcomes {
                 }
             }
         }
-        let due = self.expiry.insert((&id, &outcome), is_of_tenant, now);
-        self.keys.insert(&outcome.extras, id);
         self.retained.insert(&outcome.extras, id);
-        self.bytes += self.index_bytes() - before;
         self.count(&outcome, |sum, bytes| *sum += bytes);
         self.purging.count_added();
-        self.rows.insert(id, outcome);
-        due
+        let row = self.rows.insert(id, outcome);
+        self.bytes += self.index_bytes() - before;
+        self.expiry.insert((row, self.rows.at(row).1), is_of_tenant, now)
     }
 
     fn remove(&mut self, id: &JobId) -> Option<Outcome> {
-        let outcome = self.rows.remove(id)?;
         let before = self.index_bytes();
-        self.expiry.remove(id, &outcome);
-        self.keys.remove(&outcome.extras, *id);
+        let (row, outcome) = self.rows.remove(id)?;
+        self.expiry.remove(row, &outcome);
         self.retained.remove(&outcome.extras, *id);
         self.bytes -= before - self.index_bytes();
         self.count(&outcome, |sum, bytes| *sum -= bytes);
@@ -189,7 +191,7 @@ impl Outcomes {
 
     /// Bytes of the keys, and of the tree that each queue with retained jobs has.
     fn index_bytes(&self) -> usize {
-        self.keys.bytes() + self.retained.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
+        self.rows.key_count() * KEY_ENTRY_BYTES + self.retained.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
     }
 
     /// The queues with outcomes whose names begin with `prefix`, and the bytes of those outcomes.
@@ -215,20 +217,20 @@ impl Outcomes {
 
     /// Finds the ended job whose deduplication window still reserves `key`.
     pub(crate) fn with_key(&self, key: KeyMark, now: UnixMillis) -> Option<JobId> {
-        let reserved_until = |id: &JobId| {
-            let extras = &self.get(id)?.extras;
-            Some(UnixMillis(extras.number(ENDED_AT)?) + Millis(extras.number(WINDOW)?))
-        };
-        self.keys.jobs(key).find(|id| reserved_until(id).is_some_and(|until| until > now))
+        let reserved_until =
+            |extras: &Extras<'_>| Some(UnixMillis(extras.number(ENDED_AT)?) + Millis(extras.number(WINDOW)?));
+        let reserving = self.rows.with_key(key).filter(|(_, known)| reserved_until(&known.extras) > Some(now));
+        reserving.map(|(id, _)| id).min()
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Outcomes { watchers: std::mem::take(&mut self.watchers), ..Outcomes::default() };
+        let (rows, watchers) = (self.rows.emptied(), std::mem::take(&mut self.watchers));
+        *self = Outcomes { rows, watchers, ..Outcomes::default() };
     }
 
     /// Returns when the next outcome is due in the expiry index.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.expiry.first().map(|(at, _)| at)
+        self.expiry.first().map(|entry| entry.due)
     }
 
     /// Iterates over the outcomes from scan position `place` on, in a stable order.
@@ -243,8 +245,8 @@ impl Outcomes {
         let queues: usize = self.queue_bytes.keys().map(|queue| queue_entry_bytes(queue)).sum();
         let bytes = again.bytes + queues + self.index_bytes();
         let keys = self.rows.values().filter(|outcome| mark_of(&outcome.extras).is_some()).count();
-        if keys != self.keys.len() {
-            return Err(format!("{keys} outcomes have keys, {} keys are known", self.keys.len()));
+        if keys != self.rows.key_count() {
+            return Err(format!("{keys} outcomes have keys, {} keys are known", self.rows.key_count()));
         }
         if (bytes, again.content_bytes()) != (self.bytes, self.content_bytes())
             || self.expiry.totals() != (self.rows.len(), self.rows.values().map(Outcome::memory_bytes).sum())
@@ -261,10 +263,6 @@ impl Outcomes {
     /// Registers a client that waits for the end of a job.
     pub(crate) fn watch(&mut self, id: JobId, client: ClientId) {
         self.watchers.insert((id, client));
-    }
-
-    pub(crate) fn unwatch(&mut self, id: JobId, client: ClientId) {
-        self.watchers.remove(&(id, client));
     }
 
     /// The clients that wait for the end of a job.
@@ -466,7 +464,7 @@ impl Store {
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         let spilled = SpilledBody::of(extras);
         if until > self.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
-            self.insert_outcome(id, Outcome { until, extras: extras.to_static() });
+            self.insert_outcome(id, Outcome { until, extras: extras.to_static() }.without_spent_key(self.now));
         } else {
             spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             self.remove_outcome(&id);
@@ -504,23 +502,32 @@ impl Store {
         Some(outcome)
     }
 
-    /// Removes expired outcomes, and makes those evictable whose keys are no longer reserved.
+    /// Removes expired outcomes, and updates those whose keys are no longer reserved.
     pub(crate) fn expire_outcomes(&mut self) {
         const OUTCOMES_PER_ADVANCE: usize = 1000;
         for _ in 0..OUTCOMES_PER_ADVANCE {
-            let Some((_, id)) = self.outcomes.expiry.first().filter(|(due, _)| *due <= self.now) else {
+            let Some(entry) = self.outcomes.expiry.first().filter(|entry| { entry.due } <= self.now) else {
                 return;
             };
-            // Only the protection from eviction has ended, so the outcome moves to another list.
-            if self.outcomes.get(&id).is_some_and(|outcome| outcome.until > self.now) {
-                self.relist_outcome(id);
-                continue;
-            }
-            // Log the removal. Otherwise a clock that is set back could revive the outcome after its segment file is
-            // deleted.
-            if self.remove_outcome(&id).is_some_and(|outcome| outcome.extras.get(SPILLED).is_some()) {
+            let (id, _) = self.outcomes.rows.at(entry.row);
+            let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
+            if outcome.until > self.now {
+                // Only the window of its key has ended. The AOF needs no record, because loading applies the same rule.
+                self.insert_outcome(id, outcome.without_spent_key(self.now));
+            } else if outcome.extras.get(SPILLED).is_some() {
+                // Otherwise a clock that is set back could revive the outcome after its segment file is deleted.
                 self.journal.log_outcome_removal(id);
             }
+        }
+    }
+
+    /// Unregisters a client that has waited for the end of a job. A delivered at-most-once job can be evicted again.
+    pub(crate) fn unwatch_end(&mut self, id: JobId, client: ClientId) {
+        self.outcomes.watchers.remove(&(id, client));
+        if !id.is_at_least_once()
+            && let Some(index) = self.jobs.find_live(&id)
+        {
+            self.list_job(index);
         }
     }
 

@@ -115,7 +115,7 @@ fn the_oldest_outcomes_are_evicted_but_keys_stay_reserved() {
         id
     };
     let mut answered = young(&mut nodes);
-    for _ in 0..20 {
+    for _ in 0..30 {
         answered = young(&mut nodes);
         nodes.add(1000, "q x 0 KEEP 1h");
         nodes.work("q", 1000, "ACKJOB ID RESULT null");

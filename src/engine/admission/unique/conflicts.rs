@@ -13,7 +13,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, tentative};
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::key_index::mark_of;
+use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::{JobId, JobImage, KeyMark, NodeIndex, UnixMillis};
 

@@ -25,7 +25,7 @@ use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
-use crate::engine::store::key_index::mark_of;
+use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{PREPARED, REPEATABLE, REPLACES};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};

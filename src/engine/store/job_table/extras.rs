@@ -15,7 +15,7 @@ use super::long_errors::{ERROR_TAGS, LongErrors, long_text_bytes};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, table_entry_bytes};
 use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::key_index::mark_of;
+use crate::engine::store::derived::mark_of;
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::tag_set::TagSet;

@@ -9,7 +9,8 @@
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use super::slab::Slab;
+use crate::engine::store::job::Job;
+use crate::engine::store::slab::Slab;
 use crate::types::JobId;
 
 /// How many jobs a shard holds before it is split: as many as fit into 512 buckets. Larger shards make splits slower
@@ -53,21 +54,21 @@ impl IdIndex {
         self.len = 0;
     }
 
-    pub(super) fn find(&self, id: &JobId, slab: &Slab) -> Option<u32> {
+    pub(super) fn find(&self, id: &JobId, slab: &Slab<Job>) -> Option<u32> {
         let hash = hash(&self.keys, id);
         let shard = &self.shards[self.shard_of(hash)];
         shard.slots.find(hash, |slot| id_at(slab, *slot) == id).copied()
     }
 
     /// Adds the record in `slot`, whose ID must be new.
-    pub(super) fn insert(&mut self, slot: u32, slab: &Slab) {
+    pub(super) fn insert(&mut self, slot: u32, slab: &Slab<Job>) {
         if let Err(other) = self.try_insert(slot, slab) {
             panic!("{} is added twice, first in slot {other}", id_at(slab, slot));
         }
     }
 
     /// Adds the record in `slot`. If its ID is already indexed, returns the existing slot as the error.
-    pub(super) fn try_insert(&mut self, slot: u32, slab: &Slab) -> Result<(), u32> {
+    pub(super) fn try_insert(&mut self, slot: u32, slab: &Slab<Job>) -> Result<(), u32> {
         let id = id_at(slab, slot);
         let keys = self.keys;
         let hash = hash(&keys, id);
@@ -86,7 +87,7 @@ impl IdIndex {
     }
 
     /// Removes the entry for `slot`. The record must still be in the slab.
-    pub(super) fn remove(&mut self, slot: u32, slab: &Slab) {
+    pub(super) fn remove(&mut self, slot: u32, slab: &Slab<Job>) {
         self.len -= 1;
         let keys = self.keys;
         let hash = hash(&keys, id_at(slab, slot));
@@ -106,7 +107,7 @@ impl IdIndex {
     }
 
     /// Splits a full shard in two by the next directory bit.
-    fn split(&mut self, shard: usize, slab: &Slab) {
+    fn split(&mut self, shard: usize, slab: &Slab<Job>) {
         let Shard { slots, depth } = std::mem::take(&mut self.shards[shard]);
         // The hashes are computed in a separate loop. Each one waits for a cache miss, and a shorter loop lets the
         // processor overlap more of them.
@@ -171,7 +172,7 @@ impl Default for Shard {
     }
 }
 
-fn id_at(slab: &Slab, slot: u32) -> &JobId {
+fn id_at(slab: &Slab<Job>, slot: u32) -> &JobId {
     &slab.get(slot).expect("the index holds slots in use").id
 }
 
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn shards_stay_small_and_shrink_when_they_run_empty() {
-        let (mut slab, mut index) = (Slab::new(), IdIndex::new(7));
+        let (mut slab, mut index) = (Slab::default(), IdIndex::new(7));
         let small = index.heap_bytes();
         for n in 0..20_000 {
             let slot = slab.insert(sample(n, 1));

@@ -67,10 +67,11 @@ impl Store {
             Kind::Job => {
                 let index = self.jobs.find(&id).expect("every listed job exists");
                 self.unlist_job(index);
-                // A job that still waits for its replicas, or that another job waits for, stays and expires like any other.
+                // A job that still waits for its replicas, or that another job or a client waits for, stays.
                 if !self.is_leftover(index)
                     || self.jobs[index].phase == Phase::Replicating
                     || self.outcomes.dependencies.is_watched(&id)
+                    || self.jobs[index].is_at_most_once() && self.outcomes.is_watched(id)
                 {
                     return true;
                 }

@@ -14,7 +14,7 @@ use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
-use crate::engine::store::outcomes::OUTCOME_BYTES;
+use crate::engine::store::outcomes::{KEY_ENTRY_BYTES, OUTCOME_BYTES};
 use crate::engine::store::retained::RETAINED_BYTES;
 use crate::types::Extras;
 use crate::types::extras::{
@@ -23,8 +23,6 @@ use crate::types::extras::{
 
 /// An outcome's end reason, time and queue tag.
 const OUTCOME_LIST_BYTES: usize = 56;
-/// The entry of an outcome in the index of keys.
-const KEY_INDEX_ENTRY_BYTES: usize = 64;
 
 impl Store {
     /// Reserves the memory that a newly inserted job will need. The job must have extras.
@@ -108,7 +106,7 @@ pub(crate) fn inherited_bytes(extras: &Extras<'_>) -> usize {
 /// Returns how much larger an outcome is than its job. `retained` is the part of a retained body that the job's end
 /// does not free.
 pub(crate) fn growth_at_end(queue: &[u8], extras: &Extras<'_>, retained: Option<usize>) -> usize {
-    let key = extras.get(WINDOW).map_or(0, |_| KEY_INDEX_ENTRY_BYTES);
+    let key = extras.get(WINDOW).map_or(0, |_| KEY_ENTRY_BYTES);
     let body = retained.map_or(0, |body| RETAINED_BYTES + queue.len() + body);
     OUTCOME_BYTES + OUTCOME_LIST_BYTES + queue.len() + key + body - Job::FIXED_BYTES
 }

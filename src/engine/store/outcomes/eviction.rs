@@ -6,7 +6,7 @@
 //! `maxmemory`.
 
 use super::expiry::{Class, ExpiryInfo};
-use super::{Outcome, Outcomes};
+use super::{KEY_ENTRY_BYTES, Outcome, Outcomes};
 use crate::engine::store::leftovers::{Age, Kind};
 use crate::engine::store::{Cost, Store};
 use crate::types::extras::{ENDED_AT, RESULT, RESULT_DROPPED};
@@ -33,7 +33,7 @@ impl Outcomes {
 
     /// The memory of the outcomes that cannot be evicted, without the jobs that they retain. Nearly all reserve a key.
     pub(crate) fn reserving_bytes(&self) -> usize {
-        (self.expiry.bytes_of(Class::Pinned) + self.keys.bytes()).saturating_sub(self.retained_bytes)
+        (self.expiry.bytes_of(Class::Pinned) + self.rows.key_count() * KEY_ENTRY_BYTES).saturating_sub(self.retained_bytes)
     }
 
     /// Returns the evictable bytes of the outcomes that belong to no tenant, and which of them goes next.
@@ -41,7 +41,7 @@ impl Outcomes {
         let [long, plain] = [Class::LongResult, Class::Plain].map(|class| self.expiry.bytes_of(class));
         let (class, kind) =
             if long > plain { (Class::LongResult, Kind::LongResult) } else { (Class::Plain, Kind::Outcome) };
-        let oldest = self.expiry.firsts_of(class).filter_map(|id| Some(age_of(id, self.get(&id)?))).min()?;
+        let oldest = self.expiry.firsts_of(class).map(|row| self.rows.at(row)).map(|(id, outcome)| age_of(id, outcome)).min()?;
         Some(((long + plain) as u64, (kind, oldest)))
     }
 }
@@ -68,8 +68,8 @@ impl Store {
         self.memory.leftovers.remove(&self.queues.policies.policy_of(queue), kind, age_of(id, outcome));
     }
 
-    /// Puts an outcome on the lists that apply now, after its protection has ended or the tenants have changed.
-    pub(super) fn relist_outcome(&mut self, id: JobId) {
+    /// Puts an outcome on the lists that apply now, after the tenants have changed.
+    fn relist_outcome(&mut self, id: JobId) {
         if let Some(outcome) = self.remove_outcome_row(&id) {
             self.insert_outcome_row(id, outcome);
         }

@@ -7,12 +7,12 @@
 //! An *outcome* records how a job ended, and holds its result.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
-use super::{Key, Outcome, key_of};
-use crate::engine::store::derived::is_key_promised;
-use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEPT, RESULT, WINDOW};
-use crate::types::{JobId, Millis, UnixMillis};
+use super::Outcome;
+use super::rows::Row;
+use crate::engine::store::derived::{is_bare_resend_key, is_key_promised};
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEPT, KEY, RESULT, WINDOW};
+use crate::types::{Millis, UnixMillis};
 
 /// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
 const MAX_SHORT_RESULT_LEN: usize = 128;
@@ -30,9 +30,13 @@ pub(super) enum Class {
     OfTenant,
 }
 
-/// An outcome's due time and key. The due time is the expiry time or, for a pinned outcome, the end of its
-/// protection if that is earlier.
-pub(super) type Entry = (UnixMillis, Key);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(Rust, packed(4))]
+pub(super) struct Entry {
+    /// When the outcome expires or, if that is earlier, when it stops being pinned or loses its key.
+    pub(super) due: UnixMillis,
+    pub(super) row: Row,
+}
 
 /// Identifies a list: the class, and the number of binary digits of the outcomes' lifetime.
 type ListKey = (Class, u32);
@@ -52,28 +56,27 @@ impl Expiry {
     /// Adds an outcome to its list, and returns its due time. `is_of_tenant` says whether a tenant has listed it.
     pub(super) fn insert(
         &mut self,
-        (id, outcome): (&JobId, &Outcome),
+        (row, outcome): (Row, &Outcome),
         is_of_tenant: bool,
         now: UnixMillis,
     ) -> UnixMillis {
         let traits = ExpiryInfo::of(outcome);
-        let (name, due) =
-            traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
+        let (name, due) = traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
         let name = if is_of_tenant { OF_TENANT } else { name };
         self.bytes[name.0 as usize] += outcome.memory_bytes();
         match self.list_mut(name) {
-            Some(list) => _ = list.insert((due, key_of(id))),
-            None => self.lists.push((name, [(due, key_of(id))].into())),
+            Some(list) => _ = list.insert(Entry { due, row }),
+            None => self.lists.push((name, [Entry { due, row }].into())),
         }
         due
     }
 
-    pub(super) fn remove(&mut self, id: &JobId, outcome: &Outcome) {
+    pub(super) fn remove(&mut self, row: Row, outcome: &Outcome) {
         let traits = ExpiryInfo::of(outcome);
         // The list depends on whether the outcome was still protected when it was inserted, and whether it had a tenant.
         let places = traits.while_protected().into_iter().chain([traits.unprotected()]);
         for (name, due) in places.flat_map(|(name, due)| [(name, due), (OF_TENANT, due)]) {
-            if self.list_mut(name).is_some_and(|list| list.remove(&(due, key_of(id)))) {
+            if self.list_mut(name).is_some_and(|list| list.remove(&Entry { due, row })) {
                 self.bytes[name.0 as usize] -= outcome.memory_bytes();
                 return;
             }
@@ -85,25 +88,26 @@ impl Expiry {
         self.lists.iter_mut().find(|(known, _)| *known == name).map(|(_, list)| list)
     }
 
-    /// Returns the outcome that is due next, with its due time.
-    pub(super) fn first(&self) -> Option<(UnixMillis, JobId)> {
-        self.lists.iter().filter_map(|(_, list)| list.first()).min().map(|(due, (_, id))| (*due, *id))
+    /// Returns the entry that is due next.
+    pub(super) fn first(&self) -> Option<Entry> {
+        self.lists.iter().filter_map(|(_, list)| list.first()).min().copied()
     }
 
     /// The first outcome of each list of a class.
-    pub(super) fn firsts_of(&self, class: Class) -> impl Iterator<Item = JobId> {
+    pub(super) fn firsts_of(&self, class: Class) -> impl Iterator<Item = Row> {
         let lists = self.lists.iter().filter(move |(name, _)| name.0 == class);
-        lists.filter_map(|(_, list)| list.first()).map(|(_, (_, id))| *id)
+        lists.filter_map(|(_, list)| list.first()).map(|entry| entry.row)
     }
 
-    /// Returns the first `count` entries after the bound `from`, merged from all lists in order.
-    pub(super) fn next_entries(&self, from: Bound<Entry>, count: usize) -> Vec<Entry> {
-        let of_lists =
-            self.lists.iter().flat_map(|(_, list)| list.range((from, Bound::Unbounded)).take(count));
-        let mut entries: Vec<Entry> = of_lists.copied().collect();
-        entries.sort();
-        entries.truncate(count);
-        entries
+    /// Returns about `count` of the rows that are due at `from` or later, and from when the rest are due, if any are left.
+    /// Rows with the same due time stay together, because an outcome that is replaced may get another row.
+    pub(super) fn next_rows(&self, from: UnixMillis, count: usize) -> (Vec<Row>, Option<UnixMillis>) {
+        let lists = || self.lists.iter().map(|(_, list)| list.range(Entry { due: from, row: Row(0) }..));
+        let mut times: Vec<UnixMillis> = lists().flat_map(|list| list.take(count)).map(|entry| entry.due).collect();
+        times.sort_unstable();
+        let last = times.get(count - 1).copied().unwrap_or(UnixMillis::NEVER);
+        let entries = lists().flat_map(|list| list.take_while(|entry| { entry.due } <= last));
+        (entries.map(|entry| entry.row).collect(), (!last.is_never()).then(|| last + Millis(1)))
     }
 
     #[inline]
@@ -125,6 +129,8 @@ pub(super) struct ExpiryInfo {
     pub(super) long_result_len: Option<usize>,
     /// Until when the outcome must not be evicted entirely.
     pinned_until: Option<UnixMillis>,
+    /// From when its key serves nothing, if that is before it expires. Django reads the key of an outcome without a result.
+    pub(super) key_spent_at: Option<UnixMillis>,
 }
 
 impl ExpiryInfo {
@@ -132,6 +138,7 @@ impl ExpiryInfo {
         let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
         let (mut ended_at, mut window, mut queue) = (UnixMillis(0), None, &b""[..]);
         let (mut is_of_job, mut is_retained, mut long_result_len) = (false, false, None);
+        let (mut has_result, mut has_bare_key) = (false, false);
         for (tag, value) in extras.iter() {
             match tag {
                 ENDED => is_of_job = true,
@@ -139,14 +146,21 @@ impl ExpiryInfo {
                 ENDED_IN => queue = value,
                 WINDOW => window = span(value),
                 KEPT => is_retained = true,
-                RESULT => long_result_len = Some(value.len()).filter(|len| *len > MAX_SHORT_RESULT_LEN),
+                KEY => has_bare_key = is_bare_resend_key(value),
+                RESULT => {
+                    has_result = true;
+                    long_result_len = Some(value.len()).filter(|len| *len > MAX_SHORT_RESULT_LEN);
+                }
                 _ => {}
             }
         }
-        let promised = window.filter(|_| is_key_promised(queue, extras));
+        let promised = window.filter(|_| !has_bare_key && is_key_promised(queue, extras));
         let pinned_until =
             if is_retained || !is_of_job { Some(*until) } else { promised.map(|span| ended_at + span) };
-        ExpiryInfo { until: *until, ended_at, long_result_len, pinned_until }
+        let key_spent_at = (has_bare_key && has_result && pinned_until.is_none())
+            .then(|| ended_at + window.unwrap_or_default())
+            .filter(|at| at < until);
+        ExpiryInfo { until: *until, ended_at, long_result_len, pinned_until, key_spent_at }
     }
 
     pub(super) fn is_pinned_at(&self, now: UnixMillis) -> bool {
@@ -164,7 +178,8 @@ impl ExpiryInfo {
     /// Returns the list and due time that apply when the outcome is not pinned.
     fn unprotected(&self) -> (ListKey, UnixMillis) {
         let class = self.long_result_len.map_or(Class::Plain, |_| Class::LongResult);
-        (self.list(class, self.until), self.until)
+        let due = self.key_spent_at.unwrap_or(self.until);
+        (self.list(class, due), due)
     }
 
     fn list(&self, class: Class, due: UnixMillis) -> ListKey {

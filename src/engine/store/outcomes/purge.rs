@@ -8,10 +8,8 @@
 //! attributes.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use super::Outcome;
-use super::expiry::Entry;
 use crate::engine::api::Policy;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
@@ -26,9 +24,9 @@ const BATCH_SIZE: usize = 1000;
 /// The state of the scan over the outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Purging {
-    /// The expiry entry of the last outcome visited, while the scan runs. The scan follows expiry order, in which
+    /// The due time from which outcomes are yet to be visited, while the scan runs. The scan follows expiry order, in which
     /// outcomes are adjacent in the indexes and in memory.
-    cursor: Option<Bound<Entry>>,
+    cursor: Option<UnixMillis>,
     /// How many outcomes were added since the last batch. The next batch is larger by that number, so that the scan
     /// catches up.
     added: usize,
@@ -48,7 +46,7 @@ impl Purging {
 
     fn begin(&mut self, agenda: &mut Agenda, now: UnixMillis) {
         self.is_repeated = self.is_running();
-        self.cursor.get_or_insert(Bound::Unbounded);
+        self.cursor.get_or_insert(UnixMillis(0));
         agenda.work_by(now);
     }
 }
@@ -76,9 +74,9 @@ impl Store {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
         let mut policies: BTreeMap<&[u8], (QueuePolicy, UnixMillis)> = BTreeMap::new();
         let count = BATCH_SIZE + self.outcomes.purging.added;
-        let ends = self.outcomes.expiry.next_entries(cursor, count);
+        let (rows, next) = self.outcomes.expiry.next_rows(cursor, count);
         let (mut purged, mut released) = (Vec::new(), Vec::new());
-        for (id, outcome) in self.outcomes.get_each(ends.iter().map(|(_, (_, id))| *id)) {
+        for (id, outcome) in rows.into_iter().map(|row| self.outcomes.rows.at(row)) {
             let Some(queue) = queue_of(&outcome.extras) else { continue };
             let (policy, keys_until) = policies.entry(queue).or_insert_with(|| {
                 (self.queues.policy_named(queue), self.queues.policies.keys_released_until(queue))
@@ -90,11 +88,9 @@ impl Store {
                 purged.push(id);
             }
         }
-        // A batch that is not full was the last.
-        let next = ends.get(count - 1).copied().map(Bound::Excluded);
         let purging = &mut self.outcomes.purging;
         purging.cursor =
-            next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(Bound::Unbounded));
+            next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(UnixMillis(0)));
         released.into_iter().for_each(|id| self.release_key(id));
         purged.into_iter().for_each(|id| self.purge_outcome(id));
         self.outcomes.purging.added = 0;

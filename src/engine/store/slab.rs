@@ -1,12 +1,10 @@
-//! The slab allocator for job records: pages of 1,024 slots, in which a record never moves.
+//! The slab allocator for job records and outcomes: pages of 1,024 slots, in which a record never moves.
 //!
 //! A new record takes the lowest free slot of the lowest page that has one, so that higher pages can become empty. An
 //! empty page is freed wherever it lies, and its number is reused when all other pages are full. One empty page is
-//! kept, so that repeatedly adding and removing one job does not allocate a page each time.
+//! kept, so that repeatedly adding and removing one record does not allocate a page each time.
 
-use crate::engine::store::job::Job;
-
-/// Slots of a page: 80 KiB of records.
+/// Slots of a page: 80 KiB of job records.
 const PAGE_SLOTS: usize = 1024;
 const PAGE_BITS: u32 = PAGE_SLOTS.ilog2();
 /// The length of a page's bitmap, in 64-bit words.
@@ -18,12 +16,13 @@ const MAX_PAGES: usize = (1 << (u32::BITS - PAGE_BITS)) - 1;
 /// order.
 const MAX_PAGE_GAP: usize = 64;
 
-type Slots = [Option<Job>; PAGE_SLOTS];
+type Slots<T> = [Option<T>; PAGE_SLOTS];
 
-pub(super) struct Slab {
+#[derive(Debug)]
+pub(super) struct Slab<T> {
     /// `None` stands for a page that is not allocated.
-    pages: Vec<Option<Box<Slots>>>,
-    /// Kept separate from `pages`, which every access to a job reads.
+    pages: Vec<Option<Box<Slots<T>>>>,
+    /// Kept separate from `pages`, which every access to a record reads.
     usage: Vec<PageUse>,
     /// Allocated pages that have a free slot.
     with_free_slot: PageSet,
@@ -41,8 +40,8 @@ pub(super) fn next_page(slot: u32) -> u64 {
     (u64::from(slot) | (PAGE_SLOTS as u64 - 1)) + 1
 }
 
-impl Slab {
-    pub(super) fn new() -> Slab {
+impl<T> Default for Slab<T> {
+    fn default() -> Slab<T> {
         Slab {
             pages: Vec::new(),
             usage: Vec::new(),
@@ -53,49 +52,51 @@ impl Slab {
             len: 0,
         }
     }
+}
 
+impl<T> Slab<T> {
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
     #[inline]
     pub(super) fn free_slot_bytes(&self) -> usize {
-        self.capacity.wrapping_sub(self.len).wrapping_mul(size_of::<Job>())
+        self.capacity.wrapping_sub(self.len).wrapping_mul(size_of::<T>())
     }
 
     pub(super) fn slot_count(&self) -> usize {
         self.pages.len() * PAGE_SLOTS
     }
 
-    pub(super) fn get(&self, slot: u32) -> Option<&Job> {
+    pub(super) fn get(&self, slot: u32) -> Option<&T> {
         self.slot(slot)?.as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, slot: u32) -> Option<&mut Job> {
+    pub(super) fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
         let page = self.pages.get_mut((slot >> PAGE_BITS) as usize)?.as_mut()?;
         page[slot as usize % PAGE_SLOTS].as_mut()
     }
 
     /// The slot, if its page exists.
-    pub(super) fn slot(&self, slot: u32) -> Option<&Option<Job>> {
+    pub(super) fn slot(&self, slot: u32) -> Option<&Option<T>> {
         let page = self.pages.get((slot >> PAGE_BITS) as usize)?.as_ref()?;
         Some(&page[slot as usize % PAGE_SLOTS])
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Job)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         let pages = self.pages.iter().zip(0u32..);
         let pages = pages.filter_map(|(page, number)| Some((page.as_ref()?, number << PAGE_BITS)));
-        let jobs = pages.flat_map(|(page, first)| {
+        let records = pages.flat_map(|(page, first)| {
             page.iter().zip(first..).filter_map(|(slot, number)| Some((number, slot.as_ref()?)))
         });
-        // Stopping at the last job spares the empty slots behind it.
-        jobs.take(self.len)
+        // Stopping at the last record spares the empty slots behind it.
+        records.take(self.len)
     }
 
-    /// Puts a job into a free slot.
-    pub(super) fn insert(&mut self, job: Job) -> u32 {
+    /// Puts a record into a free slot.
+    pub(super) fn insert(&mut self, record: T) -> u32 {
         let slot = self.take();
-        self.fill(slot, job);
+        self.fill(slot, record);
         slot
     }
 
@@ -105,9 +106,9 @@ impl Slab {
         (page << PAGE_BITS | self.usage[page].take()) as u32
     }
 
-    /// Puts a job into a slot that was taken for it.
-    pub(super) fn fill(&mut self, slot: u32, job: Job) {
-        self.put((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS, job);
+    /// Puts a record into a slot that was taken for it.
+    pub(super) fn fill(&mut self, slot: u32, record: T) {
+        self.put((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS, record);
     }
 
     /// Whether the slot is free, and its page either is in range or can be added without leaving a large gap.
@@ -119,8 +120,8 @@ impl Slab {
         }
     }
 
-    /// Puts a job into `slot`, for which [`Slab::can_insert_at`] must be true.
-    pub(super) fn insert_at(&mut self, slot: u32, job: Job) {
+    /// Puts a record into `slot`, for which [`Slab::can_insert_at`] must be true.
+    pub(super) fn insert_at(&mut self, slot: u32, record: T) {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
         while self.pages.len() <= page {
             self.absent.insert(self.pages.len());
@@ -131,11 +132,11 @@ impl Slab {
             self.make_page(page);
         }
         self.usage[page].take_at(offset);
-        self.put(page, offset, job);
+        self.put(page, offset, record);
     }
 
-    /// Stores a job in a slot that `usage` already marks as taken. `slot` counts from the start of the page.
-    fn put(&mut self, page: usize, slot: usize, job: Job) {
+    /// Stores a record in a slot that `usage` already marks as taken. `slot` counts from the start of the page.
+    fn put(&mut self, page: usize, slot: usize, record: T) {
         if usize::from(self.usage[page].used) == PAGE_SLOTS {
             self.with_free_slot.remove(page);
         }
@@ -144,13 +145,13 @@ impl Slab {
         }
         self.len += 1;
         let slots = self.pages[page].as_mut().expect("a page with room exists");
-        slots[slot] = Some(job);
+        slots[slot] = Some(record);
     }
 
-    pub(super) fn remove(&mut self, slot: u32) -> Job {
+    pub(super) fn remove(&mut self, slot: u32) -> T {
         let (page, offset) = ((slot >> PAGE_BITS) as usize, slot as usize % PAGE_SLOTS);
-        let slots = self.pages[page].as_mut().expect("the page of a job exists");
-        let job = slots[offset].take().expect("the slot of a job is not empty");
+        let slots = self.pages[page].as_mut().expect("the page of a record exists");
+        let record = slots[offset].take().expect("the slot of a record is not empty");
         self.len -= 1;
         self.usage[page].free_slot(offset);
         match usize::from(self.usage[page].used) {
@@ -158,13 +159,13 @@ impl Slab {
             used if used == PAGE_SLOTS - 1 => self.with_free_slot.insert(page),
             _ => {}
         }
-        job
+        record
     }
 
     /// Allocates the lowest page that is not allocated, and returns its number.
     fn add_page(&mut self) -> usize {
         let page = self.absent.first().unwrap_or_else(|| {
-            assert!(self.pages.len() < MAX_PAGES, "no slot number is left for another job");
+            assert!(self.pages.len() < MAX_PAGES, "no slot number is left for another record");
             self.pages.push(None);
             self.usage.push(PageUse::EMPTY);
             self.pages.len() - 1
@@ -174,8 +175,8 @@ impl Slab {
     }
 
     fn make_page(&mut self, page: usize) {
-        let slots: Box<[Option<Job>]> = (0..PAGE_SLOTS).map(|_| None).collect();
-        self.pages[page] = Some(slots.try_into().expect("as many as a page has"));
+        let slots: Box<[Option<T>]> = (0..PAGE_SLOTS).map(|_| None).collect();
+        self.pages[page] = Some(slots.try_into().ok().expect("as many as a page has"));
         self.capacity += PAGE_SLOTS;
         self.absent.remove(page);
         self.with_free_slot.insert(page);
@@ -203,8 +204,8 @@ impl Slab {
     #[cfg(test)]
     pub(super) fn heap_bytes(&self) -> usize {
         let pages = self.pages.iter().flatten().count();
-        pages * size_of::<Slots>()
-            + self.pages.capacity() * size_of::<Option<Box<Slots>>>()
+        pages * size_of::<Slots<T>>()
+            + self.pages.capacity() * size_of::<Option<Box<Slots<T>>>>()
             + self.usage.capacity() * size_of::<PageUse>()
             + self.with_free_slot.heap_bytes()
             + self.absent.heap_bytes()
@@ -218,14 +219,14 @@ impl Slab {
             let usage = &self.usage[page];
             len += count;
             if usize::from(usage.used) != count || (0..PAGE_SLOTS).any(|s| usage.is_free(s) == used(&s)) {
-                return Err(format!("page {page}: the notes about its {count} jobs are wrong"));
+                return Err(format!("page {page}: the notes about its {count} records are wrong"));
             }
             let (exists, has_room) = (slots.is_some(), slots.is_some() && count < PAGE_SLOTS);
             if self.with_free_slot.contains(page) != has_room || self.absent.contains(page) == exists {
-                return Err(format!("page {page}: wrong in a set of pages; it has {count} jobs"));
+                return Err(format!("page {page}: wrong in a set of pages; it has {count} records"));
             }
             if exists && (count == 0) != (self.spare == Some(page)) {
-                return Err(format!("page {page}: {count} jobs, but the spare page is {:?}", self.spare));
+                return Err(format!("page {page}: {count} records, but the spare page is {:?}", self.spare));
             }
         }
         let beyond = self.pages.len();
@@ -241,6 +242,7 @@ impl Slab {
 }
 
 /// Which slots of a page are free.
+#[derive(Debug)]
 struct PageUse {
     /// A bitmap in which the bits of the free slots are set.
     free: [u64; WORDS],
@@ -290,7 +292,7 @@ impl PageUse {
 
 /// A set of page numbers that finds its minimum quickly. It is a two-level bitmap: `groups` has a bit for each nonzero
 /// word of `words`, so one word covers 4 million slots.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct PageSet {
     words: Vec<u64>,
     groups: Vec<u64>,
@@ -342,10 +344,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::engine::store::job::tests::sample;
+    use crate::engine::store::job::{Job, tests::sample};
 
-    fn filled(len: u32) -> Slab {
-        let mut slab = Slab::new();
+    fn filled(len: u32) -> Slab<Job> {
+        let mut slab = Slab::default();
         for n in 0..len {
             assert_eq!(slab.insert(sample(n, 1)), n, "the lowest slot is used first");
         }
@@ -393,7 +395,7 @@ mod tests {
 
     #[test]
     fn distant_and_occupied_slots_cannot_be_requested() {
-        let mut slab = Slab::new();
+        let mut slab = Slab::default();
         let far = (MAX_PAGE_GAP * PAGE_SLOTS) as u32;
         assert!(slab.can_insert_at(far - 1) && !slab.can_insert_at(far) && !slab.can_insert_at(u32::MAX));
         slab.insert_at(far - 1, sample(1, 1));
@@ -409,7 +411,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(256)))]
         #[test]
         fn jobs_are_put_into_the_slots_that_are_asked_for(slots in prop::collection::vec(0..5000u32, 1..300)) {
-            let (mut slab, mut model) = (Slab::new(), BTreeSet::new());
+            let (mut slab, mut model) = (Slab::default(), BTreeSet::new());
             for (n, slot) in slots.into_iter().enumerate() {
                 prop_assert_eq!(slab.can_insert_at(slot), !model.contains(&slot));
                 if model.remove(&slot) {
