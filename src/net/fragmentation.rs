@@ -17,7 +17,8 @@ const ALLOWED_PERCENT: u64 = 35;
 const ALLOWED_BYTES: u64 = 32 << 20;
 /// A job of one kilobyte can pin a page of four.
 const PINNED_PER_USED_BYTE: u64 = 4;
-/// The pause between two trims is at least this long, and at least 50 times as long as the last trim took.
+/// The pause between two trims is at least this long, and at least 50 times as long as the last trim took. It ends early
+/// if waste alone would make a draining node refuse jobs.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub(super) struct Fragmentation {
     at_start: u64,
     /// The least waste since the last trim.
     least_waste: u64,
+    /// The most memory that was in use since the last trim.
+    most_used: u64,
     next_trim: Instant,
     /// What counts against `maxmemory` now.
     counted: u64,
@@ -33,7 +36,7 @@ pub(super) struct Fragmentation {
 
 impl Default for Fragmentation {
     fn default() -> Fragmentation {
-        Fragmentation { at_start: resident_bytes(), least_waste: 0, next_trim: Instant::now(), counted: 0 }
+        Fragmentation { at_start: resident_bytes(), least_waste: 0, most_used: 0, next_trim: Instant::now(), counted: 0 }
     }
 }
 
@@ -47,15 +50,24 @@ impl Fragmentation {
         self.least_waste = self.least_waste.min(waste);
         let has_grown = waste > self.least_waste + (limit / 8).max(ALLOWED_BYTES);
         let begin = Instant::now();
-        if (has_grown && waste > limit / 4 || excess(waste, used, limit) > 0) && self.next_trim <= begin {
+        self.most_used = self.most_used.max(used);
+        let is_due = (has_grown && waste > limit / 4 || excess(waste, used, limit) > 0) && self.next_trim <= begin;
+        if is_due || is_trim_urgent(waste, (used, self.most_used), limit) {
             trim_heap();
             self.next_trim = Instant::now() + MIN_PAUSE.max(50 * begin.elapsed());
             waste = resident_bytes().saturating_sub(known);
-            self.least_waste = waste;
+            (self.least_waste, self.most_used) = (waste, used);
         }
         self.counted = excess(waste, used, limit);
         self.counted
     }
+}
+
+/// Whether the node would refuse or evict jobs because of its waste, although it has freed a quarter of its memory since
+/// the last trim. Each further trim needs another quarter, so a drain has few of them.
+fn is_trim_urgent(waste: u64, (used, most_used): (u64, u64), limit: u64) -> bool {
+    let counted = excess(waste, used, limit);
+    counted > 0 && used + counted > limit / 10 * 7 && most_used - used > (most_used / 4).max(limit / 32)
 }
 
 /// Returns the waste beyond the allowance. More than half of the limit counts only as far as the jobs in `used` can
@@ -73,6 +85,12 @@ mod tests {
     fn only_waste_beyond_the_allowance_counts_and_at_most_half_the_limit_on_an_empty_node() {
         let counted = [0, 350, 500, 5000].map(|waste| excess(waste << 20, 0, 1000 << 20) >> 20);
         assert_eq!(counted, [0, 0, 150, 500]);
+    }
+
+    #[test]
+    fn the_pause_ends_early_only_if_waste_would_refuse_jobs_and_much_was_freed() {
+        let is_urgent = |waste: u64, most: u64| is_trim_urgent(waste << 20, (200 << 20, most << 20), 1000 << 20);
+        assert_eq!([is_urgent(1100, 400), is_urgent(1100, 220), is_urgent(500, 400)], [true, false, false]);
     }
 
     #[test]
