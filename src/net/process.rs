@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use nix::sys::time::TimeValLike as _;
@@ -27,7 +29,11 @@ pub(crate) fn cpu_micros() -> (u64, u64) {
 
 /// Returns the resident memory in bytes, or 0 if the system does not report it.
 pub(crate) fn resident_bytes() -> u64 {
-    let Ok(status) = fs::read_to_string("/proc/self/status") else { return 0 };
+    // The event loop asks ten times a second, so the file stays open.
+    static STATUS: LazyLock<Option<fs::File>> = LazyLock::new(|| fs::File::open("/proc/self/status").ok());
+    let mut buffer = [0; 8192];
+    let len = STATUS.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
+    let status = String::from_utf8_lossy(&buffer[..len]);
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().next()).and_then(|kib| kib.parse::<u64>().ok());
     kib.unwrap_or(0) * 1024
