@@ -22,7 +22,7 @@ use crate::net::storage::hold::{Hold, Progress};
 use crate::types::{Millis, UnixMillis};
 use std::collections::VecDeque;
 
-/// How long records that no reply or message follows may wait for the next write, and how many bytes of them.
+/// How long records that no reply or held message follows may wait for the next write, and how many bytes of them.
 const MAX_WRITE_DELAY: Millis = Millis(50);
 const MAX_DELAYED_BYTES: u64 = 64 << 10;
 /// A deadline that has always passed.
@@ -131,11 +131,12 @@ impl Storage {
         let Some(file) = self.aof.file.as_mut() else { return Hold::NONE };
         file.journal.append_step(effects.appended_parts());
         let position = file.journal.seq();
-        let has_output = !effects.iter().as_slice().is_empty();
-        if position > file.submitted && has_output {
+        let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
+        // A reply such as a delivery does not wait for its records, but a crash should rarely undo it.
+        let has_reply = || effects.iter().any(|effect| matches!(effect, Effect::Reply { .. }));
+        if position > file.submitted && (!hold.is_none() && effects.iter().len() > 0 || has_reply()) {
             file.submit_by = Some(AT_ONCE);
         }
-        let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
         if hold.needs_sync() {
             file.sync_wanted = position;
         }
