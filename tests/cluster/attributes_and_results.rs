@@ -80,3 +80,30 @@ fn a_result_given_at_a_node_that_does_not_hold_the_job_reaches_the_holders() {
     net.run(Millis::from_secs(3600));
     assert_eq!(net.say(0, &format!("WAITJOB {job}")), format!("*1 *4 $40 {job} $7 unknown $-1 $-1"));
 }
+
+#[test]
+fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() {
+    for (key, result, stays) in [
+        ("disque-resend:abc", " RESULT done", false),
+        ("disque-resend:abc", "", true),
+        ("disque-resend:abc:label", " RESULT done", true),
+        ("order-7", " RESULT done", true),
+    ] {
+        let mut net = Net::cluster(2);
+        net.turn_files_on(&[0, 1]);
+        let add = format!("ADDJOB q x 0 KEEP 3600 DEDUP {key} WINDOW 5");
+        let job = net.add_job(0, &add);
+        net.take(0, "q");
+        net.must(0, &format!("ACKJOB {job}{result}"));
+        net.run(Millis(4000));
+        assert_eq!(net.add_job(1, &add), job);
+        net.run(Millis(1100));
+        net.kill(1);
+        net.restart_from_file(1);
+        net.run(Millis(3000));
+        for place in [0, 1] {
+            let shown = net.must(place, &format!("SHOW {job}"));
+            assert_eq!((shown.contains(key), shown.contains("done")), (stays, !result.is_empty()), "{shown}");
+        }
+    }
+}

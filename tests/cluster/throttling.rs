@@ -99,7 +99,78 @@ fn peers_that_all_stall_keep_getting_replicas() {
 #[test]
 fn a_peer_that_stalls_now_and_then_keeps_getting_replicas() {
     each([(100, 1000), (700, 3000)], |(stall, period)| {
-        let adds = add_jobs(&mut Net::cluster(3), 15, 20, |place, time| place == 2 && time % period < stall);
-        assert!(adds.iter().all(|add| add.1 == 3), "{adds:?}");
+        let mut net = Net::cluster(3);
+        let adds = add_jobs(&mut net, 15, 20, |place, time| place == 2 && time % period < stall);
+        net.run(Millis(100));
+        assert_eq!((net.jobs(), troubled(&net)), (3 * adds.len(), vec![]));
     });
+}
+
+/// Returns how long each of five such commands takes at node 0, one after the other.
+fn durations(net: &mut Net, line: &str) -> Vec<u64> {
+    let timed = |_| {
+        let began = net.now;
+        let answer = net.say_within(0, line, Millis(2000));
+        assert!(!answer.starts_with('-'), "{answer}");
+        net.now.since(began).0
+    };
+    (0..5).map(timed).collect()
+}
+
+#[test]
+fn only_the_first_add_waits_for_a_stalled_peer_and_only_briefly() {
+    let lines = ["ADDJOB q x 0", "ADDJOBS q 0 BODIES a b c", "ADDJOB topic x 0"];
+    each(pairs(&[3, 5], &lines), |(nodes, line)| {
+        let mut net = Net::cluster(nodes);
+        net.must(0, "QBIND q topic");
+        net.run(Millis(1000));
+        let calm = durations(&mut net, line)[0];
+        net.stall(2);
+        let took = durations(&mut net, line);
+        assert!(took.iter().sum::<u64>() <= 5 * calm + 130, "{took:?}, and {calm} without the stall");
+        net.thaw(2);
+        net.run(Millis(100));
+        let job = net.add_job(0, "ADDJOB q x 0");
+        assert_eq!(net.holders(&job), 3);
+    });
+}
+
+#[test]
+fn a_job_gets_its_third_replica_from_a_spare_node_while_a_peer_is_overdue() {
+    let mut net = Net::cluster(4);
+    net.stall(2);
+    for _ in 0..10 {
+        let job = net.add_job(0, "ADDJOB q x 0");
+        assert!([0, 1, 3].into_iter().all(|place| net.show(place, &job, "state").is_some()));
+    }
+}
+
+#[test]
+fn a_job_that_demands_three_replicas_waits_for_an_overdue_peer() {
+    each([("REPLICATE 3", 2), ("SYNC", 2), ("", 3)], |(option, minimum)| {
+        let mut net = Net::cluster(3);
+        net.turn_files_on(&[0, 1, 2]);
+        net.run(Millis(2000));
+        net.stall(2);
+        net.say_within(0, "ADDJOB q x 0", Millis(100));
+        net.set_default_replicate_min(0, minimum);
+        let producer = net.tell(0, format!("ADDJOB q x 0 {option}").trim());
+        assert_eq!(net.await_answer(0, producer, Millis(400)), None);
+        net.thaw(2);
+        assert!(net.await_answer(0, producer, Millis(100)).is_some_and(|answer| answer.starts_with("+D-")));
+    });
+}
+
+#[test]
+fn a_peer_that_stalls_halfway_through_a_pipeline_is_not_waited_for() {
+    let mut net = Net::cluster(3);
+    net.distant = Some((2, Millis(10)));
+    net.run(Millis(3000));
+    net.tell(0, "ADDJOB q first 0");
+    net.run(Millis(8));
+    let producer = net.tell(0, "ADDJOB q second 0");
+    // The other peer has confirmed both jobs by the time at which this one confirms the first.
+    net.run(Millis(6));
+    net.stall(2);
+    assert!(net.await_answer(0, producer, Millis(200)).is_some());
 }

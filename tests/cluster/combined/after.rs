@@ -352,3 +352,27 @@ fn running_at_most_once_jobs_are_evicted_unless_they_are_awaited() {
         await_queued(&mut net, "q", Millis(100));
     });
 }
+
+#[test]
+fn a_running_at_most_once_job_is_not_evicted_while_a_client_waits_for_it() {
+    each([0, 1], |place| {
+        let mut net = cluster(2);
+        net.nodes[0].settings.maxmemory = 100 << 20;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        let add = format!("ADDJOB m {} 1000 RETRY 0 REPLICATE 1", "x".repeat(4 << 20));
+        let [awaited, given_up, other] = [(); 3].map(|()| net.add_job(0, &add));
+        let waiter = net.tell(place, &format!("WAITJOB {awaited}"));
+        let impatient = net.tell(0, &format!("WAITJOB {given_up}"));
+        net.must(0, "GETJOB COUNT 3 FROM m");
+        net.run(Millis(1000));
+        net.control(0, Control::ShellMemory(80 << 20));
+        net.run(Millis(1000));
+        assert_eq!([&awaited, &given_up, &other].map(|id| net.show(0, id, "body").is_some()), [true, true, false]);
+        net.hang_up(0, impatient);
+        net.control(0, Control::ShellMemory(81 << 20));
+        net.run(Millis(1000));
+        assert_eq!(net.must(0, &format!("ACKJOB {given_up}")), ":0");
+        assert_eq!(net.must(0, &format!("ACKJOB {awaited} RESULT done")), ":1");
+        assert!(net.await_answer(place, waiter, Millis(1000)).is_some_and(|answer| answer.contains("done")));
+    });
+}
