@@ -1,0 +1,1 @@
+"""A producer beside a peer that stalls briefly, on disque and on NATS."""
