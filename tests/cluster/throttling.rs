@@ -122,7 +122,7 @@ fn only_the_first_add_waits_for_a_stalled_peer_and_only_briefly() {
     let lines = ["ADDJOB q x 0", "ADDJOBS q 0 BODIES a b c", "ADDJOB topic x 0"];
     each(pairs(&[3, 5], &lines), |(nodes, line)| {
         let mut net = Net::cluster(nodes);
-        net.must(0, "QBIND q topic");
+        net.must(0, "QBIND topic q");
         net.run(Millis(1000));
         let calm = durations(&mut net, line)[0];
         net.stall(2);

@@ -15,7 +15,7 @@ use super::{Aof, OpenFile};
 use crate::aof::{Seq, SyncPolicy};
 use crate::bus::internal::Message;
 use crate::engine::SendTo;
-use crate::engine::internal::{Effects, Engine};
+use crate::engine::internal::{Effect, Effects, Engine};
 use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::{Hold, Progress};
