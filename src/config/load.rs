@@ -5,11 +5,11 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use super::doubts;
 use super::error::{ConfigError, Place, Problem, Source, Warning};
 use super::kinds::Directory;
 use super::reference;
 use super::retired;
+use super::value_warnings;
 use super::words::{has_trailing_comment, has_typographic_quotes, normalize_spaces, quote};
 use super::{Configuration, Setting};
 use crate::resp::{command_lines, split_quoted};
@@ -56,8 +56,8 @@ pub struct Startup {
     pub file: Option<PathBuf>,
     /// What to log, once.
     pub warnings: Vec<Warning>,
-    /// Further warnings, which the released `Warning` has no variants for.
-    pub(crate) doubts: Vec<String>,
+    /// Warnings about values that were probably not meant. The released `Warning` has no variants for them.
+    pub(crate) value_warnings: Vec<String>,
     /// Commands to rename, in order. The caller must check that they exist.
     pub renamed_commands: Vec<RenamedCommand>,
 }
@@ -192,7 +192,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             config,
             file: None,
             warnings: Vec::new(),
-            doubts: Vec::new(),
+            value_warnings: Vec::new(),
             renamed_commands: Vec::new(),
         };
         Loader { loaded, included_files: 0, read, check }
@@ -281,7 +281,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             let bad_value = |error| Problem::BadValue { name: parameter.name(), error };
             config.assign(parameter, values).map_err(bad_value)?;
             (self.check)(config, parameter).map_err(bad_value)?;
-            self.loaded.doubts.extend(doubts::unexpanded_variable(parameter, values));
+            self.loaded.value_warnings.extend(value_warnings::unexpanded_variable(parameter, values));
             // CONFIG REWRITE must write such a parameter below the `include`.
             if depth > 0 {
                 config.set_by_includes.insert(parameter);
@@ -322,7 +322,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             loaded.warnings.push(Warning::NoEffect { name, reason });
         }
         loaded.warnings.extend(Setting::ALL.iter().filter_map(|setting| config.lacks_http_port(*setting)));
-        loaded.doubts.extend(Setting::ALL.iter().filter_map(|setting| config.lacks_unit(*setting)));
+        loaded.value_warnings.extend(Setting::ALL.iter().filter_map(|setting| config.lacks_unit(*setting)));
         Ok(loaded)
     }
 }

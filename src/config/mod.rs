@@ -20,7 +20,6 @@
 mod access;
 mod bind;
 mod client_memory;
-mod doubts;
 mod error;
 mod kinds;
 mod load;
@@ -36,6 +35,7 @@ mod seeds;
 mod system;
 mod table;
 mod tls;
+mod value_warnings;
 mod words;
 
 pub use crate::types::value::{ByteSize, Seconds, ValueError};

@@ -307,7 +307,7 @@ pub struct Loaded {
 
 impl From<Loaded> for Startup {
     fn from(Loaded { config, file, warnings, renamed_commands }: Loaded) -> Startup {
-        Startup { config: config.into(), file, warnings, doubts: Vec::new(), renamed_commands }
+        Startup { config: config.into(), file, warnings, value_warnings: Vec::new(), renamed_commands }
     }
 }
 

@@ -171,14 +171,14 @@ mod lines {
             ("cluster-node-timeout 15", "cluster-node-timeout is only 15 milliseconds"),
             ("cluster-restart-hold 60", "cluster-restart-hold is only 60 milliseconds"),
         ] {
-            let doubts = load_text(line).unwrap().doubts;
+            let warnings = load_text(line).unwrap().value_warnings;
             assert!(
-                matches!(&doubts[..], [one] if one.starts_with(start) && !one.contains("HIDDEN")),
-                "{doubts:?}"
+                matches!(&warnings[..], [one] if one.starts_with(start) && !one.contains("HIDDEN")),
+                "{warnings:?}"
             );
         }
         let likely = "requirepass pa$$w{o}rd\ncluster-node-timeout 500\ncluster-restart-hold 0";
-        assert_eq!(load_text(likely).unwrap().doubts, [""; 0]);
+        assert_eq!(load_text(likely).unwrap().value_warnings, [""; 0]);
     }
 
     #[test]

@@ -139,7 +139,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
             warning => tracing::warn!("{warning}"),
         }
     }
-    loaded.doubts.iter().for_each(|warning| tracing::warn!("{warning}"));
+    loaded.value_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     secrets::take(&mut config).map_err(ServeError::Secret)?;
     take_cluster_name(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
