@@ -114,7 +114,7 @@ messages! {
         end: End,
     } = END(21), OWNERSHIP, Immediate;
 
-    // Entries of a batch with a length (`batch/payload.rs`). Their numbers are at least 32.
+    // Entries of a batch with a length (`batch/payload.rs`). Their numbers are at least 32. A new message belongs here.
     [long_entries]
     /// Digests of the sender's queue policies, for anti-entropy. It is one digest of all policies or, in
     /// reply to a digest that differs, one for each partition of them.
@@ -358,7 +358,8 @@ messages! {
         is_failing: bool,
     } = UNWRITTEN(69), SKIPS, Immediate;
 
-    // Rows of a carrier (`extension.rs`). They have their own numbers, up to 255. A new message usually belongs here.
+    // Rows of a carrier (`extension.rs`). They have their own numbers, up to 255. Releases expect these
+    // messages in this form. Add new ones to `long_entries`.
     [extensions]
     /// A delivery has failed.
     Failures {
