@@ -142,10 +142,11 @@ newer_node() {
     [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
 }
 
-# released_server COMMIT NAME: links $work/NAME to the programs of a release. They are compiled once, and kept in the user's cache.
+# released_server VERSION NAME: links $work/NAME to the programs of a release. They are compiled once, and kept in the user's cache.
 released_server() {
-    local folder
-    folder=$(../../utils/check-upgrade --build-only --commit "$1") && ln -s "$folder" "$work/$2"
+    local commit folder
+    commit=$(../releases/lookup commit "$1") &&
+        folder=$(../../utils/check-upgrade --build-only --commit "$commit") && ln -s "$folder" "$work/$2"
 }
 
 node_clients() {
@@ -159,13 +160,14 @@ rust_task_programs() {
     cargo build --quiet --manifest-path rust-tasks/Cargo.toml --target-dir rust-tasks/target
 }
 
-# Unpacks the packages of releases, and builds the Rust program of values/ where they have tasks.
+# Unpacks the packages of the releases from 0.6.0 on, and builds the Rust program of values/ where they have tasks.
 released_packages() {
-    local release tree
-    for release; do
+    local releases release tree
+    releases=$(../releases/lookup versions-from 0.6.0) || return 1
+    for release in $releases; do
         tree=$here/.venv/releases/$release
         mkdir -p "$tree" &&
-            git -C ../.. archive "$release" | tar --extract --directory "$tree" &&
+            git -C ../.. archive "$(../releases/lookup commit "$release")" | tar --extract --directory "$tree" &&
             .venv/newest/bin/python -m compileall -q "$tree/clients/python/src" &&
             ln -sfn "$here/.venv/kept/node/node_modules" "$tree/clients/node/node_modules" || return 1
         [ -d "$tree/src/client/tasks" ] || continue
@@ -199,7 +201,7 @@ install_extended() {
     provide faults-worker "cargo cannot build the example faults-worker" \
         env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
     provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
-    provide released-packages "the packages of the releases cannot be built" released_packages 2d50b9f3 6414dd58 50f23462
+    provide released-packages "the packages of the releases cannot be built" released_packages
 }
 
 install_sentinel() {

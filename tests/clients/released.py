@@ -17,42 +17,44 @@ import sys
 import tempfile
 from pathlib import Path
 
+from support.installations import COMMITS
+
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
 REFUSES_TOO_MUCH = "it expects a refusal where an annotation or schema drops or excludes a field, which 0.6.0 accepted"
 KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
-    ("b9bbd65", "test_worker.py"): {
+    ("0.2.0", "test_worker.py"): {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
     },
-    ("b9bbd65", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
-    ("6414dd58", "test_conversion.py"): {
+    ("0.2.0", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
+    ("0.7.0", "test_conversion.py"): {
         "test_conversion.Examples.test_a_value_that_would_change_is_refused": REFUSES_TOO_MUCH,
         "test_conversion.Property.test_generated_values_arrive_equal_or_are_refused": REFUSES_TOO_MUCH,
     },
-    ("6414dd58", "conversion.test.js"): {
+    ("0.7.0", "conversion.test.js"): {
         "generated data arrives equal, or its enqueue throws or warns": REFUSES_TOO_MUCH,
         "a field that the schema would drop is refused": REFUSES_TOO_MUCH,
     },
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.
 CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
-    ("b9bbd65", "test_pool.py"): {
+    ("0.2.0", "test_pool.py"): {
         "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (
             "it looks for a wrong `STALE` until the jobs of the frozen node have failed over"
         ),
     },
-    ("b4779a2d", "compatibility.test.js"): {
+    ("0.5.8", "compatibility.test.js"): {
         "a worker's late success leaves a grouped job open": (
             "on a busy machine, the worker's renewal takes the job back between the test's NACK and its GETJOB"
         ),
     },
-    ("b4779a2d", "test_celery_deployments.py"): {
+    ("0.5.8", "test_celery_deployments.py"): {
         "test_celery_deployments.Restarts.test_prefetched_tasks_are_given_back": KILLS_TOO_EARLY,
         "test_celery_deployments.Restarts.test_tasks_that_a_thread_pool_still_has_are_not_given_back": KILLS_TOO_EARLY,
     },
-    ("b4779a2d", "test_pool.py"): {
+    ("0.5.8", "test_pool.py"): {
         "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (
             "it renews unannounced leases, and on a busy machine the jobs of the frozen node fail over first"
         ),
@@ -66,7 +68,7 @@ MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
 #: By release, the lines that depend on a corrected result or on chance, each with its file and its replacement. Unlike
 #: with an exception, the rest of the test must still pass.
 REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
-    "2d50b9f3": [
+    "0.6.0": [
         # These wait until a worker has polled a callback twice. The server now holds it, so they wait for a member.
         (
             PYTHON_TESTS / "test_task_features.py",
@@ -115,7 +117,7 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
     ],
 }
 #: The releases whose private Python modules were all in one folder.
-WITH_FLAT_MODULES = ("b9bbd65", "b4779a2d", "2d50b9f3", "6414dd58")
+WITH_FLAT_MODULES = ("0.2.0", "0.5.8", "0.6.0", "0.7.0")
 #: .ci/lint-scripts installs it. Without it, modules that were only reformatted count as changed.
 PRETTIER = ROOT / "target/lint/node_modules/.bin/prettier"
 #: What tests take from documents: code blocks, and ACL rules in the text.
@@ -181,7 +183,8 @@ def unpack(release, old):
     """Lay out the release's tests and the documents that they read."""
     readmes = [tests.parent / "README.md" for tests in (PYTHON_TESTS, NODE_TESTS)]
     paths = [PYTHON_TESTS, NODE_TESTS, *readmes, MANUAL, CERTIFICATES]
-    archive = subprocess.run(["git", "archive", release, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+    command = ["git", "archive", COMMITS[release], *paths]
+    archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)
     for path, line, replacement in REPLACED_LINES.get(release, []):
         before, after = (old / path).read_text().split(line)
@@ -226,7 +229,7 @@ def run(release, old, module):
     if module.suffix == ".py":
         command = [sys.executable, HERE / "disque_client.py", module.stem, *(f"*.{name}" for name in names)]
     else:
-        if release == "b9bbd65":
+        if release == "0.2.0":
             # Its tests name its entry point for `import` by a path that has since changed.
             (old / module).write_text((old / module).read_text().replace("/src/index.js", "/src/index.mjs"))
         patterns = [f"--test-name-pattern=^{name}$" for name in names]
@@ -259,7 +262,7 @@ def report(release, module, cases, output):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", help="the commit of the release")
+    parser.add_argument("release", choices=COMMITS, help="the version of the release")
     actions = parser.add_subparsers(dest="action", required=True)
     actions.add_parser("changed")
     runner = actions.add_parser("run")

@@ -5,11 +5,15 @@ use std::process::Command;
 use crate::step::Case;
 use crate::support::{Scratch, skip_without};
 
-const RELEASES: [&str; 6] = ["b9bbd65", "fe59a12", "b4779a2d", "2d50b9f3", "6414dd58", "50f23462"];
+/// The version and commit of each release from 0.2.0 on.
+fn releases() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = include_str!("../releases/list.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.filter_map(|line| line.split_once(' ')).skip_while(|(version, _)| *version != "0.2.0")
+}
 
 /// The released cases that this tree has changed or removed, except those in `corrected.txt`.
 pub fn changed_cases(current: &[Case]) -> Vec<Case> {
-    let Some(released) = RELEASES.into_iter().map(cases_of).collect::<Option<Vec<_>>>() else {
+    let Some(released) = releases().map(cases_of).collect::<Option<Vec<_>>>() else {
         skip_without("git and the repository's history");
         return Vec::new();
     };
@@ -27,7 +31,7 @@ pub fn changed_cases(current: &[Case]) -> Vec<Case> {
     changed
 }
 
-fn cases_of(commit: &str) -> Option<Vec<Case>> {
+fn cases_of((version, commit): (&str, &str)) -> Option<Vec<Case>> {
     let dir = Scratch::new();
     let extracted = Command::new("bash")
         .args(["-c", "set -o pipefail; git archive \"$0\" tests/script/cases | tar -xC \"$1\"", commit])
@@ -36,5 +40,5 @@ fn cases_of(commit: &str) -> Option<Vec<Case>> {
         .output();
     extracted.ok().filter(|output| output.status.success())?;
     let cases = crate::cases_in(&dir.path().join("tests/script/cases"));
-    Some(cases.into_iter().map(|case| Case { name: format!("{commit} {}", case.name), ..case }).collect())
+    Some(cases.into_iter().map(|case| Case { name: format!("{version} {}", case.name), ..case }).collect())
 }
