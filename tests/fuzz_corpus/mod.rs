@@ -2,7 +2,7 @@
 //! every run. Real fuzzing needs cargo-fuzz and time; see `utils/fuzz/run`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use crate::budget::sized;
@@ -16,19 +16,36 @@ const MUTATIONS: u32 = 3000;
 /// Longest mutation, as in `utils/fuzz/run`.
 const MAX_LEN: usize = 4096;
 
-/// The kept inputs of a target, in the order of their names.
+/// The kept inputs of a target, in the order of their names. `utils/fuzz/corpus.py` describes the format.
 fn corpus(target: &Target) -> Vec<(String, Vec<u8>)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("utils/fuzz/corpus").join(target.name);
-    let mut paths: Vec<PathBuf> = std::fs::read_dir(&dir)
-        .unwrap_or_else(|error| panic!("{}: {error}", dir.display()))
-        .map(|entry| entry.expect("the directory can be read").path())
-        .collect();
-    paths.sort();
-    let read = |path: PathBuf| {
-        let bytes = std::fs::read(&path).expect("the corpus can be read");
-        (path.file_name().expect("a file has a name").to_string_lossy().into_owned(), bytes)
-    };
-    paths.into_iter().map(read).collect()
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("utils/fuzz/corpus/{}.txt", target.name));
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let parse = |line| parse_input(line).unwrap_or_else(|| panic!("{}: malformed: {line}", path.display()));
+    let mut inputs: Vec<_> = text.lines().map(parse).collect();
+    inputs.sort();
+    inputs
+}
+
+/// Parses a line of a corpus file into the input's name and bytes.
+fn parse_input(line: &str) -> Option<(String, Vec<u8>)> {
+    let (name, escaped) = line.strip_suffix('"')?.split_once(" \"")?;
+    let mut rest = escaped.bytes();
+    let mut input = Vec::new();
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    while let Some(byte) = rest.next() {
+        input.push(match byte {
+            b'\\' => match rest.next()? {
+                b't' => b'\t',
+                b'r' => b'\r',
+                b'n' => b'\n',
+                b'x' => u8::try_from(digit(rest.next()?)? * 16 + digit(rest.next()?)?).ok()?,
+                literal @ (b'\\' | b'\'' | b'"') => literal,
+                _ => return None,
+            },
+            _ => byte,
+        });
+    }
+    Some((name.to_owned(), input))
 }
 
 /// Runs the target, and says for which input it failed: the message of the panic stands above.

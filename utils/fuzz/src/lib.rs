@@ -7,8 +7,8 @@
 //! * in `tests/fuzz_corpus` of the package, over `corpus/` and some thousand mutations of it, with every
 //!   `cargo test`.
 //!
-//! `corpus/TARGET/` is kept small and by hand: seeds with a speaking name, and what a run of the fuzzer added,
-//! minimised, under its hash. What a run finds beyond that stays below `target/`.
+//! `corpus/TARGET.txt` is kept small and by hand: seeds with a speaking name, and what a run of the fuzzer added,
+//! minimised, under its hash. What a run finds beyond that stays below `target/`. `corpus.py` describes the format.
 
 pub mod targets;
 

@@ -30,7 +30,7 @@ pub use mutate::{Rng, mutate};
 /// A target of the fuzzer.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Its name, which is also that of its program and of its directory in the corpus.
+    /// Its name, which is also that of its program and of its file in the corpus.
     pub name: &'static str,
     /// Panics if what is claimed does not hold for these bytes.
     pub run: fn(&[u8]),
