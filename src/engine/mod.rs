@@ -2,11 +2,11 @@
 //!
 //! The engine is deterministic. Every call passes in the time, all randomness comes from a seed, and all
 //! output is one ordered list of effects. It performs no I/O and reads no clock, so the event loop, the
-//! scripted tests and the simulator run the same code. Whichever of them calls the engine is its *driver*.
+//! scripted tests and the simulator run the same code. Whichever of them calls the engine is its driver.
 //!
 //! The glossary in `docs/concepts.md` defines the terms that these modules share, such as holder and outcome.
-//! `docs/internals/engine.md` adds owner, term, bid, END, source and successor, line, extras and the start
-//! barrier.
+//! `docs/internals/engine.md` adds those that only the source code uses, such as step, owner and extras. A
+//! folder's own terms are in its `mod.rs`.
 //!
 //! The contract between the engine and its driver:
 //!

@@ -1,7 +1,5 @@
 //! A read-only view of the engine for metrics, health checks and the list of workers. The driver uses it
 //! between steps.
-//!
-//! The *driver* is the event loop that calls the engine, and a *step* is one such call.
 
 use std::net::SocketAddr;
 

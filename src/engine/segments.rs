@@ -8,9 +8,7 @@
 //! 2. It reports a segment as written only when it is durable, and the AOF format supports references.
 //! 3. It deletes an unused segment only when the records so far are durable and no read needs it.
 //!
-//! A *spilled* body is one that was moved from memory to a *segment* file, and AOF records refer to it there.
-//! *Compaction* moves the remaining bodies out of segments that are mostly unused. The *driver* is the code
-//! that calls the engine and performs its I/O.
+//! AOF records refer to a spilled body by its location in a segment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

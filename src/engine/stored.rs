@@ -1,7 +1,7 @@
 //! A read-only view of the node table, policies and users. It lets the driver keep `nodes.conf` and the ACL
 //! file up to date without its own copy of all policies.
 //!
-//! The *driver* is the I/O layer that runs the engine. A *row* is one stored line of a queue policy or a user.
+//! In this file, a row is one stored line of a queue policy or a user.
 
 use super::api::input::UserRules;
 use super::local::Local;

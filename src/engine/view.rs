@@ -1,8 +1,5 @@
 //! The methods by which the driver accesses the engine between steps, without a request. They inspect queues,
 //! jobs and members, produce snapshots, and restore AOF records.
-//!
-//! The *driver* is the I/O layer that runs the engine, and a *step* is one input that the engine processes. An
-//! *outcome* is the record that remains of an ended job. A *tenant* is a set of queues with a joint quota.
 
 use super::api::Request;
 use super::runtime::QueueId;

@@ -1,9 +1,8 @@
 //! Executes ADDJOB and ADDJOBS: admits the jobs, creates them, and starts their replication.
 //!
-//! Admission (`admit.rs`) turns a request into a *draft*, the complete description of a job that may be
-//! created. The jobs of a batch differ only in their bodies, so a batch is admitted once, as a *model* job
-//! without a body. A *topic* is a queue that passes each job on to the queues that are bound to it; a job for
-//! a topic lists those queues in its *extras*, its optional fields.
+//! Admission (`admit.rs`) turns a request into a draft. The jobs of a batch differ only in their bodies, so a
+//! batch is admitted once, as a *model* job without a body. A job for a topic lists the bound queues in its
+//! extras.
 
 use super::admit::{self, Spec};
 use super::costs::check_memory_for;

@@ -4,11 +4,7 @@
 //! Each term comes from the job's options, else from its queue's policy, else from the defaults. The checks run in the
 //! documented order of RC1.
 //!
-//! * A *derived* job, such as a dead letter or a moved job, is made from another job, its *source*. It has at
-//!   least the replicas of its source, and the same delivery guarantee.
-//! * A *topic* is a queue whose jobs *fan out*: each queue that is bound to the topic gets a derived job.
-//! * A *tenant* is a set of queues with common quotas.
-//! * *Extras* are a job's optional fields, and a *spilled* body is one that is on disk instead of in memory.
+//! A derived job has at least the replicas of its source, and the same delivery guarantee.
 
 use std::num::NonZeroU16;
 

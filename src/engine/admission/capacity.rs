@@ -2,8 +2,8 @@
 //! a job.
 //!
 //! A queue's `overflow` policy can drop jobs to make space for a new one. `admit` calls this check first for
-//! a job from MOVE or REPLAY, whose task tries again after a refusal. If the destination is a *topic*, the
-//! job will *fan out* to the queues that are bound to it, so those queues are checked instead.
+//! a job from MOVE or REPLAY, whose task tries again after a refusal. If the destination is a topic, the
+//! job will fan out to the bound queues, so those queues are checked instead.
 
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::{AddJob, Refusal};

@@ -1,15 +1,11 @@
 //! Checks the memory and disk space that new jobs need beyond their bodies. Both the node's limits and the
-//! quotas of *tenants* (sets of queues) apply. `admit.rs` and `targets.rs` make these checks during
-//! admission.
+//! quotas of tenants apply. `admit.rs` and `targets.rs` make these checks during admission.
 //!
 //! A job needs space for:
 //!
-//! * its *record*, the entry in the job table, with its *extras* (optional fields);
-//! * its *outcome*, which remains after its end if the job has KEEP or a deduplication WINDOW;
-//! * its *fan-out* if it enters a topic: one more job for each queue that is bound to the topic.
-//!
-//! A *successor* is the job that ACKJOB … THEN adds while it acknowledges the *predecessor*. The *source* of
-//! a job is the one from which it is derived, as by MOVE.
+//! * its record, the entry in the job table, with its extras;
+//! * its outcome, which remains after its end if the job has KEEP or a deduplication WINDOW;
+//! * its fan-out if it enters a topic: one more job for each queue that is bound to the topic.
 
 use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};

@@ -1,7 +1,6 @@
 //! Where a new job comes from, and which rules of admission hold for it.
 //!
-//! `admit` asks the methods of `Origin` which limits to check. A *binding* subscribes a queue to a *topic*,
-//! so that the queue gets a job for each job that is added to the topic (*fan-out*).
+//! `admit` asks the methods of `Origin` which limits to check.
 
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::runtime::JobIndex;

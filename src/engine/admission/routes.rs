@@ -1,10 +1,9 @@
 //! Routes the jobs of one ADDJOBS to a topic whose filters read bodies.
 //!
-//! A topic passes each job on to the queues that are bound to it, if the job passes the filter of the
-//! binding. The job lists these queues in two of its extras (optional fields): `TARGETS` has each queue with
-//! its retry time, and `TARGET_TTLS` those with their own TTL.
+//! A job lists the bound queues whose filters it passes in two of its extras: `TARGETS` has each queue with its retry
+//! time, and `TARGET_TTLS` those with their own TTL.
 //!
-//! The batch is admitted as one *model* job, which lists every queue that some body could reach. Each job
+//! The batch is admitted as one model job, which lists every queue that some body could reach. Each job
 //! then lists only its own queues, and the batch is charged for those. `add_jobs` calls `Routes::find` before
 //! admission, and `Routes::extras` after it.
 

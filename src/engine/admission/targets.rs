@@ -1,11 +1,9 @@
 //! Computes the bound queues of a job that enters a topic. `admit` calls `add_targets` for that.
 //!
-//! A *topic* is a queue whose jobs *fan out*: each queue with a *binding* to the topic gets its own job, if the
-//! binding's filter matches. The list of these queues is stored in the job's *extras* (optional fields), so that every
-//! holder fans the job out in the same way.
+//! The list of a topic's bound queues whose filters match is stored in the job's extras, so that every holder fans the
+//! job out in the same way.
 //!
-//! Some jobs are made from a *source* job, whose body may be *spilled* to disk: moved jobs, dead letters, and
-//! the *status checks* that ask whether a prepared job should be committed.
+//! Some jobs are made from a source job, whose body may be spilled: moved jobs, dead letters and status checks.
 
 use std::collections::BTreeSet;
 

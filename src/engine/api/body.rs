@@ -1,5 +1,5 @@
-//! The body of a job as the engine holds it: in memory, or *spilled* to a segment, a file of bodies on disk.
-//! A small body is copied when it is cloned, and a large one is shared by reference counting.
+//! The body of a job as the engine holds it: in memory, or spilled to a segment. A small body is copied when
+//! it is cloned, and a large one is shared by reference counting.
 
 use std::sync::Arc;
 

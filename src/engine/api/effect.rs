@@ -1,11 +1,9 @@
 //! The engine's output. The engine performs no I/O, so each step fills an [`Effects`] list with the replies,
 //! messages and AOF records that its driver must send or write.
 //!
-//! A *step* is one call of the engine, and the *driver* is the code that makes it: the event loop, or a
-//! simulator. The driver reads the effects, and then calls `Effects::clear`. To avoid allocations, an effect
-//! refers to its jobs by handles into the buffers of `Effects`: a *row* is a job in a reply, and an *image*
-//! is a job in a message to another node. A *spilled* body is on disk, and is read before the reply or
-//! message is sent.
+//! The driver reads the effects, and then calls `Effects::clear`. To avoid allocations, an effect refers to
+//! its jobs by handles into the buffers of `Effects`: a row is a job in a reply, and an image is a job in a
+//! message to another node. A spilled body is read before the reply or message is sent.
 
 mod appended;
 mod limit;

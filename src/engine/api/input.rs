@@ -1,8 +1,5 @@
 //! The engine's input: the requests, messages, link changes and control commands that the driver passes to
 //! `Engine::step`.
-//!
-//! The *driver* is the code that owns the sockets and files and calls the engine: the event loop, or a
-//! simulator. A *link* is a connection between two nodes, and a *notice* is a short message about one job.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -2,8 +2,7 @@
 //! whether they can be carried out.
 //!
 //! Requests are often moved, so those with large arguments are boxed. A *well-shaped* ID has the length and
-//! the prefix of a job ID, but may have characters that no real ID has. *Retained* jobs are ended jobs whose
-//! bodies a queue with `keep-body` still stores.
+//! the prefix of a job ID, but may have characters that no real ID has.
 
 pub(crate) mod fenced;
 pub(crate) mod nested;

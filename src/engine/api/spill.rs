@@ -1,8 +1,5 @@
 //! The interface between the driver and the engine for spilling job bodies from memory to segment files, and
 //! for reading them back.
-//!
-//! The *driver* is the code that calls the engine and performs its I/O, usually the event loop. A *segment* is a file
-//! of spilled bodies, and *compaction* moves the live bodies out of a segment so that it can be deleted.
 
 use super::input::HandedJob;
 use crate::aof::Unmoved;

@@ -1,7 +1,7 @@
 //! The operator commands that change membership: CLUSTER MEET, FORGET, RESET and LEAVING.
 //!
-//! A *row* is a node's entry in the node table. Jobs name their holders by row number, so a forgotten node keeps its
-//! row until no job names it. *Seeds* are the addresses in `cluster-seeds`.
+//! Jobs name their holders by row number, so a forgotten node keeps its row until no job names it. *Seeds* are the
+//! addresses in `cluster-seeds`.
 
 use std::net::IpAddr;
 

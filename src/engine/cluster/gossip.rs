@@ -5,7 +5,7 @@
 //! stray PING from another cluster does not merge the two. A deliberate MEET does merge them, as in RC1. Gossip in a
 //! frame that carries this node's own ID is ignored, whoever sent it.
 //!
-//! Two members are connected by two *links*, one opened by each. A node sends its pings on its own link (`Via::Own`),
+//! Two members are connected by two links, one opened by each. A node sends its pings on its own link (`Via::Own`),
 //! and gets the PONGs there. The other node's pings arrive on the peer's link (`Via::Peer`).
 
 use rand::Rng as _;

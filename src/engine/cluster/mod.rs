@@ -8,9 +8,9 @@
 //!
 //! "RC1" in this folder means Disque 1.0-rc1, whose bus protocol this server also speaks.
 //!
-//! A *member* is a node of this cluster. A *holder* is a node with a replica of a job. Jobs name their holders by
-//! *row*, the index in the node table, so a holder that is no member has a row too. A *link* is a connection to
-//! another node, and a *tick* is one run of the periodic checks in `links.rs`.
+//! A *member* is a node of this cluster. Jobs name their holders by *row*, the index in the node table, so a holder
+//! that is no member has a row too. A *link* is a connection to another node, and a *tick* is one run of the periodic
+//! checks in `links.rs`.
 
 mod about;
 mod acceptance;

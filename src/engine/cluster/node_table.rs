@@ -6,9 +6,6 @@
 //!
 //! Invariants: row 0 is this node; a node ID has at most one row; the cached sets agree with the rows; a link is
 //! owned by one row or one handshake.
-//!
-//! In the *ownership protocol*, which RC1 and versions before 0.4 lack, one holder at a time is the job's owner and
-//! alone queues it.
 
 use std::net::{IpAddr, SocketAddr};
 

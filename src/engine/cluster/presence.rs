@@ -1,7 +1,7 @@
 //! Tracks whether each member's process is answering, silent or gone. The holders of a member's jobs use this to
 //! decide when to take them over.
 //!
-//! A *lease* is the time for which a worker has a job to itself. A node that shuts down gracefully sends STOPPING.
+//! A node that shuts down gracefully sends STOPPING.
 
 use super::health::{Pace, Verdict};
 use super::links::Owner;

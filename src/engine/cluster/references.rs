@@ -1,8 +1,8 @@
 //! Garbage collection of node table rows. A non-member keeps its row while any job names it as a holder. Each pass
 //! of the repair scan marks the rows that jobs refer to, and then frees the unmarked non-member rows.
 //!
-//! A *row* is a node's entry in the table. The repair scan visits all jobs to restore missing replicas. For each pass
-//! it calls `begin_pass`, then `note` for the jobs, and then `release_unused_rows`.
+//! The repair scan visits all jobs to restore missing replicas. For each pass it calls `begin_pass`, then `note` for
+//! the jobs, and then `release_unused_rows`.
 
 use super::Cluster;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};

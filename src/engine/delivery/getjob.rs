@@ -11,9 +11,7 @@
 //!
 //! Every job passes through this file, so the rare cases are in functions that are marked as cold or never inlined.
 //!
-//! A *step* is one call of the engine. A queue with a `rate` or `in-flight` limit needs a *permit* from its
-//! *coordinator*, one node of the cluster, for each delivery. To *pull* is to ask other nodes for jobs while no client
-//! is blocked.
+//! A queue with a `rate` or `in-flight` limit needs a permit from its coordinator for each delivery.
 
 mod batches;
 mod blocking;

@@ -1,8 +1,8 @@
 //! Connects delivery to the rest of the engine: handles changes of the cluster and of this node, runs the background work,
 //! and audits the blocked clients.
 //!
-//! The *start barrier* (`features/joining.rs`) holds deliveries back while a node that has just started or stalled
-//! catches up. A queue's *line* is its list of blocked clients.
+//! The start barrier (`features/joining.rs`) holds deliveries back while a node that has just started or stalled
+//! catches up.
 
 use super::Delivery;
 use super::getjob::waiters::Waiters;

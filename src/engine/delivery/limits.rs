@@ -1,8 +1,9 @@
 //! Enforces a queue's `rate` and `in-flight` limits across the cluster (docs/internals/protocol/jobs.md, "Limits").
 //!
-//! Each delivery from a limited queue needs a *permit*. The queue's coordinator (`local/coordinators.rs`) grants the
+//! Each delivery from a limited queue needs a permit. The queue's coordinator (`local/coordinators.rs`) grants the
 //! permits, to itself as to any other node. A node requests as many as its workers could use at once, and has them one
-//! round trip later. Transfers of jobs between nodes need no permit.
+//! round trip later. Transfers of jobs between nodes need no permit. The *pace* is the time until which the permits
+//! granted so far use up the rate.
 //!
 //! Read the files in this order:
 //!

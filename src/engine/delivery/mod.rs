@@ -1,11 +1,14 @@
 //! Delivery: decides which worker gets which queued job, on this node or another, in order and within the queue's limits.
 //!
+//! A *waiter* is a client that is blocked in GETJOB, and a *pattern worker* is a client in `GETJOB … FROM PATTERN`. A
+//! *continuation* is the rest of a request, which runs if its wait ends without a job.
+//!
 //! Read the modules in this order:
 //!
 //! 1. `getjob.rs`: GETJOB on one node, and the clients that block in it.
 //! 2. `routing/`: moves jobs to the nodes at which workers wait.
-//! 3. `limits.rs`: `rate` and `in-flight` limits, under which each delivery needs a *permit*.
-//! 4. `groups/`: ordered groups, in which each delivery needs a *vote* of the nodes.
+//! 3. `limits.rs`: `rate` and `in-flight` limits, under which each delivery needs a permit.
+//! 4. `groups/`: ordered groups, in which each delivery needs a vote of the nodes.
 //! 5. `patterns.rs`: GETJOB from all queues with a prefix.
 //! 6. `lifecycle.rs`: reactions to changes of the cluster, background work and the audit.
 //!
@@ -14,7 +17,7 @@
 //!
 //! Invariants between steps, of which [`Delivery::audit_waiters`] checks the first two:
 //!
-//! * The length of a queue's *line* is the number of clients that are blocked on the queue.
+//! * The length of a queue's line is the number of clients that are blocked on the queue.
 //! * No queue has both a deliverable job and a blocked client, unless it is being purged or the start barrier is closed.
 //! * A queue with a blocked client or a review timer is not removed.
 

@@ -1,9 +1,9 @@
 //! `GETJOB … FROM PATTERN news.*`: fetches from all queues whose names start with a prefix, beginning with the queue that
 //! has the oldest job.
 //!
-//! The queue table indexes the matching queues (`store/queue_table/prefixes.rs`). A *pattern worker* that finds no job
-//! waits under its prefix. It joins the *line* (the list of blocked clients) of a queue when that queue has a job for it,
-//! on this node or another. From then on it is served like a worker that has named the queue (`getjob.rs`).
+//! The queue table indexes the matching queues (`store/queue_table/prefixes.rs`). A pattern worker that finds no job
+//! waits under its prefix. It joins the line of a queue when that queue has a job for it, on this node or another. From
+//! then on it is served like a worker that has named the queue (`getjob.rs`).
 //!
 //! This file handles the request. `patterns/prefixes.rs` tracks the prefixes in use, and `patterns/names.rs` finds the
 //! matching queues of other nodes.

@@ -1,9 +1,9 @@
 //! Dispatches the requests that add jobs. Before admission, a request may have to wait for the start barrier
 //! (`joining.rs`) or for the verification of its token (`fencing.rs`).
 //!
-//! *Admission* checks a new job against the limits and its queue's policy. The *start barrier* holds requests back
-//! while a node that has just started catches up. THEN adds a job while it acknowledges another, and may present the
-//! worker's fencing *token*. A *unique* job has a key, which `Searches` first looks up on the other nodes.
+//! *Admission* checks a new job against the limits and its queue's policy. THEN adds a job while it acknowledges
+//! another, and may present the worker's fencing token. A *unique* job has a key, which `Searches` first looks up on
+//! the other nodes.
 
 use super::FeatureSet;
 use super::job_commands::Context;

@@ -1,11 +1,9 @@
 //! Brings a node that has just started up to date. That node serves no client until its peers have done so, which is
-//! called the *start barrier* (`joining.rs`).
+//! called the start barrier (`joining.rs`).
 //!
 //! The node sends each peer two *probes*. The first checks that the peer accepts it as a member, and is answered at
-//! once. The last is answered only after the peer has sent all the job ends and policies that the node has missed.
-//!
-//! A job *end* is the message that a job was acknowledged, cancelled or otherwise finished. Each holder must confirm
-//! each end.
+//! once. The last is answered only after the peer has sent all the job ends and policies that the node has missed. Each
+//! holder must confirm each job end.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;

@@ -1,9 +1,7 @@
 //! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a deduplication key first claims the key in the
 //! whole cluster.
 //!
-//! A *prepared* job is stored, but not delivered until it is committed (`prepared.rs`). Of a job's holders, only the
-//! *owner* may queue it; another holder first *acquires* it. A *status check* is a job that asks the application
-//! whether to commit.
+//! Only a job's owner may queue it; another holder first acquires it. `prepared.rs` describes prepared jobs.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{after, prepared};

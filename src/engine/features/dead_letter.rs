@@ -1,10 +1,8 @@
-//! Dead letters: a job that has permanently failed is replaced by a job with the same body in another queue.
+//! Dead letters: a job that has permanently failed is replaced by a job with the same body in another queue. The
+//! replacement is a hand-off (`replication/handoff.rs`).
 //!
 //! The dead letter's ID is derived from the job's. If both sides of a network partition dead-letter a job, they
 //! therefore create the same dead letter. It can also be found and withdrawn if a worker completes the job after all.
-//!
-//! The replacement is a *hand-off* (`replication/handoff.rs`), and the new job is the *successor*. A *redrive* sends a
-//! dead letter back. A *topic* is a queue whose jobs *fan out* into one job for each queue that is bound to it.
 
 use rand::Rng as _;
 

@@ -5,9 +5,7 @@
 //! acquire the job and run the command. For THEN, the owner only verifies the token, and the client's node runs the
 //! command.
 //!
-//! A *token* is a number that grows with each delivery of a job. One holder is the *owner*, and another *acquires* the
-//! job to become that. THEN adds a job while it acknowledges another. Forwarded commands and their results are encoded
-//! as `Extras`, a list of tagged fields. A *legacy* node is too old to know owners.
+//! Forwarded commands and their results are encoded as `Extras`.
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};

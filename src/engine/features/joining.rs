@@ -14,7 +14,7 @@
 //!
 //! It waits for every peer, except those that refuse its connection or are silent for [`PEER_TIMEOUT`].
 //!
-//! The *driver* is the event loop that calls the engine. A *stall* is a time in which this process did not run.
+//! A *stall* is a time in which this process did not run.
 
 use std::collections::VecDeque;
 

@@ -9,8 +9,7 @@
 //! the job does not repeat a check. Until the commit, the job's `additional_deliveries` counts the checks that were
 //! added.
 //!
-//! A job's *owner* is the one that runs its timer, and *announces* changes to the others. Its *key* is its
-//! deduplication key.
+//! A job's owner runs its timer, and announces changes to the other holders.
 
 use super::topics::fan_out;
 use crate::bus::Counts;

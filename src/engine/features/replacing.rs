@@ -1,9 +1,9 @@
 //! ADDJOB … REPLACE: the owner of the old job suspends it before the new one is added, so that a running job is never
 //! cancelled.
 //!
-//! The node that adds the new job has found the old one by its deduplication *key*. It calls `suspend_for_key`, and
-//! `resume_suspended` if the old job is to stay after all. The *owner*, the one node that may deliver the old job,
-//! then runs `suspend`, `resume` or `reschedule`.
+//! The node that adds the new job has found the old one by its deduplication key. It calls `suspend_for_key`, and
+//! `resume_suspended` if the old job is to stay after all. The old job's owner then runs `suspend`, `resume` or
+//! `reschedule`.
 
 use super::FeatureSet;
 use super::job_commands::{Caller, Context};

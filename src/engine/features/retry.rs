@@ -3,8 +3,7 @@
 //! The job is retried after a growing backoff. It is dead-lettered when it has used up its deliveries, when a worker
 //! rejects it permanently, or when its time to live would end before the next attempt.
 //!
-//! A *lease* is the time for which a worker has a job. To *dead-letter* a job is to set it aside in another queue.
-//! Only a job's *owner*, one of the nodes with a replica, handles its failures. *Extras* are a job's optional fields.
+//! Only a job's owner handles its failures.
 
 use rand::Rng as _;
 

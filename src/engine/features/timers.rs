@@ -1,8 +1,5 @@
 //! Handles the timer of a job: expiry, the end of a delay, lease or backoff, and protocol retries. Also resumes the
 //! jobs that were suspended by a pause or a failing disk.
-//!
-//! A *legacy* holder is too old to know owners. A *tombstone* is a short-lived record that keeps a late replica from
-//! reviving a removed job. A *topic* is a queue whose jobs *fan out* into the queues that are bound to it.
 
 use super::topics::fan_out;
 use super::{dead_letter, retry};

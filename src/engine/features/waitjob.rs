@@ -5,8 +5,7 @@
 //! messages and holders can be lost. A wait for thousands of jobs polls less often. A job that no node knows is
 //! reported as unknown.
 //!
-//! A job's *outcome* is the record of how it ended, with its result. A holder keeps a *subscription* for the nodes that
-//! have polled it.
+//! A holder keeps a *subscription* for the nodes that have polled it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,7 +1,6 @@
 //! The commands that move a job between its queue and a worker: DEQUEUE and WORKING.
 //!
-//! A *lease* is the time for which a worker has a job. Only a job's *owner*, one of the nodes with a replica, changes
-//! the job, and *announces* the change to the others.
+//! Only a job's owner changes the job, and announces the change to the other holders.
 
 use crate::bus::Counts;
 use crate::engine::api::{Refusal, Reply};

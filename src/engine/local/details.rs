@@ -1,6 +1,4 @@
 //! Builds the details that SHOW reports for a job or its outcome.
-//!
-//! An *outcome* is the record that stays after a job has ended. A *spilled* body is one that was moved to disk.
 
 use crate::engine::api::reply::JobDetails;
 use crate::engine::api::{JobBody, JobState, Reply};

@@ -1,7 +1,4 @@
 //! The state of this node that all higher layers share, and the few operations that need several of its parts.
-//!
-//! A job's *holders* are the nodes with a replica, and it names them by their *rows* in the node table. A *derived*
-//! job is made from another one, as a dead letter is, and comes with its ID.
 
 pub(crate) mod coordinators;
 mod details;
@@ -68,8 +65,8 @@ impl Local {
         result
     }
 
-    /// Calls [`Store::make`] with this node's ID generator. A derived job keeps only the holders that it may
-    /// inherit.
+    /// Calls [`Store::make`] with this node's ID generator. A derived job comes with its ID, and keeps only the holders
+    /// that it may inherit.
     #[inline(always)]
     pub(crate) fn make(&mut self, mut draft: Draft) -> JobIndex {
         if draft.id.is_some() {

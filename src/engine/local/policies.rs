@@ -1,8 +1,5 @@
 //! Applies changes to the policy map, and decides when to save it in `nodes.conf` with the users and the node
-//! table. The map itself is in the queue table.
-//!
-//! The *policy map* holds the settings of all queues and the schedules, one *row* per field. A deleted value leaves a
-//! *tombstone*. The *driver*, the event loop that calls the engine, writes the file.
+//! table. The map itself is in the queue table. The driver writes the file.
 
 use std::collections::BTreeSet;
 

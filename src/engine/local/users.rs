@@ -6,8 +6,7 @@
 //! unless the bus requires the cluster secret, because any node that joined could read the password hashes
 //! and make itself an operator.
 //!
-//! The *driver* is the event loop that calls the engine. A user's row has the user's name in its `queue` field, and a
-//! *stamp* that orders the changes: the later one wins.
+//! A user's row has the user's name in its `queue` field, and a stamp that orders the changes: the later one wins.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -7,8 +7,7 @@
 //! Each job of the batch waits like a single job (`replica_wait.rs`). If a node does not answer the first message, the
 //! jobs are therefore resent one by one (`batch_parts.rs`). Whatever ends the wait of one job ends it for all.
 //!
-//! REPLJOBS has the full *image* (the wire form) of the first job, and only the ID, creation time and body of the
-//! others, its *siblings*.
+//! REPLJOBS has the full image of the first job, and only the ID, creation time and body of the others, its *siblings*.
 
 use std::collections::BTreeMap;
 

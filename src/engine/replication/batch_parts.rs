@@ -4,11 +4,9 @@
 //! A replica that is sent alone is a *part*, and names its batch. The receiver collects the parts, and stores and
 //! confirms them only when it has all.
 //!
-//! A batch that fails is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver or
-//! repair it drops all of it. A holder that has begun, or that misses the withdrawal, delivers all of it.
-//!
-//! An *image* is a job in its wire form, and *extras* are its optional fields. A *tombstone* would keep a removed job
-//! from being stored again.
+//! A batch that fails is withdrawn in one message, and leaves no tombstones, which would keep its jobs from being
+//! stored again. A holder that has not begun to deliver or repair it drops all of it. A holder that has begun, or that
+//! misses the withdrawal, delivers all of it.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -5,8 +5,7 @@
 //! the same fan-out of a topic. A receiver that lacks the named job answers NEEDBODY, so a wrong guess costs only a
 //! round trip.
 //!
-//! In a *fan-out*, one job becomes a job with the same body in each queue that is bound to a topic. Those jobs have
-//! *derived* IDs, computed from the first job's ID.
+//! The bound jobs of a fan-out have the same body. Their IDs are derived from the ID of the topic's job.
 
 use super::replica_sender;
 use crate::bus::Features;

@@ -4,7 +4,7 @@
 //! reaches every node as a queue policy, so each holder removes its own replica. Workers learn of both from the reply
 //! to WORKING.
 //!
-//! A *topic job* is never delivered: it *fans out* into one job for each queue that is bound to its topic.
+//! A *topic job* is never delivered: it fans out into one job for each queue that is bound to its topic.
 
 use super::Replicator;
 use super::ends::collect;

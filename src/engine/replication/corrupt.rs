@@ -1,6 +1,4 @@
 //! Drops a replica whose body was spilled to disk and is corrupt there, and has the other holders replace it.
-//!
-//! A *retained* job has ended, and its body is kept for replay.
 
 use super::pending::Requester;
 use super::{Replicator, ownership};

@@ -1,9 +1,6 @@
 //! Creates a job, starts its replication, and reports the result to whoever requested the job.
 //!
 //! A job that must wait for other nodes continues in `replica_wait.rs`.
-//!
-//! A *draft* is a new job that has passed all checks but is not stored yet. Of a job's holders, one is its *owner* and
-//! may queue it. A holder *bids* to become the owner.
 
 use super::images::ownership_of;
 use super::pending::{ReplicaWait, Requester};

@@ -1,4 +1,4 @@
-//! Drains a leaving node: gives all of its jobs to the other nodes.
+//! Drains a leaving node: gives all of its jobs to the other nodes. Outcomes are handed over too.
 //!
 //! Queued jobs are transferred to another holder at once. Each job then gets as many replicas elsewhere as its producer
 //! requested, or as there are nodes to store them. When they are confirmed, this node transfers the job and removes its
@@ -10,9 +10,6 @@
 //!
 //! The drain scans the job table repeatedly, and limits the number of jobs that await confirmation. A job that no node
 //! has taken is tried again in the next scan. `drain/rules.rs` decides what happens to each job.
-//!
-//! Each change of owner starts a new *term*. An *outcome* is the record that stays after a job has ended; outcomes are
-//! handed over too.
 
 mod rules;
 

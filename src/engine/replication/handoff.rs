@@ -1,9 +1,8 @@
-//! The hand-off protocol: replaces a *source* job by a *successor*, which is its dead letter or the same job in another
+//! The hand-off protocol: replaces a source job by a successor, which is its dead letter or the same job in another
 //! queue.
 //!
-//! *END* is the message that tells a holder that a job has ended; it is repeated until the holder confirms it. A holder
-//! that loses contact with the owner *bids* for the job, and *takes it over* unless another holder objects. A *legacy*
-//! node runs a version before 0.4, and a *tombstone* briefly remembers a job whose record was removed.
+//! END is repeated until the holder confirms it. A holder that loses contact with the owner bids for the job, and takes
+//! it over unless another holder objects.
 //!
 //! The owner creates the successor and ends the source in one step. The successor is an ordinary job from the start: it
 //! is logged, deliverable and repaired. One rule protects the replicas:
@@ -11,8 +10,7 @@
 //! **Each holder receives the successor ahead of the END, and keeps the source for as long as it lacks the successor.**
 //!
 //! An at-most-once job takes the reverse order: its end is logged first, so that a crash loses it instead of
-//! duplicating it. A successor in a topic fans out at once into *bound jobs*, one for each bound queue, which are then
-//! sent in its place.
+//! duplicating it. A successor in a topic fans out at once into bound jobs, which are then sent in its place.
 //!
 //! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a
 //! crash or on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own
@@ -263,7 +261,7 @@ pub(super) fn is_kept_for_another(
 ) -> bool {
     why.is_some_and(has_successor) && {
         let job = &local.store.jobs[index];
-        // An owner normally *announces* its changes to the holders. `keep_until_replaced` records the instructing
+        // An owner normally announces its changes to the holders. `keep_until_replaced` records the instructing
         // node as the owner without that flag, which tells a kept source from one whose owner has only announced the
         // hand-off. The instruction counts while that node is `current` (not legacy), connected and not suspected.
         let is_other = |node| {
@@ -330,7 +328,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
             .jobs
             .find(&successor_of(&store.jobs[index].id, why))
             .map(|successor| &store.jobs[successor]);
-        // The *term* grows with each change of owner, so the owner in the first term is the creator.
+        // The term grows with each change of owner, so the owner in the first term is the creator.
         let creator = successor
             .filter(|successor| successor.phase != Phase::Ended && successor.is_in_first_term())
             .and_then(Job::owner);

@@ -1,11 +1,7 @@
 //! Keeps a job's list of holders up to date: handles GOTJOB and HOLDERS, and notifies the other holders when this node
 //! joins or leaves the list.
 //!
-//! A holder is a node that may have a replica, and a confirmed holder is one that is believed to have it. The list only
-//! grows, because a node that it omits would miss the job's end and deliver the job again.
-//!
-//! The *owner* is the holder that delivers the job. A *legacy* node runs a version before 0.4, which knows no
-//! owners, and a *current* node runs a later one.
+//! The list only grows, because a node that it omits would miss the job's end and deliver the job again.
 
 use super::ends::collect;
 use super::ownership::{self, transfer};

@@ -1,11 +1,9 @@
 //! Encodes a job, and this node's view of it, for other nodes.
 //!
-//! - An *image* is the whole job, as REPLJOB and YOURJOBS carry it.
-//! - The *ownership record* names the job's owner and its stage there (`ownership/mod.rs`).
-//! - A *report* is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
+//! - An image is the whole job, as REPLJOB and YOURJOBS carry it.
+//! - The ownership record names the job's owner and its stage there (`ownership/mod.rs`).
+//! - A report is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
 //!   image may.
-//!
-//! *Extras* are a job's optional fields. A *legacy* node runs a version before 0.4, which knows no owners.
 
 use crate::bus::Features;
 use crate::bus::internal::JobReport;

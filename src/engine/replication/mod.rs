@@ -5,15 +5,9 @@
 //!
 //! # Terms
 //!
-//! - A job's *holders* are the nodes that may have a replica. A holder is *confirmed* if it is believed to have one.
-//! - The *owner* is the one holder that queues, delivers and times the job. Each change of owner begins a new *term*. A
-//!   holder *bids* in order to become the owner.
-//! - A job *ends* when it is acknowledged, cancelled, dead-lettered, moved or fanned out. A *tombstone* remembers it
-//!   for a minute or two after its record is removed.
-//! - A *hand-off* replaces a *source* job by a *successor*: its dead letter, or the same job in another queue.
-//! - A job that is added to a topic *fans out* into one *bound job* for each queue that is bound to the topic.
+//! - The holders that a job lists may have a replica. A holder is *confirmed* if it is believed to have one.
+//! - A *stub* is what the sender of an at-most-once job keeps until the new owner confirms the transfer.
 //! - An *at-most-once* job has `RETRY 0`. It may be lost, but is never delivered twice.
-//! - An *image* is a job as a message carries it, and *extras* are a job's optional fields.
 //! - *RC1* is Disque 1.0-rc1. The cluster calls a member `legacy` if it lacks the ownership protocol (RC1, and versions
 //!   before 0.4), `current` if it has that protocol, and `extended` if it has any extension to RC1. On a new link a
 //!   member is none of these until it has announced its features.

@@ -1,8 +1,7 @@
-//! Exchanges outcomes with other nodes. An outcome records how a job ended, and its result. It outlives the job's
-//! record.
+//! Exchanges outcomes with other nodes. An outcome outlives the job's record.
 //!
-//! An outcome is a list of *extras*, which are tagged optional fields. With `KEPT` it retains the job's body,
-//! and with `SPILLED` that body is in a file of this node, which means nothing to another node.
+//! An outcome is a list of extras. With `KEPT` it retains the job's body, and with `SPILLED` that body is in a file of
+//! this node, which means nothing to another node.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;

@@ -1,9 +1,6 @@
 //! Decides when enough nodes have answered a request about an ordered group.
 //!
 //! Both the request for a sequence number (`sequence.rs`) and the vote on a delivery (`delivery/groups`) use this rule.
-//!
-//! The jobs of an *ordered group* are delivered one after another. A *strict* group always needs a majority
-//! of the nodes, and a *soft* group continues without one during a network partition.
 
 use crate::bus::internal::Message;
 use crate::bus::{Features, GroupWord};

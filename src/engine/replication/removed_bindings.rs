@@ -2,8 +2,6 @@
 //!
 //! A node that has missed a QUNBIND would otherwise conclude that the job has missed the binding, and fan it out when it
 //! imports the job or takes it over. The periodic comparison of policies may come too late to prevent that.
-//!
-//! A *binding* subscribes a queue to a topic, and to *fan out* a job is to replace it by one job in each bound queue.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;

@@ -1,10 +1,9 @@
 //! Receives replicas: decides whether this node stores one, stores it, and confirms it.
 //!
-//! A replica arrives as an *image* of the job. The image may carry a *report* with the job's ownership record
+//! A replica arrives as an image of the job. The image may carry a report with the job's ownership record
 //! (`images.rs`). Without one, the job is new and its sender owns it.
 //!
-//! A *current* node speaks the ownership protocol, and a *legacy* node does not. `repl_job` is the entry point for
-//! replicas, and `import` for jobs that move to this node's queue.
+//! `repl_job` is the entry point for replicas, and `import` for jobs that move to this node's queue.
 
 use super::ends::collect;
 use super::images::report_of;

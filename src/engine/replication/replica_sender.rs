@@ -1,9 +1,9 @@
 //! Sends the replicas of a job, as REPLJOB or SYNCJOB, to new holders and to those that have not confirmed.
 //!
-//! A holder is a node that may have a replica. Every replica lists all holders, so when one is added, the others are
-//! sent the job again. `placement.rs` chooses the new holders, and `replica_receiver.rs` is the other side.
+//! Every replica lists all holders, so when one is added, the others are sent the job again. `placement.rs` chooses the
+//! new holders, and `replica_receiver.rs` is the other side.
 //!
-//! An *image* is the job as a message carries it, and a *report* in it says who owns the job (`images.rs`).
+//! A report in the job's image says who owns the job (`images.rs`).
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};

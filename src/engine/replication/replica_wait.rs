@@ -8,7 +8,7 @@
 //! A waiting job is in `Phase::Replicating`, and `pending.rs` has the terms of its wait. A job has only one timer, so
 //! its requeue time holds the time of the next attempt.
 //!
-//! A job's *holders* are the nodes that were asked for a replica, and usually this node. Its *requester* is
+//! A job's holders are the nodes that were asked for a replica, and usually this node. Its *requester* is
 //! whoever must learn the result: a client, a batch or the lookup of a deduplication key.
 
 mod rules;

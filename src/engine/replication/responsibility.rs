@@ -1,9 +1,7 @@
 //! Selects the one holder of a job that performs a task for all of them, such as counting the job's expiry.
 //!
-//! A holder is a node that may have a replica. Holders are ranked by comparing their IDs with the job's ID, as Disque
-//! 1.0-rc1 does, so they agree without exchanging messages.
-//!
-//! The *owner* is the holder that delivers the job. A *legacy* node runs a version before 0.4.
+//! Holders are ranked by comparing their IDs with the job's ID, as Disque 1.0-rc1 does, so they agree without
+//! exchanging messages.
 
 use std::cmp::Ordering;
 

@@ -6,8 +6,8 @@
 //! A scan visits every slot of the job table once, in bounded batches, and pauses when it has sent many messages. An
 //! event during a scan starts another scan after it.
 //!
-//! Jobs refer to nodes by their *rows* in the node table, so a row can be freed only after a scan has found no
-//! reference to it. A job in a topic *fans out* into one job for each bound queue. `lifecycle.rs` reports the changes.
+//! Jobs refer to nodes by their rows in the node table, so a row can be freed only after a scan has found no
+//! reference to it. `lifecycle.rs` reports the changes.
 
 use super::ends::collect;
 use super::{Replicator, legacy, ownership, repair};

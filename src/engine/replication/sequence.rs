@@ -5,8 +5,8 @@
 //! as it does for its replicas, which are sent once it has its number. One request serves all jobs that an iteration of
 //! the event loop has added.
 //!
-//! The jobs of an *ordered group* are delivered in the order of these numbers. A *strict* group needs the
-//! answers of a majority, and a *soft* one can do without (`quorum.rs`).
+//! The jobs of an ordered group are delivered in the order of these numbers. A strict group needs the
+//! answers of a majority, and a soft one can do without (`quorum.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,8 +1,5 @@
 //! Finishes a step: delivers the events of the lower layers, and serves the queues that have changed. Also
 //! dispatches client disconnects, client timeouts and the driver's events about spilled bodies.
-//!
-//! A *step* is the engine's handling of one input. The *driver* is the code that calls the engine and
-//! performs its I/O, and a *spilled* body is one that was moved from memory to a file.
 
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::api::{ClientId, Effect, Effects, Refusal, Reply};

@@ -2,7 +2,7 @@
 //! handles the message.
 //!
 //! `message` handles the frequent messages, and has a function for each other section of the message table. These match
-//! without a wildcard, so a message without a handler does not compile. A *notice* is a short message about one job.
+//! without a wildcard, so a message without a handler does not compile.
 
 use crate::bus::internal::{Message, extensions, frames, long_entries, short_entries};
 use crate::bus::{Header, Matching, Notice};

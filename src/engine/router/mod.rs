@@ -1,7 +1,7 @@
 //! [`Engine`], which dispatches each input to the component that handles it, and finishes each step.
 //!
-//! A *step* is the handling of one input. The *driver* (the event loop, a test or the simulator) calls `step`
-//! for each input and `advance` when `next_deadline` has come, and performs the resulting effects.
+//! The driver calls `step` for each input and `advance` when `next_deadline` has come, and performs the
+//! resulting effects.
 
 mod events;
 mod inbox;

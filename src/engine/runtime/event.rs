@@ -1,9 +1,6 @@
 //! Events, by which a lower layer of the engine notifies the layers above it, which it cannot call.
 //!
 //! The router delivers them in order before the step writes its log records. Plain ADDJOB, GETJOB and ACKJOB emit none.
-//!
-//! A *prepared* job waits for its producer's commit. A job in a topic *fans out* into one job for each queue that has a
-//! *binding* to the topic. An *outcome* records how a job ended.
 
 use super::handles::QueueId;
 use crate::bus::Counts;
@@ -84,7 +81,7 @@ pub(crate) enum Event {
     ScheduleChanged(Box<[u8]>),
 }
 
-/// An event about a job with AFTER, or about a *member*: a job that it waits for.
+/// An event about a job with AFTER, or about a member: a job that it waits for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Dependency {
     /// This node has become the owner of a waiting job.

@@ -1,8 +1,7 @@
 //! The work that an engine step leaves behind: events for the router, queues to serve, and the time at which background
 //! work is next due.
 //!
-//! A *step* is the engine's handling of one input. The router works through the agenda at the end of each
-//! step.
+//! The router works through the agenda at the end of each step.
 
 use std::collections::VecDeque;
 

@@ -6,7 +6,7 @@
 //! its own queue, because deduplication windows and status checks count from a job's creation.
 //!
 //! A `Ctime` counts millionths of a millisecond, so adding 1 gives the next time within the same millisecond.
-//! A *purge* (QPURGE) removes the jobs of a queue that were created up to its time.
+//! A purge (QPURGE) removes the jobs of a queue that were created up to its time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,9 +1,6 @@
 //! Recognizes the queues and jobs that the server derives from others: dead letters, status checks of prepared jobs,
 //! and the successors created by `ACKJOB … THEN`. Also recognizes the keys and jobs that our packages add for their
 //! own bookkeeping.
-//!
-//! A job's *extras* are its optional fields. A *status check* is a job that asks a producer whether to commit
-//! a job that it has prepared.
 
 use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, KEY, KEY_MARK_LEN, Pairs};
 use crate::types::{Extras, JobId, KeyMark, limits};

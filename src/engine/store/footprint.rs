@@ -3,8 +3,7 @@
 //! Bodies are counted exactly. The rest of each record is estimated from a sample, which avoids updating a counter for
 //! every job.
 //!
-//! The AOF's *base* is the snapshot that a rewrite produces. An *outcome* records how a job ended, and
-//! *options* are a job's optional fields (its extras).
+//! *Options* are a job's extras.
 
 use super::Store;
 use super::job::Job;

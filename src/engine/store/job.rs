@@ -3,11 +3,6 @@
 //! This file defines the record's contents and memory cost. Records are stored in `job_table`, scheduled by
 //! `timer_wheel` (which owns `links` and `awake_at`), and ordered by `queue` (which owns `ticket`). The accessors for
 //! packed fields are in `job_fields.rs`.
-//!
-//! A job's holders are the nodes that may have a replica, and its owner is the holder that may deliver it.
-//!
-//! A *profile* holds the fields that similar jobs share (`profile.rs`). A *legacy* node runs a version before
-//! 0.4, and a *term* is the period of one owner.
 
 use super::heap::block_bytes;
 use super::job_content::Content;

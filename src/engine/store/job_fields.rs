@@ -1,14 +1,10 @@
-//! Creates, reads and changes the fields of a job that are split between its record and its profile. A profile holds
-//! the values that similar jobs share (`profile.rs`).
+//! Creates, reads and changes the fields of a job that are split between its record and its profile.
 //!
 //! No value loses precision. The record holds the parts that change during a typical job's life, so that the job seldom
 //! needs a different profile:
 //! * its two times, as offsets of up to 24 days from bases in the profile;
 //! * the confirmations of the first seven nodes;
 //! * the lowest bit of the owner's step, which is enough for one delivery and for the end reason "acknowledged".
-//!
-//! A *step* counts the changes that a job's owner has made in its *term*, the period in which it owns the
-//! job.
 
 use std::ops::{Deref, DerefMut};
 

@@ -8,8 +8,7 @@
 //! * every record is found by its ID, and the index holds exactly the records whose ID does not encode their slot;
 //! * the slab's bookkeeping of free slots and pages agrees with the slots.
 //!
-//! A job's *extras* are its optional fields, and its *profile* holds the fields that it shares with similar
-//! jobs. The slot that an ID encodes is called the *named* slot.
+//! The slot that an ID encodes is called the *named* slot.
 
 mod common_lists;
 pub(crate) mod extras;

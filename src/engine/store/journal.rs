@@ -8,9 +8,9 @@
 //! the expiry time. The records of a step with several new jobs form an atomic group, so that a crash never leaves part
 //! of a batch.
 //!
-//! A *step* is the engine's handling of one input. A `Hold` says what its replies wait for: nothing (`No`),
-//! the durability that `appendfsync` configures (`Policy`), or a sync (`Disk`). An *outcome* records how a
-//! job ended, and is called a `Trace` in the AOF. A job's *standing* is its due time, counters and flags.
+//! A `Hold` says what a step's replies wait for: nothing (`No`), the durability that `appendfsync` configures
+//! (`Policy`), or a sync (`Disk`). An outcome is called a `Trace` in the AOF. A job's *standing* is its due time,
+//! counters and flags.
 
 use std::borrow::Cow;
 use std::sync::Arc;

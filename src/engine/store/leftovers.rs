@@ -2,14 +2,14 @@
 //!
 //! A leftover is one of these:
 //!
-//! * an *outcome* (the record of how a job ended), unless it reserves a user's key or retains its job;
+//! * an outcome, unless it reserves a user's key or retains its job;
 //! * the long result in any outcome;
 //! * a delivered at-most-once job, which is never delivered again, unless another job or a client waits for it;
 //! * a job that only stores a result for Celery or Django.
 //!
-//! A *tenant* is a set of queues with a quota of its own. Its leftovers do not count against that quota. They have an
-//! allowance of the same size instead, beyond which the oldest are evicted. A node that is short of memory evicts from
-//! whoever has the most, so that one tenant's load spares the results of the others.
+//! A tenant's leftovers do not count against its quota. They have an allowance of the same size instead, beyond which
+//! the oldest are evicted. A node that is short of memory evicts from whoever has the most, so that one tenant's load
+//! spares the results of the others.
 //!
 //! This module lists the leftovers by age, except the outcomes of no tenant, which `outcomes/expiry.rs` orders already.
 //! `leftovers/eviction.rs` evicts them, and `memory/reclaim.rs` decides when.

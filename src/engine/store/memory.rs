@@ -4,9 +4,6 @@
 //! reproducible in a simulation. The I/O layer (the "shell") adds the buffers of the cluster links. Unread replies and
 //! partial requests of clients have their own limits and are not counted, because they must not make a node refuse
 //! jobs.
-//!
-//! An *outcome* records how a job ended, and a *tombstone* briefly remembers a removed job. A *tenant* is a
-//! set of queues with a memory quota of its own.
 
 pub(crate) mod bodies;
 pub(crate) mod meter;

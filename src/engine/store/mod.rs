@@ -4,6 +4,8 @@
 //! The store keeps these consistent with each other, and contains no feature logic. It cannot send messages, and knows
 //! only what `membership.rs` says about the cluster. It reports to the layers above through return values and its
 //! [`Agenda`].
+//!
+//! A job's *profile* holds the fields that it shares with similar jobs (`profile.rs`).
 
 pub(crate) mod agenda;
 pub(crate) mod audit;

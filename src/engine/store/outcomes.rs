@@ -4,9 +4,8 @@
 //! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
 //! with a result, or if a client is waiting for its end.
 //!
-//! An outcome's contents are *extras*, which are tagged optional fields. An outcome with `KEPT` *retains* the
-//! job with its body, which may be *spilled* to a file. `WINDOW` says how long the deduplication key stays
-//! reserved.
+//! An outcome's contents are extras. An outcome with `KEPT` *retains* the job with its body, which may be spilled to a
+//! file. `WINDOW` says how long the deduplication key stays reserved.
 
 mod eviction;
 mod expiry;

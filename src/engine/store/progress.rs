@@ -2,9 +2,6 @@
 //!
 //! The text is an extra that belongs to one attempt. It is best effort: it is sent with the ownership record, is not
 //! written to the AOF, and is dropped if it does not fit.
-//!
-//! An *extra* is an optional field of a job, and the *ownership record* is what the node that delivers a job
-//! reports to the nodes that have its replicas.
 
 use super::Store;
 use super::memory::meter::{Cost, Purpose};

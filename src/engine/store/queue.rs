@@ -4,13 +4,12 @@
 //! which job is next and whether it may be delivered. A plain FIFO queue keeps its jobs in [`Lanes`], and any other
 //! queue in a [`Discipline`].
 //!
-//! The waiting clients are the queue's *line*. A *permit* is the right to deliver one job under a rate or in-flight
-//! limit. A *purge* (QPURGE) deletes jobs in the background, and the queue delivers nothing while its next job is a
-//! purged one (`purging.rs`).
+//! A purge (QPURGE) deletes jobs in the background, and the queue delivers nothing while its next job is a purged one
+//! (`purging.rs`).
 //!
-//! The jobs of a *group* are delivered one after another (`groups.rs`). A group's first waiting job, its *head*,
-//! passes through *stages*: the jobs before it end, a worker wants it, the nodes *vote* on it, and it is *granted* to
-//! the worker. A *barrier* is a job that waits until all earlier jobs of its group have ended.
+//! The jobs of a group are delivered one after another (`groups.rs`). A group's first waiting job, its head,
+//! passes through stages: the jobs before it end, a worker wants it, the nodes vote on it, and it is granted to
+//! the worker.
 
 pub(crate) mod allocator;
 pub(crate) mod capacity;

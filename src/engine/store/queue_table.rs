@@ -1,6 +1,6 @@
 //! The table of interned queue names, and of the queues that exist under them.
 //!
-//! A `QueueId` is the index of a name's *slot* in the table. Jobs refer to their queue by that ID. Sizes are
+//! A `QueueId` is the index of a name's slot in the table. Jobs refer to their queue by that ID. Sizes are
 //! *accounted* bytes: what counts against `maxmemory`.
 //!
 //! A name lives as long as a job refers to it or its queue exists. A queue is created when a job is queued in it, a

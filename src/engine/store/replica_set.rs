@@ -1,7 +1,7 @@
 //! The nodes that hold a job, and which of them have confirmed. Only this file changes either set.
 //!
-//! A job *ends* when it is acknowledged, for example, and every holder must then confirm that it knows of the end.
-//! Nodes are named by their rows in the node table.
+//! When a job ends, every holder must confirm that it knows of the end. Nodes are named by their rows in the node
+//! table.
 //!
 //! The confirmed set has two meanings in succession. While the job is live, it holds the nodes that confirmed their
 //! replica. After the job has ended, it holds those that confirmed the end. Separate methods keep the two meanings

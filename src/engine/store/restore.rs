@@ -1,8 +1,5 @@
 //! Restores the store from the append-only file (AOF) of an earlier run.
 //!
-//! A job's *owner* queues and delivers it. A holder becomes the owner by winning a *bid*, which begins a new *term*. An
-//! *outcome* is what is remembered of an ended job, and *extras* are the optional fields of a job or an outcome.
-//!
 //! Records are applied one by one. Nothing is queued and no timer is set until all are loaded, because a later record
 //! may supersede an earlier one. Then the jobs that were queued are requeued if no other node can have them:
 //!

@@ -1,7 +1,6 @@
 //! Retained jobs: the bodies that queues with `keep-body yes` keep in the outcomes of finished jobs.
 //!
-//! An *outcome* is the record that remains of an ended job. It consists of *extras* (tagged optional fields), and the
-//! extra `KEPT` holds the retained job. Retained jobs can be read and replayed later.
+//! The extra `KEPT` of an outcome holds the retained job. Retained jobs can be read and replayed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

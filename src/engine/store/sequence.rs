@@ -1,8 +1,7 @@
 //! The logical clock that gives grouped jobs their sequence numbers, and their deliveries their fencing tokens.
 //!
-//! The jobs of a group are delivered in the order of their sequence numbers, which they carry in the extra (optional
-//! field) `PLACE`. A group's last delivery is stored in the table of *outcomes*, the expiring records of ended jobs,
-//! under a [`GroupRecordId`].
+//! The jobs of a group are delivered in the order of their sequence numbers, which they carry in the extra `PLACE`. A
+//! group's last delivery is stored in the table of outcomes, under a [`GroupRecordId`].
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! A bit set of the tags in a list of extras. It is built in one pass, and then answers any number of membership tests.
 //!
-//! *Extras* are the optional fields of a job, and a *tag* is the number that identifies such a field.
+//! A *tag* is the number that identifies an extra.
 
 use crate::types::Extras;
 use crate::types::extras::Tag;

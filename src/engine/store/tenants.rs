@@ -1,7 +1,6 @@
 //! Tenants: quotas that apply jointly to all queues with a common name prefix.
 //!
-//! An *outcome* is the record that remains of an ended job, and *extras* are the optional fields of a job or an
-//! outcome. *Payload* is bodies, attributes, progress reports and outcomes. The rest of a job counts as its *record*.
+//! *Payload* is bodies, attributes, progress reports and outcomes. The rest of a job counts as its *record*.
 //!
 //! A tenant is a name in the policy map that has a `tenant-…` field. A queue belongs to every tenant whose name matches
 //! it. Each node counts the jobs that it holds, including replicas, and refuses its own clients. It never refuses a

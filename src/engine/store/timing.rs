@@ -3,7 +3,7 @@
 //! A queue's first deliveries in each second are all timed. Beyond those, one in [`STRIDE`] is timed and counted for all of
 //! them, so that a busy queue pays only a countdown per job.
 //!
-//! A *lease* lasts from a job's delivery until its worker no longer has it. Its duration is the job's running time.
+//! A job's running time lasts from its delivery until its worker no longer has it.
 
 use super::job_table::JobTable;
 use super::queue_table::QueueTable;

@@ -1,9 +1,7 @@
 //! Remembers which jobs have replaced a job that was dead-lettered or moved into a topic.
 //!
-//! The replaced job is the *source*, and its dead letter or moved job is the *successor*. A successor in a topic
-//! *fans out* and ends at once: each queue that is *bound* to the topic gets a *bound job* of its own. The
-//! successor's ID is computed from the source's ID, and a bound job's ID from the successor's ID and the queue's
-//! name.
+//! A successor in a topic fans out into bound jobs and ends at once. The successor's ID is computed from the source's
+//! ID, and a bound job's ID from the successor's ID and the queue's name.
 //!
 //! A holder of the source keeps the source until it has the bound jobs. This node must therefore be able to send them
 //! after the successor is gone, and only this table maps the source to them. An entry lasts as long as the source's

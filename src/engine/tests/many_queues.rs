@@ -1,7 +1,7 @@
 //! Checks that commands over many queues visit a bounded number of them in each step.
 //!
 //! The tests count visits of slots in the queue table. A wildcard or pattern must reach all `QUEUES` queues, but no
-//! *step* (one input to the engine) may visit more than `MAX_VISITS` of them.
+//! step may visit more than `MAX_VISITS` of them.
 
 use crate::bus::NodesConf;
 use crate::engine::Seed;

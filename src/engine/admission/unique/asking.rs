@@ -2,7 +2,7 @@
 //! the same key. `mod.rs` describes the algorithm.
 //!
 //! A *search* asks the other nodes whether a job has a deduplication key, on behalf of the first request that
-//! waits for that key (its first *waiter*). The searching node runs `ask_next_nodes`, each asked node answers
+//! waits for that key (its first waiter). The searching node runs `ask_next_nodes`, each asked node answers
 //! in `ask_key`, and `key_is` handles the answers. A node is *lagging* if it has let a request time out: it
 //! is still asked, but not waited for.
 

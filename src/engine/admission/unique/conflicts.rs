@@ -1,6 +1,6 @@
 //! Checks a new job's key again when its replicas arrive, which can be long after the search.
 //!
-//! A job is *tentative* until another node has stored it (`replication/tentative.rs`). A node that has another job with
+//! A job is tentative until another node has stored it (`replication/tentative.rs`). A node that has another job with
 //! the key answers such a replica with KEYIS, whose request ID is the tentative job's creation time. The sender then
 //! withdraws its job. A tentative job is never reported as that other job, so two cannot withdraw each other.
 

@@ -17,12 +17,10 @@
 //! Terms:
 //!
 //! * A *waiter* is a request in the queue of a search. A search always works for its first waiter.
-//! * The *window* of a key keeps it reserved after its job has ended, through the job's *outcome* (the record
-//!   that remains of an ended job).
-//! * ACKJOB … THEN acknowledges a job, the *predecessor*, and adds a *successor*.
+//! * The *window* of a key keeps it reserved after its job has ended, through the job's outcome.
 //! * A key is a *cause* (`Unique::is_cause`) if the server made it to name one event, such as a THEN or a run
 //!   of a schedule, and no client chose it.
-//! * A *prepared* job waits for its commit, and takes its key only then.
+//! * A prepared job waits for its commit, and takes its key only then.
 //!
 //! `add_unique`, `ask_about_key` and `claim_key` queue a waiter. The router calls `start_ready_searches` at
 //! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.

@@ -1,8 +1,8 @@
 //! Makes ACKJOB … THEN idempotent when the deduplication key of its new job is already taken.
 //!
 //! THEN acknowledges a job and adds another, whose ID normally shows that a repeated command has already run.
-//! If the key is taken, no job is added. So all nodes store the reply instead, as an *outcome*: the kind of
-//! record that otherwise remains of an ended job, and expires by itself.
+//! If the key is taken, no job is added. So all nodes store the reply instead, as an outcome, which expires
+//! by itself.
 
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, OnceAdded, Unique};

@@ -3,12 +3,12 @@
 //!
 //! A search for a deduplication key ends in `key_is_known` or `key_is_free`. If the key is free,
 //! `create_for_key` creates the job, and the router reports the result to `on_job_created`, `key_refused` or
-//! `on_replication_timeout`. With REPLACE, the old job's *owner*, the node that delivers it, is first asked
-//! to *suspend* it, so that no worker gets it meanwhile.
+//! `on_replication_timeout`. With REPLACE, the old job's owner is first asked to *suspend* it, so that no
+//! worker gets it meanwhile.
 //!
-//! ACKJOB … THEN acknowledges a *predecessor* and adds a *successor*, whose ID is *derived* from the
-//! predecessor's so that a repetition adds no second job. A *prepared* job waits for its commit, and takes
-//! its key only then. `KeyStage::Over` is an ended job whose *window* still reserves the key.
+//! The ID of a successor (ACKJOB … THEN) is derived from the predecessor's, so that a repetition adds no
+//! second job. A prepared job takes its key only at its commit. `KeyStage::Over` is an ended job whose window
+//! still reserves the key.
 
 use super::{
     AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, repeats, show,

@@ -1,9 +1,8 @@
 //! Converts between job details and job images, so that SHOW KEY works on a node that does not hold the job.
 //!
-//! *Details* are the fields of the reply to SHOW, and an *image* is the form in which a job travels between
-//! nodes. The node that has the job calls `image_for_show` for its answer to the key search, and the node of
-//! the client calls `details_of_image`. Of an ended job only the *outcome* is left, which has no queue and no
-//! body.
+//! *Details* are the fields of the reply to SHOW. The node that has the job calls `image_for_show` for its
+//! answer to the key search, and the node of the client calls `details_of_image`. Of an ended job only the
+//! outcome is left, which has no queue and no body.
 
 use crate::engine::api::reply::JobDetails;
 use crate::engine::api::{Effects, JobState, Reply};

@@ -1,5 +1,5 @@
-//! Tracks the *spilled* bodies, which are on disk instead of in memory, that the effects of one engine step
-//! refer to. The engine performs no I/O, so its *driver* (the event loop) reads them.
+//! Tracks the spilled bodies that the effects of one engine step refer to. The engine performs no I/O, so its
+//! driver reads them.
 //!
 //! There are two kinds of reads. A `PendingBody` belongs to a reply or a message, which the driver holds back
 //! until the read is complete. A `Fetch` is for the engine itself, and is passed back to it as an input.

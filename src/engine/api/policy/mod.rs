@@ -1,10 +1,8 @@
-//! The table that declares all fields of a queue policy.
+//! The table that declares all fields of a queue policy. It is the call of `fields!` below.
 //!
 //! QCONF, the reference page and [`Policy`] are generated from its rows. After adding a row, read the field
 //! through `Store::policy_of` where it applies, and regenerate the page: `UPDATE_GOLDEN=1 cargo test --test
 //! docs`.
-//!
-//! A *policy* holds the settings of a queue, which all nodes share. The table is the call of `fields!` below.
 
 #![cfg_attr(test, allow(unreachable_pub, reason = "the facade exports the types of the values"))]
 

@@ -1,7 +1,4 @@
 //! Requests about topics, about queues that are selected by a pattern, and about retained jobs.
-//!
-//! A *topic* passes each of its jobs on to the queues that are bound to it. *Retained* jobs are ended jobs
-//! whose bodies a queue with `keep-body` still stores.
 
 use super::{Wait, With};
 use crate::types::{Ctime, Filter, Millis};

@@ -1,8 +1,8 @@
 //! The stored definition of a schedule (CRON SET): its timing, its queue and its job. Every node keeps it as
-//! one value in the *policy map*, the settings that all nodes share.
+//! one value in the policy map.
 //!
-//! The value uses the tag-length-value encoding of *extras*, the optional fields of a job. Tags below 1000
-//! are real extras, which the schedule's jobs get. The tags from 1000 on are defined here.
+//! The value uses the tag-length-value encoding of extras. Tags below 1000 are real extras, which the
+//! schedule's jobs get. The tags from 1000 on are defined here.
 
 use std::num::{NonZeroU16, NonZeroU64};
 

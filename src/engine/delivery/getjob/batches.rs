@@ -4,8 +4,7 @@
 //! clients, and no client waits for a later message. A job that is added on this node wakes one client with one job, as
 //! in Disque 1.0-rc1.
 //!
-//! A queue's *line* is its list of blocked clients, and a job is *imported* when it arrives from another node's queue.
-//! A `NOHANG` client asks other nodes with *polls* (`routing/polls.rs`).
+//! A `NOHANG` client asks other nodes with polls (`routing/polls.rs`).
 
 use super::waiters::Waiters;
 use crate::engine::store::Queue;

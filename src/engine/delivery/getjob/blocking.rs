@@ -1,11 +1,8 @@
 //! Blocks the clients that have found no job, and unblocks them when they get one, time out or disconnect.
 //!
-//! A blocked client is a *waiter*, and is in the *line* of each of its queues (`waiters.rs`). Each line is served first
-//! come, first served.
+//! A blocked client is in the line of each of its queues (`waiters.rs`). Each line is served first come, first served.
 //!
-//! A *pattern worker* is a client in `GETJOB … FROM PATTERN` (`patterns.rs`). A *continuation* is what a request does
-//! after a wait that ends without a job. A queue that is pushed to `agenda.ready` is served and re-evaluated at the
-//! end of the engine's current step.
+//! A queue that is pushed to `agenda.ready` is served and re-evaluated at the end of the engine's current step.
 
 use super::batches;
 use super::claims::{LINE_ENTRY_BYTES, claim_for, reserve_lines};

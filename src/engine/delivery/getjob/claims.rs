@@ -3,9 +3,6 @@
 //!
 //! A [`Claim`] is an amount that has yet to be checked against the limits of the node and of tenants. Granting it gives
 //! a [`Reservation`].
-//!
-//! A *tenant* is the queues with one name prefix, which share quotas. A *continuation* is the rest of a request, which
-//! runs if its wait ends without a job.
 
 use super::waiters::{Continuation, Slot};
 use crate::engine::api::{ClientId, Refusal};

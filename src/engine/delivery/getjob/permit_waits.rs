@@ -1,6 +1,6 @@
 //! Keeps the priority of a worker's queues when one of them has a limit.
 //!
-//! A job of a limited queue needs a *permit* from the queue's coordinator (`delivery/limits.rs`), which may take a round
+//! A job of a limited queue needs a permit from the queue's coordinator (`delivery/limits.rs`), which may take a round
 //! trip. The order of a worker's queues is a priority, so the worker must not take from a later queue meanwhile. It waits
 //! in the line of the limited queue alone, until it gets the job, the coordinator reports that the limit is reached, or
 //! [`PERMIT_TIMEOUT`] passes. Only then does it fetch from all of its queues.

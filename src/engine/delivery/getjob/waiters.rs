@@ -1,6 +1,6 @@
-//! The table of the clients that are blocked in GETJOB, called *waiters*.
+//! The table of the clients that are blocked in GETJOB, called waiters.
 //!
-//! Each queue has a *line* of waiters (`store/queue/line.rs`). A waiter is in the line of each of its queues, under one
+//! Each queue has a line of waiters (`store/queue/line.rs`). A waiter is in the line of each of its queues, under one
 //! generational key. When it leaves, its entries become stale and are skipped. A line is compacted when most of its
 //! entries are stale, so waiting takes amortised constant time.
 //!

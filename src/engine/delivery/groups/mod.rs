@@ -4,17 +4,17 @@
 //! The nodes run Lamport's bakery algorithm, so a group needs no leader, and its jobs may be on any nodes:
 //!
 //! 1. A new job gets a *sequence number* above all that the nodes know (`replication/sequence.rs`).
-//! 2. Before a worker gets the job, its node calls a *vote*. It sends a *motion* (ASKTURN) to all nodes, and each
+//! 2. Before a worker gets the job, its node calls a vote. It sends a *motion* (ASKTURN) to all nodes, and each *voter*
 //!    answers with a *ballot* (TURN) that lists the unfinished jobs which come first.
 //!
-//! Both steps wait for the reachable nodes. In a *strict* queue those must be a majority, and so must the holders of
-//! each job. Every vote then reaches a holder of every earlier job. A *soft* queue goes on without a majority.
+//! Both steps wait for the reachable nodes. In a strict queue those must be a majority, and so must the holders of
+//! each job. Every vote then reaches a holder of every earlier job. A soft queue goes on without a majority.
 //!
-//! A *barrier* (`ADDJOB … BARRIER`) needs a vote regardless of `group-in-flight`, and any earlier job blocks it. A voter
+//! A barrier (`ADDJOB … BARRIER`) needs a vote regardless of `group-in-flight`, and any earlier job blocks it. A voter
 //! names only its first earlier job, and reports the end of its last one, so the cost of the vote does not depend on
 //! how many jobs come first.
 //!
-//! Read `store/queue/groups.rs` first, which defines the *head* of a group and its stages. Then read:
+//! Read `store/queue/groups.rs` first, which defines the head of a group and its stages. Then read:
 //!
 //! 1. `votes.rs`: calls votes and counts their ballots.
 //! 2. `voter.rs`: answers motions.

@@ -1,8 +1,4 @@
 //! The decisions of a vote on a grouped job, as pure functions.
-//!
-//! The jobs of a group are delivered in order. Before a node delivers one, it sends a *motion* to all nodes, and each
-//! *voter* answers with a *ballot*. The vote's number is its *token*. A *strict* queue needs a majority, and a *soft*
-//! one does not. A *barrier* is a job that waits for all earlier jobs of its group.
 
 use crate::bus::{Motion, Verdict};
 use crate::engine::api::policy::values::GroupOrder;

@@ -3,8 +3,7 @@
 //! Each vote has one timer. Voters send ASKAGAIN when a blocked job may proceed, so the retry of a blocked vote only
 //! repairs a lost message. Those retries are therefore rate-limited, however many groups are blocked.
 //!
-//! In a vote, this node sends a *motion* to the other nodes, the *voters*, to ask whether it may deliver a job. The
-//! vote's number is its *token*, and a successful vote *grants* the job.
+//! A successful vote *grants* the job to a worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,9 +5,7 @@
 //! deliver an old job after a later one. The record is stored as an outcome (`store/outcomes.rs`), and so survives a
 //! restart.
 //!
-//! The answer is a *ballot*. A vote's number is its *token*, and `Motion::place` is the job's sequence number in its
-//! group. A *strict* group needs a majority for each vote. A *barrier* is a job that waits for all earlier jobs of its
-//! group.
+//! `Motion::place` is the job's sequence number in its group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,10 +9,6 @@
 //! | `Asked` | a quorum has answered | as [`rules::decide`] says |
 //! | `Granted` | the grant expires | `Asked`, up to [`MAX_RENEWALS`] times, and then `Ready` |
 //! | `Asked`, `Refused` | the vote or its retry delay expires, or ASKAGAIN arrives | `Ready` |
-//!
-//! The *head* is the first waiting job of a group on this node. The caller sends a *motion* to all nodes, and each
-//! answers with a *ballot*. A vote's number is its *token*. A *strict* queue needs a majority of the nodes, and a
-//! *soft* one does not.
 
 use std::collections::BTreeSet;
 

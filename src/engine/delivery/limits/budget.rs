@@ -14,8 +14,7 @@
 //!
 //! [`allowance_of`] collects the inputs, and [`decide`] is a pure function of them.
 //!
-//! A *permit* allows one delivery. A node's *side* is the nodes that it can reach, and an *unstable* node is one in a
-//! crash loop, or catching up after a restart. The *pace* is the time until which the permits granted so far use up the rate (`pace.rs`).
+//! An *unstable* node is one in a crash loop, or catching up after a restart.
 
 use super::pace;
 use crate::engine::cluster::placement::RendezvousKey;

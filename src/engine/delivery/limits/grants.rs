@@ -1,9 +1,7 @@
 //! Grants the permits of a limited queue, on the node that is its coordinator.
 //!
-//! A *permit* allows one delivery from a queue with a `rate` or `in-flight` limit (`limits.rs`). The queue's
-//! *allocator* keeps an *account* of each node's requests and grants. During a network partition, each *side* grants
-//! only its *share* of the limits (`budget.rs`). The *pace* is the time until which the permits granted so far use up
-//! the rate (`pace.rs`).
+//! The queue's *allocator* keeps an *account* of each node's requests and grants. During a network partition, each side
+//! grants only its share of the limits (`budget.rs`).
 
 use super::budget::{self, Allowance, SHARE_GROWTH_DELAY};
 use super::{pace, requests};

@@ -3,9 +3,7 @@
 //! The record is stored like a job's outcome, on disk and on all nodes. It therefore survives a restart and a change of
 //! the queue's coordinator, either of which would otherwise allow the next permit too early.
 //!
-//! A *permit* allows one delivery, and the queue's *coordinator* is the node that grants them. An *outcome* is the
-//! record that stays after a job has ended; outcomes are stored under job IDs, so a pace record has an ID of that
-//! type.
+//! Outcomes are stored under job IDs, so a pace record has an ID of that type.
 
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;

@@ -1,9 +1,6 @@
 //! Requests permits from the coordinator of a limited queue, and receives them. `limits.rs` defines the terms.
 //!
 //! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
-//!
-//! A *permit* allows one delivery from a queue with a `rate` or `in-flight` limit, and the *coordinator* is the one
-//! node that grants them. A *lease* is the time for which a worker has a job.
 
 use super::{grants, pace};
 use crate::bus::Matching;

@@ -4,8 +4,7 @@
 //! pages (NAMES) of its matching queues that have jobs. The first page lists the queues with the oldest jobs. The second
 //! rotates through the other queues, which would otherwise starve while rate limits keep the same queues on the first.
 //!
-//! A queue's *line* is its list of blocked clients. Routing fetches jobs for a queue that has workers in its line. To
-//! *pull* is to ask a node for jobs directly.
+//! Routing fetches jobs for a queue that has workers in its line.
 
 use super::prefixes::{Indexing, Pattern};
 use super::{MAX_QUEUES, open_queue};

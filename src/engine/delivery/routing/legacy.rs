@@ -1,13 +1,11 @@
-//! Routes jobs to and from *legacy* nodes: RC1 and version 0.1.0, which know no coordinators (`matching.rs`).
-//! `replication/legacy` is the other part of the adapter for older nodes.
+//! Routes jobs to and from RC1 and version 0.1.0, which know no coordinators (`matching.rs`). In routing, only these
+//! count as legacy nodes. `replication/legacy` is the other part of the adapter for older nodes.
 //!
 //! Legacy nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
-//! rarely, and asks the *providers*, which have recently sent jobs, often. A node of version 0.1.0 whose request found
+//! rarely, and asks the providers, which have recently sent jobs, often. A node of version 0.1.0 whose request found
 //! no job is remembered as a *requester*, and gets HAVEJOBS when there are jobs.
 //!
-//! A *coordinator* is the node through which newer nodes match a queue's jobs with workers. A queue's *line* is its
-//! list of blocked clients, and its `traffic` holds its providers, its requesters and the two backoffs (`all` and
-//! `providers_asked`).
+//! A queue's `traffic` holds its providers, its requesters and the two backoffs (`all` and `providers_asked`).
 
 use super::rules;
 use crate::bus::internal::Message;

@@ -9,8 +9,7 @@
 //! The coordinator is not elected, so each side of a network partition has its own. Nodes repeat their reports when the
 //! coordinator changes, and periodically in any case (`reviews.rs`). Older nodes do not take part (`legacy.rs`).
 //!
-//! *Demand* is workers without a job, and *supply* is jobs without a local worker. The coordinator records both in the
-//! queue's *directory*. A *poll* is the one-time demand of a `GETJOB NOHANG` (`polls.rs`).
+//! The coordinator records demand and supply in the queue's *directory*.
 
 use super::MessageToSelf;
 use super::rules::{self, Call, Receiver};

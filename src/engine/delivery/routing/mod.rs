@@ -1,8 +1,7 @@
 //! Routing: moves queued jobs to the nodes at which workers wait (docs/internals/protocol/jobs.md, "Routing").
 //!
-//! Each queue has a *coordinator* (`local/coordinators.rs`). Nodes report to it their *supply* (jobs without a local
-//! worker) and their *demand* (workers without a job). The coordinator matches the two, and *calls* on the supplier to
-//! transfer the jobs directly to the other node.
+//! Each queue has a coordinator (`local/coordinators.rs`). Nodes report to it their supply and their demand. The
+//! coordinator matches the two, and calls on the supplier to transfer the jobs directly to the other node.
 //!
 //! Read the files in this order:
 //!

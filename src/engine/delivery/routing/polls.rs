@@ -1,6 +1,6 @@
 //! Fetches jobs from other nodes for `GETJOB NOHANG`, whose client waits only for an answer and not for new jobs.
 //!
-//! The client's node sends a *poll* (POLL, or POLLMANY for several jobs) to the queue's coordinator. The coordinator
+//! The client's node sends a poll (POLL, or POLLMANY for several jobs) to the queue's coordinator. The coordinator
 //! calls on a node that has offered jobs (`matching.rs`), or answers NOTHING. The client's node then polls for the
 //! client's next queue, and after the last one it replies that there is no job.
 

@@ -1,7 +1,7 @@
 //! Pulls jobs from nodes without workers, for local workers that never block.
 //!
 //! A worker that always finds a local job reports no demand to the queue's coordinator (`matching.rs`), so jobs on a
-//! node without workers could starve. The worker's node therefore sends NEEDJOBS periodically, which is called a *pull*.
+//! node without workers could starve. The worker's node therefore sends NEEDJOBS periodically, which is called a pull.
 //! Only nodes without workers answer it. `store/queue/pulls.rs` decides when to pull.
 
 use super::rules::{self, Pull};

@@ -4,8 +4,7 @@
 //! * The *coordinator scan* visits all queues after the set of possible coordinators has changed.
 //! * The *reminder scan* visits all queues after members have become reachable.
 //!
-//! A queue's *coordinator* is the node that matches its *supply* (jobs without a local worker) with its *demand*
-//! (workers without a job). `Traffic` is the routing state of one queue, and `balance` sends the reports.
+//! `Traffic` is the routing state of one queue, and `balance` sends the reports.
 
 use super::ReminderScan;
 use crate::engine::api::Effects;

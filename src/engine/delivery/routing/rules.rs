@@ -1,8 +1,6 @@
 //! The decisions of routing, as pure functions.
 //!
-//! A queue's *coordinator* sends a *call* to a *supplier*, a node with spare jobs, to have it send jobs to a node
-//! whose workers wait. A *poll* is the one-time request of a `GETJOB NOHANG`. A *pull* is a direct request for
-//! workers that never block. A *legacy* node is one that knows no coordinators.
+//! A *supplier* is a node with spare jobs. `legacy.rs` says which nodes count as legacy here.
 
 use crate::bus::MAX_JOBS;
 use crate::engine::store::queue::demand::DeferredCall;

@@ -30,7 +30,7 @@ impl Delivery {
     /// Transfers up to `count` jobs from the front of a queue to another node.
     ///
     /// Transfers nothing if the link is down; Disque 1.0-rc1 dequeues the jobs first, and then loses them. Also transfers
-    /// nothing while the receiver may not understand the jobs' optional fields (*extras*).
+    /// nothing while the receiver may not understand the jobs' extras.
     pub(super) fn transfer_jobs(
         &mut self,
         local: &mut Local,

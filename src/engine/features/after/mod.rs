@@ -1,4 +1,4 @@
-//! ADDJOB … AFTER: jobs that wait until other jobs, their *members*, have ended.
+//! ADDJOB … AFTER: jobs that wait until other jobs, their members, have ended.
 //!
 //! The waiting job asks, and no member knows about it. Only the list of members is stored and replicated, so a new
 //! owner simply starts from the beginning of the list.

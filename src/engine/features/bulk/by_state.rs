@@ -4,10 +4,8 @@
 //! the end. Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum if all members report within a
 //! minute and none has skipped a job. Otherwise it gets the error PARTIAL, and work that has begun continues.
 //!
-//! An *operation* is one client's command, and a *task* is one node's part of it. A *dead letter* is a failed job that
-//! was set aside in another queue, and to *redrive* it is to send it back. That is a *hand-off*: the job is replaced
-//! by a successor, and is *in transit* until its other holders have confirmed that. A *spilled* body is on disk, and
-//! must be read before it can be searched.
+//! An *operation* is one client's command, and a *task* is one node's part of it. A redrive is a hand-off, so its job
+//! is in transit until the other holders have confirmed it. A spilled body must be read before it can be searched.
 
 use std::collections::VecDeque;
 

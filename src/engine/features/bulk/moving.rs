@@ -13,9 +13,6 @@
 //! unreachable at the end, or if this node begins to leave, because a leaving node must not fetch jobs. It is also
 //! partial if it skips a job: a dead letter whose source queue the user may not write to, or a job whose body the
 //! filter needs but cannot read.
-//!
-//! A *dead letter* is a failed job that was set aside in another queue. A *successor* is the new job that replaces a
-//! moved one, which is *in transit* until its other holders have confirmed that. *Extras* are a job's optional fields.
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! A purge is stored in `nodes.conf`, and these hand-offs in the AOF. If only the purge survived a restart, it would
 //! remove jobs that had left the queue before it.
 //!
-//! In a *round*, the node asks itself and all members with an AOF, by ASKUNWRITTEN. It repeats the round while one of
+//! In a round, the node asks itself and all members with an AOF, by ASKUNWRITTEN. It repeats the round while one of
 //! them is still writing, and refuses the purge if one cannot write. A member that does not answer is passed over.
 
 use std::collections::VecDeque;

@@ -1,7 +1,7 @@
 //! Drops a purge from the policies once it can affect no job at any member.
 //!
 //! A node has *applied* a purge when its passes over the jobs and outcomes have ended, the removals are on disk, and
-//! no topic job from before the purge can still fan out into a purged queue. In a *round*, a node sends the digests of
+//! no topic job from before the purge can still fan out into a purged queue. In a round, a node sends the digests of
 //! purges that it has applied in ASKPURGED. Each member answers PURGED with those that it has applied too, and the node
 //! deletes the ones that all have named.
 //!

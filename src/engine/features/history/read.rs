@@ -6,8 +6,7 @@
 //! A node examines a bounded number of jobs per request. If too few of them match the filter, the read takes several
 //! rounds.
 //!
-//! An *outcome* is the record that stays after a job has ended. A *spilled* body is on disk, and is read before the
-//! answer is built. The messages call retained jobs *kept*, and a request ID a *question*.
+//! A spilled body is read before the answer is built. The messages call retained jobs *kept*.
 
 use std::collections::{BTreeMap, VecDeque};
 

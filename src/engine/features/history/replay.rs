@@ -5,9 +5,9 @@
 //! replay under the same name on any node, therefore adds only what is missing. A page counts only when every member
 //! that has not failed has answered.
 //!
-//! A *retained* job is an ended one whose body is kept. A page is split into *lanes*, which are added in parallel; the
-//! jobs of one ordered group share a lane. For each page, `continue_replays` starts the read, `replay_page` adds the
-//! first job of each lane, and `job_was_replayed` adds the next.
+//! A page is split into *lanes*, which are added in parallel; the jobs of one ordered group share a lane. For each
+//! page, `continue_replays` starts the read, `replay_page` adds the first job of each lane, and `job_was_replayed` adds
+//! the next.
 
 use std::collections::BTreeMap;
 

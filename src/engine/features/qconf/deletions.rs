@@ -7,8 +7,7 @@
 //!
 //! While a member is unreachable or runs an earlier release, tombstones stay for their full lifetime.
 //!
-//! The *policy map* holds the settings of all queues, and every node has a copy. A *tombstone* is the row that records
-//! a deleted value, so that a node which still has the value cannot bring it back.
+//! A tombstone keeps a node that still has the deleted value from bringing it back.
 
 use std::collections::BTreeMap;
 

@@ -8,8 +8,7 @@
 //! Nodes that do not support these messages are notified of the pauses of single queues with PAUSE, as in Disque 1.0
 //! RC1.
 //!
-//! The *map* holds one *row* for each field that is set for a queue, with a *stamp* that orders the changes. A row
-//! without a stamp is local to one node. The rows are divided into *partitions*, and a *digest* is a hash of rows.
+//! A row without a stamp is local to one node.
 
 use super::deletions::Deletions;
 use super::publish;

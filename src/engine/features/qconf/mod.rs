@@ -1,8 +1,8 @@
 //! QCONF and PAUSE: the commands that read and change queue policies.
 //!
-//! A *policy* is a queue's settings. The *policy map* holds one *row* for each field that is set for a name or a
-//! pattern, is replicated to all nodes, and has a size limit. *Urgent* changes may use a reserve beyond that limit, so
-//! that operators can relieve a full node. Schedules, topic bindings and purges are stored in the same map.
+//! The policy map has a size limit. *Urgent* changes may use a reserve beyond that limit, so that operators can relieve
+//! a full node. Schedules, topic bindings and purges are stored in the same map. Its rows are divided into
+//! *partitions*, and a *digest* is a hash of rows.
 
 pub(crate) mod deletions;
 pub(crate) mod gossip;

@@ -1,6 +1,4 @@
 //! Applies the changes of policies, schedules and users that are made on this node, and broadcasts them to all members.
-//!
-//! Each value is a *row* of a replicated map, and a deleted one leaves a *tombstone*.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;

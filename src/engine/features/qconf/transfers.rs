@@ -1,7 +1,7 @@
 //! Sends another node the policy rows of the partitions in which its map differs, one batch per step.
 //!
-//! The map holds the policies of all queues, one *row* per field, and is divided into `PARTS` *partitions*.
-//! `gossip.rs` compares their digests and calls `begin`. Background work then calls `continue_transfers`.
+//! The policy map is divided into `PARTS` partitions. `gossip.rs` compares their digests and calls `begin`.
+//! Background work then calls `continue_transfers`.
 
 use std::collections::BTreeMap;
 

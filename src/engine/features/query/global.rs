@@ -8,7 +8,7 @@
 //! in that order, and queues beyond the end of any node's incomplete page are left to the next call. A node builds an
 //! index in that order when a scan begins; with many queues, the first answer waits for the index.
 //!
-//! The messages call statistics *figures*, and a request ID a *question*.
+//! The messages call statistics *figures*.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -4,8 +4,7 @@
 //! Both kinds of reply go to the engine's driver, not to a connection. Every request gets a reply, even if its client
 //! has disconnected.
 //!
-//! The *driver* is the event loop that calls the engine. A *round* is one request to several nodes, which ends when
-//! all have answered or its time is up. ASKPIECE asks for a page, and `dashboard.rs` answers it.
+//! ASKPIECE asks for a page, and `dashboard.rs` answers it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 //! The cursor is a slot number. Slots do not move, so an element that exists throughout an iteration is returned
 //! exactly once. An invalid cursor at worst skips some elements.
 //!
-//! JSCAN can also list *completion records* (outcomes), which stay after jobs have ended. They follow the jobs, under
+//! JSCAN can also list completion records (outcomes), which stay after jobs have ended. They follow the jobs, under
 //! cursors of their own.
 
 use crate::engine::api::request::states::ActiveJob;

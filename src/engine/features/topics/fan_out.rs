@@ -1,9 +1,9 @@
 //! Fan-out: a job that enters a topic becomes one job in each bound queue.
 //!
 //! The original job, the *parent*, is never delivered. It is replicated like any other job, with the list of its bound
-//! queues. When it is due, its owner creates the jobs for those queues (the *bound jobs*) and ends the parent. A holder
-//! that receives this end first creates its replicas of the bound jobs from its replica of the parent. The body is
-//! therefore sent to each node only once, and no holder releases the parent without having its successors.
+//! queues. When it is due, its owner creates the bound jobs and ends the parent. A holder that receives this end first
+//! creates its replicas of the bound jobs from its replica of the parent. The body is therefore sent to each node only
+//! once, and no holder releases the parent without having its successors.
 //!
 //! The IDs of the bound jobs are derived from the parent's ID and the queue's name. If the owner dies during the
 //! fan-out, another holder repeats it and creates the same jobs. That takeover must come soon, because nodes remember
@@ -12,7 +12,7 @@
 //! A node that was partitioned or alone may accept a job before it knows of a binding. When it learns of the binding,
 //! it hands each such job off to a successor in the same queue, which then fans out.
 //!
-//! The parent lists its bound queues in the *extra* (optional field) `TARGETS`. A *spilled* body is on disk.
+//! The parent lists its bound queues in the extra `TARGETS`.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

@@ -2,9 +2,6 @@
 //!
 //! An at-most-once job (`RETRY 0`) moves in two phases: the receiver confirms a replica, and the sender then issues it
 //! the term that makes it the owner. The sender keeps a stub until that is confirmed (`ownership/transfer.rs`).
-//!
-//! A job's *owner* is the one node that may deliver it, and each change of owner starts a new *term*. A *stub* is the
-//! record of a job that was handed over. A *bid* asks the owner for the job.
 
 use crate::engine::store::Phase;
 use crate::types::NodeIndex;

@@ -1,12 +1,10 @@
 //! Sends END to the holders of an ended job, and repeats it until each has confirmed it with GOTACK. Then DELJOB
 //! removes the job on all of them.
 //!
-//! A placeholder is the record of an end for a job that this node knows only by its ID. It asks all members, until a
-//! holder answers or none has the job.
+//! For a placeholder, this node asks all members, until a holder answers or none has the job.
 //!
-//! To *collect* an ended job is to gather their confirmations and then remove it. A *tombstone* then keeps a late
-//! replica from reviving it. A *legacy* node does not speak the *ownership protocol*, and has its own messages for
-//! ends.
+//! After an ended job is collected, a tombstone keeps a late replica from reviving it. A legacy node has its own
+//! messages for ends.
 
 use rand::Rng as _;
 

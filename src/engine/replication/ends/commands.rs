@@ -1,8 +1,6 @@
 //! Ends jobs at this node, for ACKJOB, FASTACK and DELJOB, and for the features that end a job.
 //!
-//! A job is *shared* if another node may hold one. A *placeholder* records the end of a job that this node knows only
-//! by its ID. A *tombstone* keeps a late replica from reviving a removed job. An *outcome* is the record of how a job
-//! ended, with its result.
+//! A job is *shared* if another node may hold one.
 
 use super::super::outcome::known_end;
 use super::super::{Replicator, handoff, legacy, send};

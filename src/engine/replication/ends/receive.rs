@@ -1,8 +1,6 @@
 //! Handles END and DELJOB, by which another node reports that a job has ended or is to be removed.
 //!
-//! `rules.rs` has the decisions. An END has a *digest* (a hash) of the sender's list of them. A *placeholder* records
-//! the end of a job that a node knows only by its ID. In a *hand-off*, a *source* job is replaced by a *successor*,
-//! such as its dead letter. A topic job ends as `Distributed` when it *fans out* into one job for each bound queue.
+//! `rules.rs` has the decisions. A topic job ends as `Distributed` when it fans out.
 
 use super::super::{Replicator, handoff};
 use super::rules::{self, Confirmation, IncomingEnd, OnEnd, SecondEnd, StoredEnd};

@@ -1,8 +1,6 @@
 //! The decisions of a node that receives the end of a job, as pure functions. `receive.rs` applies them.
 //!
-//! A placeholder is the record of an end for a job that this node knows only by its ID.
-//!
-//! Each holder confirms an END with GOTACK, and the node that *collects* these confirmations removes the job when it has all.
+//! Each holder confirms an END with GOTACK, and the node that collects these confirmations removes the job when it has all.
 
 use crate::engine::store::Phase;
 use crate::types::EndReason;

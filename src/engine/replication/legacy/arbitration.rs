@@ -1,11 +1,8 @@
-//! Handles the messages by which legacy nodes, which know no owners, agree on who queues a job.
+//! Handles the messages by which legacy nodes, which know no owners, agree on who queues a job. `mod.rs` calls the
+//! handlers.
 //!
 //! QUEUED, WORKING and HELDBACK make their sender the owner in this node's record. ENQUEUE, TAKEJOBS, RELEASE and
 //! YOURJOBS pass the job to this node.
-//!
-//! A *legacy* node runs Disque 1.0-rc1 or a version before 0.4. A holder *bids* to become the owner, and each new owner
-//! begins a *term*. A *stub* is what the sender of an at-most-once job keeps until the transfer is confirmed. `mod.rs`
-//! calls the handlers.
 
 use std::cmp::Ordering;
 

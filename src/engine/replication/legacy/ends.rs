@@ -2,8 +2,7 @@
 //!
 //! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
 //!
-//! An *extended* node supports some extension to RC1. A job in a topic ends as `Distributed` when it *fans out* into
-//! one job for each bound queue.
+//! A job in a topic ends as `Distributed` when it fans out.
 
 use super::super::Replicator;
 use super::super::ends::receive::{self, Applied};

@@ -1,4 +1,4 @@
-//! The adapter for *legacy* nodes: Disque 1.0-rc1 (RC1) and versions before 0.4 (docs/internals/protocol/jobs.md,
+//! The adapter for legacy nodes: Disque 1.0-rc1 (RC1) and versions before 0.4 (docs/internals/protocol/jobs.md,
 //! "Older nodes").
 //!
 //! Those nodes know no owners. Each holder runs its own timer, sends WILLQUEUE shortly before it queues a job, and

@@ -1,7 +1,5 @@
 //! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is the oldest of
 //! them.
-//!
-//! The *stage* says what the job waits for at its owner. An *extended* node supports some extension to RC1.
 
 use super::super::images::{Report, image_of};
 use super::super::send;

@@ -5,8 +5,7 @@
 //! each command runs at the owner. `takeover.rs` decides when to bid without a command, and `resume.rs` how the winner
 //! continues the job.
 //!
-//! Each new owner begins a *term*. A bid carries the bidder's *report*: what it knows of the owner and the job's state.
-//! A *legacy* node runs a version before 0.4, and a *current* node a later one.
+//! A bid carries the bidder's report: what it knows of the owner and the job's state.
 
 use std::collections::{BTreeMap, VecDeque};
 

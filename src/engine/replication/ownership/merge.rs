@@ -1,8 +1,7 @@
 //! Merges another node's report into this node's ownership record. `mod.rs` defines reports, records and terms.
 //!
 //! [`rules::merge`] decides by the two versions. This file gathers its inputs, applies its decision, and handles the
-//! cases that versions do not settle: prepared jobs, and a job that exists in two queues. A *stub* is what the sender
-//! of an at-most-once job keeps until the new owner confirms the transfer (`transfer.rs`).
+//! cases that versions do not settle: prepared jobs, and a job that exists in two queues.
 
 use super::super::images::{ownership_of, queue_checksum};
 use super::super::{Replicator, cancel, holders, repair, send};

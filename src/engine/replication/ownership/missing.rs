@@ -3,9 +3,7 @@
 //! Depending on the job, that is the refusal of a new replica, the loss of a replica or of the owner, or the answer to
 //! a bid.
 //!
-//! A job's *owner* is the node that delivers it. Another holder of a replica *bids* in order to become the
-//! owner, and `watch` plans that bid (`takeover.rs`). An *announcing* owner reports its changes, which
-//! versions before 0.4 do not.
+//! `watch` plans a holder's bid for the job (`takeover.rs`).
 
 use super::super::{Replicator, repair};
 use super::bids::Approval;

@@ -1,12 +1,12 @@
 //! Gives each job one owner, which alone queues, delivers and times it (docs/internals/protocol/jobs.md, "Ownership").
 //!
-//! Each holder has an *ownership record* of the job: a version, the *stage* that the job is in at its owner, a due time
-//! and the attempt counters. The version consists of the *term*, the owner and the *step*. The term grows with each
+//! Each holder has an ownership record of the job: a version, the stage that the job is in at its owner, a due time
+//! and the attempt counters. The version consists of the term, the owner and the step. The term grows with each
 //! change of owner, and the step with each change that the owner makes. A new job's record is *implied* by its first
-//! replica, and needs no message. A *report* carries a record to another node.
+//! replica, and needs no message. A report carries a record to another node.
 //!
 //! The owner changes in two ways. It can *transfer* the job, by issuing the next term to another node. Or a holder
-//! *bids* for the job, and takes it over unless another holder objects. A replica is *contested* if another node may be
+//! bids for the job, and takes it over unless another holder objects. A replica is *contested* if another node may be
 //! about to own the job, so that this node must bid even if the record names it.
 //!
 //! # Invariants

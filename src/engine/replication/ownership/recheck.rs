@@ -4,8 +4,8 @@
 //! frame that was dropped as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas
 //! here, so that `takeover.rs` can stop watching the others.
 //!
-//! A replica's *owner* is the node that delivers the job. A replica is *overdue* if its due time has passed
-//! without news from the owner, which answers the report if it knows better or lacks the job.
+//! A replica is *overdue* if its due time has passed without news from the owner, which answers the report if it knows
+//! better or lacks the job.
 
 use super::report;
 use crate::engine::local::Local;

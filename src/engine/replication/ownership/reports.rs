@@ -3,8 +3,7 @@
 //! A report has this node's ownership record of a job, which names the owner and the job's stage (`mod.rs`). Reports
 //! wait in the outbox, which sends many in one STATE.
 //!
-//! A job is *live* until it ends. A *current* node speaks the ownership protocol, and a *legacy* node does
-//! not. A record is *implied* if no owner has issued it, as for a new job.
+//! A job is *live* until it ends.
 
 use super::super::ends::collect;
 use super::super::images::{ownership_of, report_of};

@@ -3,8 +3,6 @@
 //!
 //! It keeps them as replicas, and bids for them if it becomes a member again or an operator makes it a cluster of its
 //! own.
-//!
-//! A holder *bids* in order to become the owner.
 
 use super::super::Replicator;
 use crate::engine::local::Local;

@@ -1,12 +1,9 @@
-//! Corrects the ownership record that an owner has restored from its AOF, if the other holders know more.
+//! Corrects the ownership record that an owner has restored from its AOF, if the other holders know more. `merge.rs`
+//! calls this file.
 //!
 //! The AOF does not store the steps within a term, so a restored record outranks all others of its term. But a power
 //! loss can cut off the end of the AOF. The record may then describe a lease or a backoff that ended long ago, and the
 //! job would wait for it again.
-//!
-//! An *ownership record* has a job's stage, its attempt counters and a version. The version consists of the
-//! *term*, which grows with each new owner, and the *step*, which grows with each change within a term.
-//! `merge.rs` calls this file.
 
 use super::super::Replicator;
 use super::merge::follow;

@@ -4,8 +4,7 @@
 //! so a job that the record shows as waiting may in fact be with a worker. Unless the former owner has ruled that out,
 //! the new owner counts a delivery. The next worker then gets a higher fencing token than that possible worker.
 //!
-//! A record's *stage* says what the job waited for at the former owner. `Dequeued` means that the job is out
-//! of its queue without a known lease.
+//! The stage `Dequeued` means that the job is out of its queue without a known lease.
 
 use crate::bus::Counts;
 use crate::types::ownership::Stage;

@@ -9,8 +9,7 @@
 //! The holders of a job are ranked by a hash. Only the one of the top rank bids at once, which divides the jobs among
 //! them.
 //!
-//! A *bid* asks the other holders for the ownership (`bids.rs`). Other files call `watch` when a replica changes, and
-//! background work calls `continue_takeovers`.
+//! Other files call `watch` when a replica changes, and background work calls `continue_takeovers`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -5,11 +5,9 @@
 //! on the new one.
 //!
 //! An at-most-once job is never taken over, so it moves in two phases. First the receiver confirms a replica, which is
-//! called its *reservation*. Then the sender issues the term, and keeps a *stub* of the job that repeats the term until
+//! called its *reservation*. Then the sender issues the term, and keeps a stub of the job that repeats the term until
 //! the receiver confirms it.
 //!
-//! The *owner* is the node that delivers a job, and a *term* is the period of one owner. An *image* is a
-//! whole job in a message. A *current* node speaks the ownership protocol, and a *legacy* node does not.
 //! Routing calls `send_to_queue` for queued jobs, and `hand_over` transfers a job in any stage.
 
 use super::super::{Replicator, holders, legacy, placement, removed_bindings};

@@ -3,8 +3,8 @@
 //! Each job has a sequence number within its group. The job stays in the index until it ends, whether it is
 //! queued here, leased to a worker, or queued on another node.
 //!
-//! A job names its group in its *extras* (optional fields), where `PLACE` is the sequence number. A job in a
-//! topic *fans out* into one job for each bound queue, and has *placeholders* in their groups until then.
+//! A job names its group in its extras, where `PLACE` is the sequence number. Until a job in a topic fans
+//! out, it has *placeholders* in the groups of its bound queues.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher as _;

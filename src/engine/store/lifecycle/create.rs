@@ -1,8 +1,7 @@
 //! Creates job records: new jobs from a [`Draft`], replicas from a [`JobImage`], and placeholders for the
 //! acknowledgements of unknown jobs.
 //!
-//! An *image* is a job as a message carries it, and *extras* are a job's optional fields. A *derived* job, such as a
-//! dead letter, gets its ID from another job.
+//! A derived job, such as a dead letter, gets its ID from another job.
 
 use rand::Rng as _;
 

@@ -3,8 +3,7 @@
 //! A body that is spilled to disk does not block a delivery. The reply or message gets a read request in place of the
 //! body, and waits for the driver to complete the read.
 //!
-//! A *lease* is the time for which a worker has a job. A body is *suspect* if a read from its file has failed. The
-//! *driver* is the code that performs the engine's I/O.
+//! A body is *suspect* if a read from its file has failed.
 
 use super::Cause;
 use super::due::Due;

@@ -3,9 +3,6 @@
 //! A job has a single due time. On the job's owner, it is the time at which the job is queued or requeued. While the
 //! job waits for its replicas, or for confirmations of its end, it is the time of the next attempt. A replica needs a
 //! timer only for its expiry.
-//!
-//! The *owner* is the node that delivers the job. A *parked* job waits for its commit or its fan-out, and a
-//! *successor* is the dead letter or moved job that replaces a job.
 
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;

@@ -6,9 +6,6 @@
 //! already ended.
 //!
 //! Each end is counted once, with its first reason, by the node whose client or timer caused it.
-//!
-//! An *outcome* records how a job ended and its result, and a *tombstone* briefly remembers the ID of a
-//! removed job. *Extras* are a job's optional fields.
 
 use crate::engine::api::{JobBody, JobState};
 use crate::engine::runtime::{JobIndex, QueueId};

@@ -1,8 +1,8 @@
 //! Encodes the time at which a topic job was fanned out in the job's 32-bit ownership term, which an ended job no
 //! longer needs.
 //!
-//! A job in a topic *fans out* into one job for each bound queue, and ends. The times to live of those jobs
-//! count from that moment. While a job is live, its *term* counts the changes of its owner.
+//! A job in a topic ends when it fans out. The times to live of its bound jobs count from that moment. While a job is
+//! live, its term counts the changes of its owner.
 
 use crate::types::UnixMillis;
 

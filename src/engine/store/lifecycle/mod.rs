@@ -13,9 +13,8 @@
 //! The layers above handle client requests and peer messages, decide what happens to a job, and then call these
 //! methods.
 //!
-//! A job's *owner* is the node that delivers it, and `announce` reports a change to the other *holders* of
-//! its replicas. A *parked* job waits for its commit or its fan-out. `JobFlags::ANNOUNCED` means that the job
-//! has been queued before.
+//! `announce` reports a change of a job to its other holders. `JobFlags::ANNOUNCED` means that the job has been queued
+//! before.
 
 pub(crate) mod create;
 pub(crate) mod deliver;

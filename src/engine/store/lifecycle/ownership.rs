@@ -4,10 +4,6 @@
 //! A job is queued, leased or timed here only if this node owns it. Otherwise it is a replica: it is in standby or
 //! parked, and its stage and due time mirror what the owner announced. `replication/ownership` decides when a job
 //! changes its owner.
-//!
-//! The *term* grows with each change of owner, and the *step* with each change that the owner makes. The
-//! *stage* says what the job waits for at its owner. A holder *bids* in order to become the owner. A *legacy*
-//! node runs a version before 0.4, which knows no owners.
 
 use super::Cause;
 use super::due::Due;

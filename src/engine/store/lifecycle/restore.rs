@@ -1,6 +1,5 @@
 //! Restores a job's phase from its AOF records. No job is queued or given a timer until all records are loaded.
 //!
-//! A job's *owner* is the node that delivers it. A *parked* job waits for its commit or its fan-out.
 //! `JobFlags::ANNOUNCED` means that the job has been queued before.
 
 use super::Cause;

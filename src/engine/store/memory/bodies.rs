@@ -4,7 +4,7 @@
 //! separate copy for each job, so this module deduplicates equal bodies when such jobs are restored or replicated.
 //! Otherwise a restart could need a hundred times the memory.
 //!
-//! Such jobs are called *derived*, because their IDs derive from the ID of the source.
+//! Such jobs are called derived, because their IDs derive from the ID of the source.
 
 use std::hash::BuildHasher as _;
 use std::sync::Arc;

@@ -15,8 +15,7 @@
 //! Jobs, queues and policies are counted by their tables from then on. A blocked request keeps a [`Reservation`] instead.
 //! Connections have their own limit, which bounds each reply (`api/effect/limit.rs`).
 //!
-//! A *tenant* is a set of queues with a memory quota of its own. The *hard limit* is `maxmemory` plus a
-//! *headroom* of a tenth of it.
+//! The *hard limit* is `maxmemory` plus a headroom of a tenth of it.
 
 use std::collections::BTreeMap;
 

@@ -10,8 +10,6 @@
 //!
 //! Error texts and leftovers each keep a small guaranteed share, so that the latest stack traces stay readable and
 //! request-reply keeps working while a backlog drains.
-//!
-//! An *outcome* records how a job ended, and holds its result.
 
 use super::meter::{Cost, Purpose};
 use crate::engine::store::Store;

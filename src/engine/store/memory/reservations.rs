@@ -3,9 +3,8 @@
 //! A node cannot refuse the end of a job or its fan-out. A job whose outcome is retained, or that will become one job
 //! per bound queue, is therefore accounted at its future size, so that producers are refused in time.
 //!
-//! An *outcome* is the record of how a job ended, which may retain the job's body. *Extras* are a job's
-//! optional fields. A job in a topic *fans out* into one job for each queue in its extra `TARGETS`, and those
-//! jobs share one body unless it is short (`bodies.rs`).
+//! A job in a topic fans out into one job for each queue in its extra `TARGETS`, and those jobs share one body unless
+//! it is short (`bodies.rs`).
 
 use super::bodies::{MIN_SHARED_LEN, may_be_derived};
 use crate::engine::runtime::JobIndex;

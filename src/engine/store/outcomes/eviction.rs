@@ -1,9 +1,6 @@
 //! Evicts results and outcomes, and lists those of tenants as leftovers. `leftovers.rs` decides which go.
 //!
 //! An evicted result leaves a marker in its outcome, so that a client learns why the result is missing.
-//!
-//! An *outcome* records how a job ended, and holds its result. The *headroom* is what may be used above
-//! `maxmemory`.
 
 use super::expiry::{Class, ExpiryInfo};
 use super::{KEY_ENTRY_BYTES, Outcome, Outcomes};

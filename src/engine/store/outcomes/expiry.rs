@@ -3,8 +3,6 @@
 //! Each outcome is in one list, chosen by its [`Class`] and roughly by how long it is kept. A list is sorted by expiry
 //! time, which among outcomes with similar lifetimes is also the order of their ages. The oldest outcome of a class is
 //! therefore at the front of one of that class's lists.
-//!
-//! An *outcome* records how a job ended, and holds its result.
 
 use std::collections::BTreeSet;
 

@@ -4,8 +4,7 @@
 //! reserved until its window ends, because producers rely on that, unless QPURGE … KEYS releases it. Only retained jobs
 //! have attributes, so a purge with a filter leaves other outcomes alone.
 //!
-//! An *outcome* records how a job ended. A *retained* job is one whose outcome also keeps its body and
-//! attributes.
+//! A retained job's outcome also keeps its body and attributes.
 
 use std::collections::BTreeMap;
 

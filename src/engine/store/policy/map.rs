@@ -5,9 +5,9 @@
 //! exchanged all rows therefore have the same map. Deleting a value leaves a tombstone, which overrides the value on a
 //! node that was unreachable at the time.
 //!
-//! A *row* is one register with its name and field, as it is sent and stored. Its *stamp* is a hybrid clock
-//! time, with the milliseconds above the lowest 16 bits, and the node that set it. A *binding* subscribes a
-//! queue to a topic. A *local pause* applies only to this node, and is not replicated.
+//! A row is one register with its name and field, as it is sent and stored. Its stamp is a hybrid clock time, with the
+//! milliseconds above the lowest 16 bits, and the node that set it. A *local pause* applies only to this node, and is
+//! not replicated.
 
 pub(crate) mod bindings;
 mod entry;

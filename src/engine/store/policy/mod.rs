@@ -3,9 +3,8 @@
 //! Each queue caches its policy, which is resolved when the queue is created and again when the map changes. The
 //! default policy is a null pointer.
 //!
-//! A *policy* is the set of a queue's settings. A name that ends in `*` stands for all queues with that
-//! prefix, and a *sweep* updates many such queues in the background. A *purge* (QPURGE) is stored as a policy
-//! too, and covers the jobs that were created up to its time.
+//! A name that ends in `*` stands for all queues with that prefix, and a sweep updates many such queues in the
+//! background. A purge (QPURGE) is stored as a policy too, and covers the jobs that were created up to its time.
 
 pub(crate) mod map;
 pub(crate) mod sweep;

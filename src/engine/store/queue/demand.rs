@@ -8,9 +8,8 @@
 //! In a busier cluster, fetches take longer and workers stay away longer between two jobs. The demand of a worker that
 //! has just left is therefore kept for a few fetch times, and longer if it has left with a job of another queue.
 //!
-//! The *coordinator* is the node that matches the queue's offers with its demand. It then *calls* on the
-//! offering node to send jobs. A *fetch* lasts from a request for jobs to their arrival, and a *poll* is a
-//! call on behalf of a non-blocking client.
+//! The coordinator matches offers with demand, and calls on the offering node to send jobs. A *fetch* lasts from a
+//! request for jobs to their arrival.
 
 use std::collections::VecDeque;
 

@@ -3,9 +3,6 @@
 //!
 //! Matched nodes leave the lists at once. Both lists therefore have entries only if they are of the same node, or of
 //! nodes that could not reach each other.
-//!
-//! The *coordinator* is the one node that does this matching for a queue. A *poll* is the request of a client
-//! that does not block.
 
 use std::collections::VecDeque;
 

@@ -8,7 +8,7 @@
 //!
 //! `audit` checks that no lane is empty, that each has the rank of its first job, and that the length is correct.
 //!
-//! The nodes *vote* before the first job of a group is delivered: it is *ready*, then *asked* about, then
+//! The nodes vote before the first job of a group is delivered: it is *ready*, then *asked* about, then
 //! *granted*.
 
 use std::cmp::Reverse;

@@ -3,7 +3,7 @@
 //! The jobs of a group are delivered in the order of their sequence numbers. A `Member` is a job with its position in
 //! that order. A `Turn` is the sort key that decides which group's head goes first (`rules.rs`).
 //!
-//! Only the first waiting job of a group, its *head*, can be next. A head passes through the [`Stage`]s: the jobs
+//! Only the first waiting job of a group, its head, can be next. A head passes through the [`Stage`]s: the jobs
 //! before it end, a worker wants it, the nodes vote for it (`delivery/groups/votes.rs`), and the worker gets it.
 //!
 //! A barrier is a job that waits until all earlier jobs of its group have ended. A group's barriers wait in a separate

@@ -1,9 +1,8 @@
 //! The permits that one node holds for a queue with `rate` or `in-flight`, and its requests for more to the queue's
 //! rate-limit coordinator (`allocator.rs`).
 //!
-//! A *permit* is the right to deliver one job, and a *lease* is a delivered job that its worker still has. Messages
-//! can be lost, so requests and grants carry running totals. The totals count from the start of a *round*, which
-//! begins whenever the coordinator changes or may have lost its state.
+//! Messages can be lost, so requests and grants carry running totals. The totals count from the start of a *round*,
+//! which begins whenever the coordinator changes or may have lost its state.
 
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
 use crate::engine::api::Policy;

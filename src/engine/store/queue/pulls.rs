@@ -2,7 +2,7 @@
 //! (`delivery/routing/pulling.rs`).
 //!
 //! A node normally asks for jobs only when a worker waits. If its workers are always busy, the jobs on other nodes
-//! could starve. A *pull* is a request for such jobs.
+//! could starve. A pull requests such jobs.
 
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, UnixMillis};

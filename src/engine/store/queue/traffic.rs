@@ -1,8 +1,5 @@
 //! The per-queue state for routing jobs between nodes: requests for jobs, the nodes that supply them, and the import
 //! rate.
-//!
-//! A job is *imported* when another node sends it to this one, and a *provider* is a node that has recently sent or
-//! offered jobs.
 
 use super::demand::Demand;
 use super::pulls::Pulls;

@@ -1,8 +1,5 @@
 //! Accounts for the memory of each tenant's queue names.
 //!
-//! A *tenant* is a queue, or all queues with a prefix, with a joint quota (`tenants.rs`). A *slot* is a position in
-//! the queue table.
-//!
 //! A new tenant may already have queues, so a background scan counts them in batches. Until the scan ends, the account
 //! tracks changes only in the slots that the scan has passed.
 

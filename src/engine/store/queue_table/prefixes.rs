@@ -217,7 +217,7 @@ fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime 
 
 /// Whether a queue of dead letters or status checks is hidden from a pattern. Such a queue has a suffix like `.dead`,
 /// and matches only a pattern that reaches into that suffix. A client may have given an ordinary queue such a name,
-/// so the oldest job must also be *derived*: made by the server from another job.
+/// so the oldest job must also be derived: made by the server from another job.
 fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
     is_derived_queue_hidden_from(prefix, name)
         && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))

@@ -1,9 +1,9 @@
 //! Finds the bodies for the next segment file, in bounded batches. The owner of a body is the job or the outcome that
 //! has it.
 //!
-//! An *outcome* is the record that remains of an ended job, and may retain its body. A search visits the jobs and
-//! then the outcomes. It looks either for bodies in memory, to spill them, or for bodies in sparse segments, to
-//! compact those. `Spiller` calls `Collector::begin`, then `search_batch` until that returns true, and then `build`.
+//! A search visits the jobs and then the outcomes, which may retain bodies. It looks either for bodies in memory, to
+//! spill them, or for bodies in sparse segments, to compact those. `Spiller` calls `Collector::begin`, then
+//! `search_batch` until that returns true, and then `build`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,7 @@
-//! Supplies job bodies to filters with BODY: limits how much one step parses, and keeps a small cache of spilled
-//! bodies.
+//! Supplies job bodies to filters with BODY: limits how much one step parses, because steps must be short, and keeps a
+//! small cache of spilled bodies.
 //!
-//! A *spilled* body is in a file instead of in memory. A *fetch* asks the I/O layer to read several such bodies. A
-//! *step* is one call of the engine, which must be short.
+//! A *fetch* asks the I/O layer to read several spilled bodies.
 //!
 //! JSCAN, MOVE, admission and fan-out cannot wait for the disk, but all of them retry. An operation that meets a
 //! spilled body requests it along with those that it will need next, and finds them in the cache when it retries. The

@@ -4,10 +4,9 @@
 //! job or an outcome) whose body is unchanged gets a reference to it and a new AOF record. The driver triggers each
 //! batch of this work, because the pace depends on the disk.
 //!
-//! An *outcome* is the record that remains of an ended job, and may retain its body. Bytes in a segment are *dead*
-//! when no owner refers to them. *Arrivals* are the bodies that have entered memory since the last search. The driver
-//! calls `Spiller::spill_some` when `next_work` is due, writes the segment that it returns, and reports the result to
-//! `segment_was_written`.
+//! Bytes in a segment are *dead* when no owner refers to them. *Arrivals* are the bodies that have entered memory since
+//! the last search. The driver calls `Spiller::spill_some` when `next_work` is due, writes the segment that it returns,
+//! and reports the result to `segment_was_written`.
 
 mod collect;
 pub(crate) mod for_filters;

@@ -1,8 +1,7 @@
 //! The owners of spillable bodies: jobs, and outcomes that retain a body. Reads an owner's body, and replaces it by a
 //! reference into a segment file or back.
 //!
-//! An *outcome* is the record that remains of an ended job. It consists of *extras* (tagged optional fields): `KEPT`
-//! holds the retained job, and `SPILLED` the location of its body if that is on disk.
+//! An outcome's extra `KEPT` holds the retained job, and `SPILLED` the location of its body if that is on disk.
 
 use crate::aof::BodySource;
 use crate::engine::api::reply::JobDetails;

@@ -3,8 +3,8 @@
 //! Code that needs the contents of bodies runs without side effects, and sees missing bodies as empty. If any were
 //! missing, it discards its result and fetches them. When they arrive, it runs again from the start.
 //!
-//! A *spilled* body is in a file instead of in memory. An *attempt* is one run of such code: it creates a `BodyReads`
-//! from the bodies fetched so far, reads through it, and ends with `fetch_missing`.
+//! An *attempt* is one run of such code: it creates a `BodyReads` from the bodies fetched so far, reads through it, and
+//! ends with `fetch_missing`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Reference counts and sizes of this node's segment files, which hold spilled bodies.
 //!
 //! A *reference* is a job, or the outcome of an ended job, whose body is in a segment. Bytes with a reference are
-//! *live*, and the others are *dead*. *Compaction* copies the live bodies into a new segment, so that the old file
+//! live, and the others are dead. Compaction copies the live bodies into a new segment, so that the old file
 //! can be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};

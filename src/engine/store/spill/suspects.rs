@@ -1,6 +1,4 @@
-//! Tracks segment files that had read errors, so that their jobs do not block the jobs behind them.
-//!
-//! A *segment* is a file of job bodies that were moved out of memory. The *driver* is the I/O layer, which does the
+//! Tracks segment files that had read errors, so that their jobs do not block the jobs behind them. The driver does the
 //! reads.
 //!
 //! A reply whose body cannot be read closes its connection. After one read error, the jobs of that segment are

@@ -2,9 +2,6 @@
 //!
 //! A binding whose filter requires a specific value of an attribute or a body field is indexed by that value. A job is
 //! therefore tested only against the bindings that it may match, however many subscribers want other values.
-//!
-//! A *binding* subscribes a queue to a topic, so that the queue gets each job of the topic that passes the
-//! binding's filter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! The policy map's entry for one name (a queue, a prefix or a schedule): its fields, with its bindings and filtered
 //! purges already parsed.
 //!
-//! A *binding* subscribes a queue to a topic. A *filtered purge* removes the jobs that match its filter and
-//! were created up to its time.
+//! A *filtered purge* removes the jobs that match its filter and were created up to its time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,7 +1,6 @@
 //! The size limits of the policy map. Values, tombstones and purges are counted separately, so that only values can
 //! fill the map.
 //!
-//! A *tombstone* (or deletion) is what a deleted value leaves, so that it overrides the value on other nodes.
 //! A user's *share* is the part of the map that a user who is restricted to some queues may fill.
 
 use std::ops::Bound;

@@ -10,7 +10,7 @@
 //! pause, since a node that was unreachable may still have the older value. Each node then leaves the same tombstone,
 //! whose stamp is derived from that of the value.
 //!
-//! A *register* is a value with the *stamp* of its last change, and the later stamp wins. A *tombstone* is a
+//! A *register* is a value with the stamp of its last change, and the later stamp wins. A tombstone is a
 //! register without a value.
 
 use std::collections::BTreeMap;

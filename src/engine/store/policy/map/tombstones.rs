@@ -1,7 +1,4 @@
 //! The policy map's tombstones ordered by age, so that dropping the oldest does not visit all rows.
-//!
-//! A *tombstone* is what a deleted value leaves, so that it overrides the value on a node that has missed the
-//! deletion.
 
 use std::collections::BTreeSet;
 
