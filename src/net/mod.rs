@@ -2,7 +2,8 @@
 //!
 //! This layer decodes input, passes it to the engine, performs the engine's effects in order, and runs the commands
 //! that need connections or the process. It makes no decisions about jobs. This file builds the components that own the
-//! I/O state and starts the event loop. ARCHITECTURE.md, "Networking", describes them.
+//! I/O state and starts the event loop. ARCHITECTURE.md, "Networking", describes them. `docs/internals/networking.md`
+//! defines the terms.
 
 mod allocator;
 mod config_file;

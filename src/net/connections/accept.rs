@@ -1,7 +1,6 @@
 //! Accepts client connections, and refuses those that exceed `maxclients` or violate protected mode.
 //!
-//! A *slot* is the index of a connection in `Connections`. In protected mode, a server without a password serves only
-//! clients on its own machine.
+//! In protected mode, a server without a password serves only clients on its own machine.
 
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;

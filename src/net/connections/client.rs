@@ -1,8 +1,7 @@
 //! The state of one client connection: its socket, its unprocessed input, its pending output and its login.
 //!
-//! The *engine* runs the commands on jobs, and knows each request by a `ClientId`. A client is *blocked* while the
-//! engine has not answered its request. An ADDJOB that waits for replicas is the exception: it moves to `awaiting`,
-//! and further ADDJOBs can run. A `Hold` names the disk writes that must be durable before a reply may be sent.
+//! The engine knows each request by a `ClientId`. A client is blocked while the engine has not answered its request. An
+//! ADDJOB that waits for replicas is the exception: it moves to `awaiting`, and further ADDJOBs can run.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read as _, Write as _};

@@ -1,7 +1,6 @@
 //! Tracks the jobs that were delivered to an HTTP session but have not yet reached the HTTP client.
 //!
-//! A *session* is the internal client connection through which the HTTP thread runs commands. The two threads share
-//! one `Deliveries` for each session.
+//! The event loop and the HTTP thread share one `Deliveries` for each session.
 //!
 //! The event loop adds each job that it delivers to a session, and the HTTP response takes the jobs over. A job is
 //! in only one list at a time, so it is requeued at most once: a second requeue could end the lease of the next

@@ -1,7 +1,7 @@
 //! Reads client requests within a budget per event-loop iteration, so that one busy client cannot delay the others.
 //!
-//! A *large* argument is one that the parser reads directly into a buffer of its own. A client is *held* when it has
-//! input that may not run now. *Effort* is the engine's measure of the work that requests cause.
+//! A *large* argument is one that the parser reads directly into a buffer of its own. *Effort* is the engine's measure
+//! of the work that requests cause.
 //!
 //! The event loop calls [`Connections::begin_reading`], then [`Connections::next_input`] and [`Connections::keep_rest`] around
 //! each run of requests, and at last [`Connections::end_reading`].

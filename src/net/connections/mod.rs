@@ -10,10 +10,6 @@
 //!
 //! This module does not run requests. Its methods return the next bytes to run, an [`Action`], or the IDs and jobs
 //! that the caller must pass to the engine.
-//!
-//! An *iteration* is one round of the event loop, and a *step* is one input to the engine. A client is *blocked*
-//! while the engine has not answered its request. A `Hold` names the disk writes that must be durable before a reply
-//! may be sent. A *spilled* body is on disk, and a reply that contains it waits until it has been read.
 
 mod accept;
 mod addresses;

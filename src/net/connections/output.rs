@@ -1,8 +1,7 @@
 //! Writes replies to their sockets, and keeps those that wait for the AOF or for a spilled body.
 //!
-//! A `Hold` names the disk writes that must be durable before a reply may be sent, and output that waits for one is
-//! *held*. A *spilled* body is on disk, and must be read before its reply can be written. At the end of each
-//! iteration, the event loop calls `take_dirty`, and then `flush` for each slot.
+//! A spilled body must be read before its reply can be written. At the end of each iteration, the event loop calls
+//! `take_dirty`, and then `flush` for each slot.
 
 use super::client::{Closing, OutputState};
 use super::{Action, Connections};

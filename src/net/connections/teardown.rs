@@ -1,7 +1,7 @@
 //! Closes client connections, and determines which delivered jobs never reached the worker and must be requeued.
 //!
-//! A delivery is *unconfirmed* until the worker is known to have received the reply (`unconfirmed.rs`). A *spilled*
-//! body is on disk, and is read only when its reply is written.
+//! A delivery is *unconfirmed* until the worker is known to have received the reply (`unconfirmed.rs`). A spilled
+//! body is read only when its reply is written.
 
 use std::net::Shutdown;
 

@@ -1,8 +1,7 @@
 //! Replies that wait for a disk write. They are replaced by errors if saving the node table fails or the AOF
 //! stalls.
 //!
-//! The *node table* is `nodes.conf`, which also stores policies and users. A `Hold` names the disk writes that must
-//! be durable before a reply may be sent.
+//! The node table, `nodes.conf`, also stores policies and users.
 
 use std::ops::Range;
 

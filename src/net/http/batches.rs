@@ -1,6 +1,6 @@
-//! The progress of a *batch*: the jobs for which another job waits, which are its *members*.
+//! The progress of a *batch*: the jobs for which another job waits, which are its members.
 //!
-//! A *barrier* waits for the earlier jobs of its group. Any other job has its members from AFTER, and a task's
+//! A barrier waits for the earlier jobs of its group. Any other job has its members from AFTER, and a task's
 //! *callback* also lists them in its body.
 
 use std::collections::BTreeMap;

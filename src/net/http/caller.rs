@@ -1,7 +1,6 @@
 //! Authenticates a request by its `Authorization` header, and checks the user's permissions.
 //!
-//! A *completion record* is what remains of an ended job. In permission checks, the queue name `*` stands for all
-//! queues.
+//! In permission checks, the queue name `*` stands for all queues.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,8 +2,6 @@
 //!
 //! Every node reports one page at a time (`engine/features/query/dashboard.rs`), and the pages are merged here. Queue statistics are cached
 //! briefly, so many open dashboards cost no more than one.
-//!
-//! A node is *silent* if it does not send all its pages.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;

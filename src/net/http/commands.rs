@@ -1,8 +1,7 @@
 //! Commands over HTTP, in the format of Upstash's REST API: a JSON array at `/`, an array of them at `/pipeline` or
 //! `/multi-exec`, or one command as a path.
 //!
-//! The commands run in a *session*: an internal client connection to the event loop, which is kept between the
-//! requests of one HTTP connection (`session.rs`).
+//! The commands run in a session, which is kept between the requests of one HTTP connection (`session.rs`).
 
 use std::borrow::Cow;
 use std::future::poll_fn;

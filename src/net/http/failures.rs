@@ -1,6 +1,6 @@
 //! The dead letters and retrying jobs of the cluster, grouped by queue and exception, and by schedule.
 //!
-//! A *group* counts the failed jobs whose errors have the same *pattern* (`failure::pattern`). Each node reports its
+//! A *group* counts the failed jobs whose errors have the same pattern (`failure::pattern`). Each node reports its
 //! groups in pages, and they are merged here.
 
 use std::cmp::Reverse;

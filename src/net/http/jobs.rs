@@ -1,7 +1,6 @@
 //! The dashboard's job search, and one job with its dead letter.
 //!
-//! A job continues under a new ID, as its *successor*, when it is dead-lettered or moved. A *redrive* moves a dead
-//! letter back.
+//! A job continues under a new ID, as its successor, when it is dead-lettered or moved.
 
 use serde_json::Value;
 

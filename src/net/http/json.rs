@@ -4,8 +4,8 @@
 //! The dashboard displays them as text, never as markup. Timestamps (since 1970) and durations are numbers of
 //! milliseconds.
 //!
-//! *Extras* are the optional fields of a job. A `FoundJob` with the extra `ENDED` is a completion record: what
-//! remains of an ended job. `silent` counts the nodes that are missing from a result.
+//! A `FoundJob` with the extra `ENDED` is a completion record. `silent` counts the nodes that are missing from a
+//! result.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

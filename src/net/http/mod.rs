@@ -4,6 +4,8 @@
 //! serializes. It reads server state by sending calls to the event loop, which runs about a millisecond of them per
 //! iteration. Large scrapes therefore do not delay clients, and a stalled event loop can still be reported.
 //!
+//! A node is *silent* if it does not send all its pages, and so is missing from a result.
+//!
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
 //! * Endpoints: `routes`, `health`, `scaling`, `commands`, `dashboard` with `json`, `jobs`, `failures`,

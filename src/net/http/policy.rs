@@ -1,7 +1,6 @@
 //! Queue policies, topics and bindings, for the dashboard and the metrics.
 //!
-//! A *binding* makes a queue receive the jobs that are added to a *topic*. The data comes from the engine requests
-//! behind QCONF and QBINDINGS, whose replies are rows of three words.
+//! The data comes from the engine requests behind QCONF and QBINDINGS, whose replies are rows of three words.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,5 @@
 //! Scans a session's RESP2 replies and translates them directly to JSON. Parsing them into a tree of values would need
 //! many times more memory.
-//!
-//! A *session* is the internal client connection in which an HTTP request's commands run.
 
 use std::io::{self, Write};
 

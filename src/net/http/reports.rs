@@ -1,7 +1,7 @@
 //! Reports data that only a node's network layer has: its resource use and its connected workers.
 //!
 //! A report is requested like any other page, and is sent as JSON. A node of an older release answers with an empty
-//! page, and is counted as *silent*: missing from the result.
+//! page, and is counted as silent.
 
 use std::collections::BTreeSet;
 

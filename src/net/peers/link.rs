@@ -1,6 +1,5 @@
-//! One bus link to another node: its socket, its input and output buffers, and its TCP options.
-//!
-//! The *bus* carries the messages between nodes, in units called *frames*. `Peers` (`mod.rs`) owns all links.
+//! One bus link to another node: its socket, its input and output buffers, and its TCP options. `Peers` (`mod.rs`) owns
+//! all links.
 
 use std::io::{self, IoSlice, Write as _};
 use std::net::{IpAddr, SocketAddr};

@@ -1,8 +1,5 @@
 //! The cluster bus links: an outgoing link to each other node, and the incoming links that other nodes open.
 //!
-//! The *bus* carries the messages between nodes, in units called *frames*. A *slot* is the index of a link in
-//! `Peers::links`, and an *iteration* is one round of the event loop.
-//!
 //! * An outgoing link (`Own` in the code) carries all messages of this node except PONGs, and brings PONGs back. On
 //!   an incoming link (`Peer`) the directions are reversed. Any message is accepted on either kind.
 //! * The engine decides which links exist and what is sent. This module handles sockets, bytes and limits.
