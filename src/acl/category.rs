@@ -2,9 +2,6 @@
 //!
 //! They are declared here instead of being derived from the flags of COMMAND. Those flags follow Disque
 //! 1.0-rc1, where `readonly` only means "changes no job" and so includes SHUTDOWN.
-//!
-//! A *form* (`command_set.rs`) is a subcommand such as `config|get`, or a command's *main form*: all its uses
-//! without a listed subcommand.
 
 use super::command_set::{CommandSet, Form};
 use crate::command::Flags;

@@ -1,4 +1,4 @@
-//! The units in which ACL rules allow commands, called *forms*, and a bit set of them for each user.
+//! The units in which ACL rules allow commands, called forms, and a bit set of them for each user.
 
 use std::sync::LazyLock;
 

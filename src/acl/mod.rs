@@ -3,6 +3,10 @@
 //! The rules follow the ACL grammar of Redis 7, with queues in place of keys. `needs.rs` lists the
 //! permissions that each request needs, in an exhaustive `match`, so a new request cannot be forgotten.
 //!
+//! Rules allow commands in units called *forms*. A form is a subcommand such as `config|get`, or a command's
+//! *main form*: all its uses without a listed subcommand. An *operator* is a user with all queues and CONFIG
+//! SET.
+//!
 //! The module handles no connections or files. Passwords are stored as SHA-256 hashes, as in Redis, so that
 //! rules can be copied from there. A slow hash would block the single event loop, and a long random password
 //! (ACL GENPASS) needs none.

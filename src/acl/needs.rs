@@ -1,8 +1,5 @@
 //! The ACL permissions that each request needs: which queues it reads or writes, or whether it needs an
-//! operator.
-//!
-//! `User::may` checks them. An *operator* is a user with all queues and CONFIG SET. The *shell* is the
-//! network layer around the engine, and runs the commands about connections and the server itself.
+//! operator. `User::may` checks them.
 
 use super::command_set::Form;
 use crate::command::internal::{ShellCommand, lookup};

@@ -3,9 +3,6 @@
 //! The text is a list of rules with categories expanded. Nodes before 0.2.0 know no subcommands: they disable a user
 //! whose rules contain `|`, and skip unknown commands made of letters. So each command is first allowed or denied
 //! as a whole, and the exceptions follow in letters only: `+qconfXget`, or `-clientX` for the main form.
-//!
-//! A *form* is a subcommand, or a command's *main form*: all its uses without a subcommand
-//! (`command_set.rs`).
 
 use super::command_set::{CommandSet, Form};
 use super::user::User;

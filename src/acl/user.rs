@@ -1,8 +1,5 @@
 //! An ACL user, and the checks of its permissions for commands and queues. `rules.rs` parses and prints its
 //! rules.
-//!
-//! An *operator* is a user with all queues and CONFIG SET. A *form* is a subcommand, or a command without one
-//! (`command_set.rs`). A *tenant* is a prefix of queue names with shared quotas.
 
 use std::fmt;
 

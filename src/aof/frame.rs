@@ -30,9 +30,7 @@
 //! found after a damaged payload, and the search for a valid frame after a damaged header costs only one
 //! short checksum per byte.
 //!
-//! A *base* is a snapshot, and a *log* has the changes since then. A *segment* is a file of job bodies that
-//! were moved out of memory (`segment.rs`). A *shared body* is stored once for several jobs
-//! (`shared_bodies.rs`).
+//! A *shared body* is stored once for several jobs (`shared_bodies.rs`).
 
 use std::fmt;
 

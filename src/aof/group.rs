@@ -8,8 +8,8 @@
 //! A power loss can persist later blocks of a file and leave zeros in earlier ones. A group with such a
 //! *hole* in place of a frame header was never synced, and is skipped entirely.
 //!
-//! A *torn tail* is the incomplete end of a file, which loading cuts off. `reader.rs` calls `group` at each
-//! valid frame, `is_hole` where it first finds no valid frame, and `rest_of_group` after a hole.
+//! `reader.rs` calls `group` at each valid frame, `is_hole` where it first finds no valid frame, and
+//! `rest_of_group` after a hole.
 
 use super::frame::{FRAME_HEADER_LEN, FrameHeader};
 use super::record::{END, Record, SLOTS};

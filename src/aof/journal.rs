@@ -1,8 +1,8 @@
 //! The event loop's side of the AOF. It frames records into a buffer for the writer thread, and gives each
 //! record a position in the stream, which callers compare with the writer's progress.
 //!
-//! A *frame* is a record with its length and checksums, which depend on the file's random *salt* and on the
-//! frame's offset. A *stream position* (`Seq`) counts the bytes appended to all logs so far.
+//! A frame's checksums depend on the file's random *salt* and on the frame's offset. A *stream position*
+//! (`Seq`) counts the bytes appended to all logs so far.
 
 use super::frame::{Framer, HEADER_LEN};
 use super::overlap::Overlap;

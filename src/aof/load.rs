@@ -5,9 +5,8 @@
 //! end, if that is allowed. It fails only where the result would be meaningless: a missing file, a base that
 //! is unreadable or in an unknown format, or an I/O error.
 //!
-//! The caller creates a `Loader`, calls `step` until it returns `Done`, and then calls `finish`. The *base* is a
-//! snapshot, and the *logs* have the changes since. A *torn tail* is an incomplete record at the end of a file. RC1's
-//! file can serve as the base.
+//! The caller creates a `Loader`, calls `step` until it returns `Done`, and then calls `finish`. RC1's file can serve
+//! as the base.
 
 use std::fmt;
 use std::io;

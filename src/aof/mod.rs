@@ -1,8 +1,11 @@
 //! The append-only file (AOF), from which a restart loads jobs: its record format, its files, and the logic
 //! that writes, rewrites and loads them.
 //!
-//! The AOF consists of a *base*, which is a snapshot, and the *logs* that were written since. RC1 is Disque
-//! 1.0-rc1, whose files can be loaded too.
+//! The AOF consists of a *base*, which is a snapshot, and the *logs* that were written since. A *rewrite*
+//! replaces them with a new base and log. Both hold *frames*, which are records with their length and
+//! checksums. A *torn tail* is the incomplete end of a file, which loading cuts off, and *damage* is an
+//! invalid range before a valid record. A *segment* is a file of job bodies that were moved out of memory
+//! (`segment.rs`). RC1 is Disque 1.0-rc1, whose files can be loaded too.
 //!
 //! The module is pure: it reaches files only through the trait [`FileLayer`]. The threads and the real files
 //! are in `disk/`.

@@ -1,9 +1,5 @@
 //! The AOF record that names the owner of a replicated job, kind 12. Versions before 0.4 skip it.
 //!
-//! Of the nodes that hold a replica, the *owner* is the one that may deliver the job. The *term* increases
-//! when the owner changes, and the *step* when the owner changes the job. The *stage* says what the job waits
-//! for, such as a worker or the end of its delay. A job *fans out* when a topic copies it to its queues.
-//!
 //! | offset | size | field                                                        |
 //! |--------|------|--------------------------------------------------------------|
 //! | 0      | 24   | job ID                                                       |

@@ -7,9 +7,6 @@
 //! Except for `Forgotten` and `Flushed`, records describe a state instead of a change. Replaying part of the
 //! history on top of a later state therefore ends in that later state. The rewrite relies on this.
 //!
-//! A job's *extras* are its optional, tagged fields. A *retained* job has ended, but is kept with its body. A *spilled*
-//! body is on disk instead of in memory. A *base* is the snapshot that a rewrite produces.
-//!
 //! `Job`, kind 1:
 //!
 //! | offset     | size | field                                                                |

@@ -15,9 +15,9 @@
 //!
 //! No record names a segment before it is durable, so a segment needs no temporary name.
 //!
-//! A body in a segment is *spilled*, and a `SpilledBody` is its location. The engine plans a segment with
-//! `NewSegment::add`, another thread calls `write`, and the engine then gets each location from `place_of`. A
-//! body's *head* is its first 256 bytes, which a search reads and verifies without the rest.
+//! A `SpilledBody` is the location of a body in a segment. The engine plans a segment with `NewSegment::add`,
+//! another thread calls `write`, and the engine then gets each location from `place_of`. A body's *head* is
+//! its first 256 bytes, which a search reads and verifies without the rest.
 
 use std::io;
 use std::sync::Arc;

@@ -9,8 +9,7 @@
 //! The writer and the reader keep the same sliding window of recent bodies of kind 64, so a file is still
 //! read in one pass. A record whose body was in a damaged frame counts as damaged.
 //!
-//! A *derived* job is one that the server creates from another job. `BodySharing` is the writer's side, and
-//! `RecentBodies::decode` the reader's.
+//! `BodySharing` is the writer's side, and `RecentBodies::decode` the reader's.
 
 use std::collections::{BTreeMap, VecDeque};
 

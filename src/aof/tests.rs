@@ -1,7 +1,7 @@
 //! Tests of the AOF reader on intact, truncated and damaged files.
 //!
-//! A *torn tail* is an incomplete end of a file, and *damage* is an invalid range before a valid record. A
-//! *group* of records is loaded all or none: `mark(n)` announces its `n` records, and `mark(0)` follows them.
+//! A *group* of records is loaded all or none: `mark(n)` announces its `n` records, and `mark(0)` follows
+//! them.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

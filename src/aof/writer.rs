@@ -13,8 +13,7 @@
 //! * The log is also lost if writes fail for so long that too many bytes are pending.
 //! * Logs are synced in order. The next log may be written earlier if it has an overlap mark (`overlap.rs`).
 //!
-//! A *log* is a file of changes, and a *base* is a snapshot that replaces all earlier logs. A rewrite calls
-//! `switch` to start a new log, and `anchored` when the base of that log is finished.
+//! A rewrite calls `switch` to start a new log, and `anchored` when the base of that log is finished.
 
 use std::io;
 

@@ -1,8 +1,7 @@
 //! The protocol adapter: encodes each step of a workload (ping, add, get, acknowledge) for each kind of server.
 //!
-//! A *peer* is the kind of server that is measured; `peer.rs` has a table of their commands. An *inbox* is
-//! the subject to which NATS sends a connection's replies, and other peers ignore it. beanstalkd and NATS are
-//! measured with a single queue, so their requests use `queues[0]`.
+//! An *inbox* is the subject to which NATS sends a connection's replies, and other peers ignore it. beanstalkd and NATS
+//! are measured with a single queue, so their requests use `queues[0]`.
 
 mod beanstalkd;
 mod nats;

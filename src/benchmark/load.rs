@@ -1,8 +1,5 @@
 //! The closed-loop load generator: an event loop in which every client sends a pipeline of requests, waits for all
 //! replies, and then sends the next step of the plan.
-//!
-//! A *step* is one kind of request, such as add or get. In a *round*, a client (`Link`) takes one pipeline of
-//! jobs through all steps.
 
 use std::time::{Duration, Instant};
 

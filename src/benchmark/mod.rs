@@ -5,6 +5,10 @@
 //! include the wait for the whole pipeline. The `latency` workload is open-loop, and shows the latencies that users
 //! would see.
 //!
+//! A *peer* is the kind of server that is measured; `peer.rs` has a table of their commands. A *step* is one kind of
+//! request, such as add or get. In a *round*, a client (`Link`) takes one pipeline of jobs through all steps. A *tick*
+//! is the kernel's unit of CPU time, 10 ms.
+//!
 //! * `options`, `bodies`, `job_options`: the command line.
 //! * `peer`, `adapter`, `scan`: the kinds of server, encoding requests for each, and scanning their replies.
 //! * `connection`, `link`, `load`: a socket, one closed-loop client, and the event loop that drives all clients.

@@ -1,7 +1,7 @@
 //! Collects the results of a run, and prints them as text, JSON or CSV.
 //!
-//! A *tick* is the kernel's unit of CPU time, 10 ms. *Resident* memory (`rss`) is that of the server process.
-//! The field `voids` counts no-ops: operations without effect, such as fetches that returned no job.
+//! *Resident* memory (`rss`) is that of the server process. The field `voids` counts no-ops: operations
+//! without effect, such as fetches that returned no job.
 
 use std::io::{self, Write as _};
 

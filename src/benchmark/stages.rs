@@ -1,7 +1,5 @@
 //! The `stages` workload: measures adding, fetching and acknowledging separately. Each stage includes the CPU time
 //! that the servers spend on it after they have replied.
-//!
-//! A *tick* is the kernel's unit of CPU time, 10 ms.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! The `summary` subcommand: prints the medians by title and server as Markdown tables, and optionally writes SVG
 //! charts.
 //!
-//! A *title* names a workload with its options. A `Group` has the runs of one kind of server (*peer*) under
-//! one title, and `members` are the groups of one title.
+//! A *title* names a workload with its options. A `Group` has the runs of one peer under one title, and `members` are
+//! the groups of one title.
 
 use std::fs;
 use std::io::{self, Write as _};

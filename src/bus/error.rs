@@ -1,6 +1,4 @@
 //! The errors in frames that a peer sends on the cluster bus, and which of them close the link.
-//!
-//! A *batch* is a frame with several messages, and *extras* are a job's optional fields.
 
 use std::fmt;
 

@@ -2,8 +2,8 @@
 //! with the request ID 0, which no real request uses.
 //!
 //! KEPT normally returns a queue's retained jobs, one per row. An *extension* is a message without a kind of
-//! its own in a batch. *Extras* are a list of tagged values, as a job has for its optional fields. Extensions
-//! reuse some of those tags: `ENDED_IN` for any queue name, and `BATCH_PART` for a list of job IDs.
+//! its own in a batch. Extensions reuse some tags of a job's extras: `ENDED_IN` for any queue name, and
+//! `BATCH_PART` for a list of job IDs.
 //!
 //! Each row is a job ID, or zeros if the message concerns no job, followed by the fields below. A peer skips
 //! kinds that it does not know.

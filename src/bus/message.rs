@@ -2,8 +2,6 @@
 //!
 //! `message/table.rs` declares [`Message`] itself. The engine decides what a message means for a job or for
 //! membership.
-//!
-//! An engine *step* is the handling of one input, such as a command or a message.
 
 mod bodies;
 mod generate;

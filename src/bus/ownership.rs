@@ -1,8 +1,5 @@
 //! The fields of the bus messages about job ownership and the end of a job. See
 //! docs/internals/protocol/jobs.md for the protocol, and `batch/ownership.rs` for the encoding.
-//!
-//! A job's *owner* queues and delivers it, and a versioned *ownership record* says which. *Extras* are a job's optional
-//! fields. A *fan-out* ends the job of a topic by creating one job for each queue that is bound to the topic.
 
 use crate::types::ownership::Ownership;
 use crate::types::{EndReason, Extras, JobId, NodeId, UnixMillis};

@@ -4,8 +4,7 @@
 //! Each change is a `vars` line with a marker at both ends. Earlier releases skip the markers and read the
 //! row, which is correct because the latest stamp wins in any order.
 //!
-//! A *row* is one field of one queue's policy. Its *stamp* says when and where it was set. A row without a
-//! stamp is local: it applies only to this node.
+//! A row without a stamp is local: it applies only to this node.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,8 @@
 //! The structured fields of bus messages: jobs that were added together, answers about unique keys, votes on
 //! the order of job groups, and the messages to and from a queue's coordinator.
 //!
-//! Jobs of one *group* are delivered in order. Before a node delivers one, it asks other nodes to vote: it
-//! sends a `Motion`, and each answers with a `Ballot`. A *fencing token* is a number that grows with each
-//! delivery, so that an outdated worker can be refused.
+//! Before a node delivers a job of a group, it asks other nodes to vote: it sends a `Motion`, and each
+//! answers with a `Ballot`.
 
 use std::borrow::Cow;
 

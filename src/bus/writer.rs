@@ -1,7 +1,7 @@
 //! Encodes messages into the output buffer of one bus link, in the format that the peer understands.
 //!
 //! The caller appends messages with `push_message`, sends what `bytes` returns, and reports the sent length
-//! to `consume`. A *batch* is one frame that holds many messages.
+//! to `consume`.
 
 use super::batch;
 use super::checksum;

@@ -11,9 +11,6 @@
 //!
 //! A backup often runs in the node's container, where exceeding the memory limit gets the node killed. If its jobs do not
 //! fit into a small part of that limit, it reads the copy several times, for one partition of the jobs each time.
-//!
-//! The AOF consists of a *base* (a snapshot), the *logs* after it, and *segments*, which hold the job bodies
-//! that were moved out of memory. The *node table* is `nodes.conf`.
 
 use std::collections::BTreeSet;
 use std::fs::{File, Permissions};

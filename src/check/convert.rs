@@ -4,9 +4,6 @@
 //! The output has the jobs that a restart would load. The input is read twice: first for the final state of
 //! each job, then for the jobs themselves. Memory use is therefore a few hundred bytes per job, whatever the
 //! size of the bodies.
-//!
-//! A *segment* is a file of job bodies that were moved out of memory. A *base* is the snapshot with which an
-//! append-only file begins, and a *log* has the records after it.
 
 use std::io;
 use std::path::Path;

@@ -1,8 +1,7 @@
 //! `disque-check-aof --restore --extend-ttl`: gives the jobs of a backup the time to live that they had left
 //! when the backup was made.
 //!
-//! The records are copied into a new *base*, the snapshot with which an append-only file (AOF) begins,
-//! followed by an empty log. *Segments* are the files of job bodies that were moved out of memory.
+//! The records are copied into a new base, followed by an empty log.
 
 use std::io;
 use std::path::Path;

@@ -4,9 +4,8 @@
 //! A repair truncates torn tails, and rewrites a file with damage in the middle without the damaged bytes.
 //! The rewritten file replaces the original by a rename once it is durable.
 //!
-//! An AOF consists of a *base* (a snapshot, closed by an `End` record), the *logs* after it, and *segments*
-//! (files of job bodies that were moved out of memory). A *tail* is an incomplete record at the end of a
-//! file, as a crash leaves it. Any other unreadable range is *damage*.
+//! A base is closed by an `End` record. A *tail* is an incomplete record at the end of a file, as a crash
+//! leaves it. Any other unreadable range is damage.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read as _};

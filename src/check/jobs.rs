@@ -3,9 +3,6 @@
 //!
 //! With a limit on its memory, it follows only the jobs whose IDs hash into one range, a *partition*. The caller then replays
 //! the records once for each partition, and the statistics add up.
-//!
-//! A *spilled* body was moved from memory to a segment file, and its record holds only its location. A
-//! *retained outcome* is the record of an ended job whose body is kept for replay.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;

@@ -1,5 +1,5 @@
 //! The program `disque-check-aof`, which verifies, repairs and converts an append-only file (AOF), and makes
-//! and restores backups.
+//! and restores backups. `aof/mod.rs` defines the terms for its files.
 //!
 //! It reads this server's files, either singly or all that belong to one `appendfilename`. It also reads the
 //! files of Disque 1.0-rc1 (RC1). For those, usage and output match RC1's program, except that an error does

@@ -1,8 +1,5 @@
 //! The segments (files of spilled job bodies) in `disque-check-aof`: verifies them, drops the jobs whose
 //! bodies are lost, and reads bodies back into their records.
-//!
-//! A body is *spilled* if it was moved from memory to a segment, so that its record holds only its location.
-//! A *retained outcome* is the record of an ended job whose body is kept for replay.
 
 use std::collections::BTreeMap;
 use std::fs::File;

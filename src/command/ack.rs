@@ -1,8 +1,7 @@
 //! The specifications and parsers of the commands that end jobs or wait for their end: ACKJOB, FASTACK,
 //! CANCEL and WAITJOB.
 //!
-//! A *fencing token* is a number that grows with each delivery of a job, so that an outdated worker can be
-//! refused. A *successor* is the job that ACKJOB … THEN adds. Argument 0 is the command's name.
+//! Argument 0 is the command's name.
 
 use super::arguments;
 use super::bulk::{self, IN_FORM};

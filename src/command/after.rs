@@ -1,4 +1,4 @@
-//! Parses the option `AFTER count id …` of ADDJOB, which makes a job wait for other jobs, its *members*.
+//! Parses the option `AFTER count id …` of ADDJOB, which makes a job wait for other jobs, its members.
 
 use super::arguments;
 use super::error::CommandError;

@@ -2,7 +2,7 @@
 //!
 //! Each command is a `CommandSpec`, a row of the command table. Its parser turns the arguments, of which
 //! number 0 is the command's name, into a request for the engine. Options that the job itself carries are
-//! stored in its *extras*, a list of optional fields.
+//! stored in its extras.
 
 use std::num::{NonZeroU16, NonZeroU64};
 

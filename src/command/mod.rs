@@ -2,7 +2,7 @@
 //!
 //! Each command is one row ([`CommandSpec`]), and each family of commands has one file. Dispatch, the arity
 //! check, COMMAND and the command reference all derive from the rows. A command runs either in the engine,
-//! which gets a typed request from the command's parser, or in the *shell*: the event loop in `net`, which
+//! which gets a typed request from the command's parser, or in the shell: the event loop in `net`, which
 //! owns the connections and files. This module executes nothing itself.
 //!
 //! To serve a request, [`resolve`] finds the row, the shell makes the checks that the row's [`Flags`] call

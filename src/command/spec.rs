@@ -1,8 +1,6 @@
 //! [`CommandSpec`], the row of the command table that describes one command, and the types of its fields.
 //!
-//! A command runs either in the *engine*, which holds the jobs and queues, or in the *shell*, the event loop
-//! that owns the connections and files. *Dispatch* is the shell's code that checks a request against its row
-//! before it runs.
+//! *Dispatch* is the shell's code that checks a request against its row before it runs.
 
 use super::error::CommandError;
 use super::sentinel::Discovery;

@@ -1,8 +1,7 @@
 //! The specifications and parsers of the commands on topics (QBIND, QUNBIND, QBINDINGS) and on retained jobs
 //! (QREAD, REPLAY).
 //!
-//! A *topic* passes each of its jobs on to the queues that are bound to it. *Retained* jobs are ended jobs
-//! whose bodies a queue with `keep-body` still stores. A *ctime* is a job's exact creation time.
+//! A *ctime* is a job's exact creation time.
 //!
 //! The parsers do not know the user, so they assume full permissions (`Binder::Owner`, no restriction). The
 //! permission check in `net` corrects that afterwards.

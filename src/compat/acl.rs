@@ -1,8 +1,8 @@
 //! The released API of `acl`, as a facade over the server's internal types (see `compat/mod.rs`).
 //!
-//! Released types cannot gain variants or fields, so they are frozen copies of those that the server (the
-//! *core*) uses. These functions accept the copies. A `Need` is one permission that a request requires, and a
-//! `Need` for the queue `*` requires the right on all queues.
+//! Released types cannot gain variants or fields, so they are frozen copies of those that the core uses.
+//! These functions accept the copies. A `Need` is one permission that a request requires, and a `Need` for
+//! the queue `*` requires the right on all queues.
 
 use super::command::{CommandSpec, ShellCommand};
 use super::engine::Request;

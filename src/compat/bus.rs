@@ -1,8 +1,8 @@
-//! The released API of `bus`, as a facade over the server's internal types, the *core* (see `compat/mod.rs`).
+//! The released API of `bus`, as a facade over the core (see `compat/mod.rs`).
 //!
 //! The released `Message` cannot gain variants, but programs that use the released engine and codec must be
-//! able to pass on every later message. So such a message appears here inside a *carrier*: a KEPT with the
-//! request ID 0, whose list of jobs holds encoded messages (*rows*) instead.
+//! able to pass on every later message. So such a message appears here inside a carrier: a KEPT with the
+//! request ID 0, whose list of jobs holds encoded messages (rows) instead.
 //!
 //! Extension messages (`bus/extension.rs`) already have that form on the wire. Any other is *wrapped* in a
 //! carrier with one row: the byte `WRAPPED`, which is not the kind of any real row, followed by the message's

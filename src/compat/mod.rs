@@ -1,9 +1,10 @@
 //! The released Rust API, as a facade over the core.
 //!
-//! Programs may match released enums exhaustively and construct released structs, so neither can gain a
-//! member. The types that the core (the server's own code) must be able to extend are therefore repeated here
-//! as they were released, and converted at the boundary. Modules such as `engine` re-export these copies, and
-//! keep the core's types in `internal`. The server never runs this code.
+//! Programs may match released enums exhaustively and construct released structs, so neither can gain a member. The
+//! types that the *core* (the server's own code) must be able to extend are therefore repeated here as they were
+//! released, and converted at the boundary. Modules such as `engine` re-export these copies, and keep the core's types
+//! in `internal`. The server never runs this code. `docs/internals/engine.md` defines the engine's terms, such as
+//! driver and step.
 //!
 //! The unit tests are built without this module and its re-exports, so core code that uses a released type does not compile.
 

@@ -1,5 +1,5 @@
-//! The released API for spilling job bodies to segment files when memory is short. A *driver*, the program
-//! that steps the engine, needs none of this unless it calls [`set_limits`].
+//! The released API for spilling job bodies to segment files when memory is short. A driver needs none of
+//! this unless it calls [`set_limits`].
 //!
 //! The driver has three obligations:
 //!

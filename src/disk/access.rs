@@ -1,5 +1,5 @@
-//! The Unix permissions of new files of the append-only file (AOF), which consists of *bases* (snapshots) and
-//! *logs* (the changes since). A new file is no more accessible than the files that it joins or replaces.
+//! The Unix permissions of new files of the append-only file (AOF). A new file is no more accessible than the
+//! files that it joins or replaces.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};

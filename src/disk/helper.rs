@@ -4,10 +4,9 @@
 //! One thread performs the background syncs of the log, and the other writes the files of a rewrite. They are
 //! separate so that a sync never waits until a large base is written or its predecessor is removed.
 //!
-//! The append-only file (AOF) consists of a *base*, which is a snapshot, and the *logs* of later changes.
-//! Both hold *frames*, which are records with checksums. A *rewrite* replaces them with a new pair that has
-//! the next number: the event loop sends `Begin`, then the frames of the snapshot as `Base`, and then
-//! `Finish`. An `Origin` holds the header fields of a new file, and a *segment* is a file of job bodies.
+//! A rewrite replaces the base and the logs with a new pair that has the next number: the event loop sends
+//! `Begin`, then the frames of the snapshot as `Base`, and then `Finish`. An `Origin` holds the header fields
+//! of a new file.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;

@@ -2,7 +2,7 @@
 //! I/O.
 //!
 //! `aof/` decides what is written and when, and this module drives it. The event loop never blocks on these
-//! threads: it queues work for them, and is woken when there is a result.
+//! threads: it queues work for them, and is woken when there is a result. `aof/mod.rs` defines the terms.
 
 mod access;
 mod files;

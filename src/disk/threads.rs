@@ -5,11 +5,10 @@
 //! takes everything that has accumulated since it last looked, so its batches grow with the load (group
 //! commit).
 //!
-//! The AOF consists of a *base*, which is a snapshot, and the *logs* of later changes. Both hold *frames*,
-//! which are records with checksums. A position (`Seq`) counts the bytes appended to all logs.
+//! A position (`Seq`) counts the bytes appended to all logs.
 //!
-//! A *rewrite* replaces these files. The event loop calls `begin_rewrite`, and on `Event::Begun` it
-//! *switches* to the new log. It then passes the snapshot to `write_base`, and calls `finish_rewrite`.
+//! For a rewrite, the event loop calls `begin_rewrite`, and on `Event::Begun` it *switches* to the new log.
+//! It then passes the snapshot to `write_base`, and calls `finish_rewrite`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

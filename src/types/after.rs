@@ -1,6 +1,6 @@
 //! The list of jobs that a job waits for (ADDJOB … AFTER), as the job stores it in its extras.
 //!
-//! The jobs in the list are its *members*. The value of the extra is their IDs, 24 bytes each. Its tag is `AFTER` while
+//! The jobs in the list are its members. The value of the extra is their IDs, 24 bytes each. Its tag is `AFTER` while
 //! the job waits and `MEMBERS` afterwards, because version 0.7.0 takes every job with `AFTER` for a waiting one.
 
 use super::extras::{AFTER, MEMBERS, REDRIVEN};

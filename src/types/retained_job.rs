@@ -1,8 +1,7 @@
 //! The encoding of a retained job, which is stored in the job's outcome if its queue has `keep-body yes`.
 //!
-//! An *outcome* is the record that remains of a finished job. It consists of *extras*, which are tagged byte
-//! strings, and the extra `KEPT` holds the retained job for QREAD and REPLAY. A *spilled* body has moved to a file,
-//! and the extra `SPILLED` holds its location.
+//! An outcome's extra `KEPT` holds the retained job for QREAD and REPLAY, and `SPILLED` the location of its body if
+//! that is on disk.
 
 use super::extras::{ATTRIBUTES, KEPT, SPILLED};
 use super::{Ctime, Extras, Filter, JsonBody, SpilledBody};

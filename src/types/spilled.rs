@@ -1,9 +1,7 @@
 //! Types for job bodies that were spilled from memory to segment files: their locations, pending reads and
 //! statistics.
 //!
-//! A *segment* is a file that holds many bodies. An *outcome* is the record that remains of a finished job, and
-//! *extras* are the tagged optional fields of a job or an outcome. The engine does no I/O, so it leaves each read to
-//! its *driver*: the server's event loop, or the simulator.
+//! The engine does no I/O, so it leaves each read to its driver.
 
 use std::sync::{Arc, OnceLock};
 

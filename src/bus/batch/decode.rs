@@ -2,9 +2,7 @@
 //!
 //! `entries.rs` finds the messages in a batch and calls these methods. `mod.rs` specifies the wire format.
 //!
-//! A *batch* packs several bus messages into one frame. In it, a *number* is a varint, a *span* is a duration
-//! in milliseconds, and a *name* is any length-prefixed byte string. `question` is a request ID that the
-//! reply repeats, `word` is a message's subtype, and *extras* are a job's optional fields.
+//! `question` is a request ID that the reply repeats, and `word` is a message's subtype.
 
 use std::borrow::Cow;
 

@@ -2,9 +2,8 @@
 //!
 //! `FrameWriter` opens and closes the frame. `mod.rs` specifies the wire format.
 //!
-//! A *batch* packs several bus messages into one frame. In it, a *number* is a varint, and a *name* is any
-//! length-prefixed byte string. `encode` handles the frequent messages and `encode_rare` the others without a length.
-//! `payload.rs` has those with a length.
+//! `encode` handles the frequent messages and `encode_rare` the others without a length. `payload.rs` has those with a
+//! length.
 
 use super::super::encode::{count_flags, pause_bits};
 use super::super::extension;

@@ -1,7 +1,7 @@
 //! Iterates over the messages of a batch, a bus frame that packs several messages (`mod.rs`).
 //!
-//! KEPT normally returns retained jobs, one per *row*. With the request ID `CARRIER` it is a *carrier*
-//! instead, whose rows are *extension* messages (`bus/extension.rs`). The iterator yields those one by one.
+//! A KEPT with the request ID `CARRIER` has extension messages as its rows (`bus/extension.rs`). The iterator
+//! yields those one by one.
 
 use super::super::error::BusError;
 use super::super::extension::{self, CARRIER};

@@ -8,7 +8,7 @@
 //!
 //! The low five bits of a message's first byte are its kind, and the top three bits are flags. A message
 //! that Disque 1.0-rc1 (RC1) also has keeps its frame type as its kind. `bus/message/table.rs` says what each
-//! message means. *Extras* are a list of optional, tagged fields.
+//! message means.
 //!
 //! | kind         | flags                        | what follows                                          |
 //! |--------------|------------------------------|-------------------------------------------------------|

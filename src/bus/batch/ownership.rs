@@ -1,9 +1,8 @@
 //! The batch encoding of the messages about job ownership and the end of a job. `mod.rs` defines the terms
 //! number, span and name.
 //!
-//! Of a job's holders, the *owner* may deliver it. A holder *bids* to become the owner, and others *consent*. A
-//! *report* is the sender's state of a job. STORED and SETTLED refer to a range of numbered ENDs. A *fan-out* ends a
-//! topic's job by copying it to the bound queues. `bus/ownership.rs` explains the fields.
+//! Holders *consent* to a bid if they have no objection. STORED and SETTLED refer to a range of numbered ENDs.
+//! `bus/ownership.rs` explains the fields.
 //!
 //! | kind        | flags                               | what follows                                          |
 //! |-------------|-------------------------------------|-------------------------------------------------------|

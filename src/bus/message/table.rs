@@ -3,10 +3,6 @@
 //! The table has a section for each encoding. Each row gives a variant and its fields. After `=` follow its name and
 //! number in the protocol, the features that a peer needs to receive it, and what must be stored before it is sent. A
 //! field named `question` is a request ID.
-//!
-//! A holder *bids* to become the owner. *Extras* are the optional fields of a job. An *outcome*, or completion record,
-//! says how a job ended. A queue's *coordinator* is the node that matches its jobs with workers on other nodes, and
-//! grants *permits* to deliver them if the queue has a limit.
 
 use std::borrow::Cow;
 

@@ -1,7 +1,6 @@
 //! `stuck` and `failed`: lists the stuck jobs and queues, and the dead letters, of all nodes.
 //!
-//! A *dead letter* is a job that was set aside in another queue after failing, and to *redrive* it is to send
-//! it back. Both actions exit with code 1 if a node cannot be reached.
+//! Both actions exit with code 1 if a node cannot be reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};

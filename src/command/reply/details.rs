@@ -3,8 +3,8 @@
 //! The order of fields is frozen, because some libraries read them by position. Add new fields only at the
 //! end.
 //!
-//! *Extras* are a job's optional fields. A *spilled* body is on disk, and is not part of the job's details:
-//! the engine's `Effects` hold the read that will provide it.
+//! A spilled body is not part of the job's details: the engine's `Effects` hold the read that will provide
+//! it.
 
 use crate::engine::internal::Effects;
 use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};

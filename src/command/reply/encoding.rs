@@ -1,7 +1,6 @@
 //! Encodes each variant of the engine's [`Reply`] as RESP.
 //!
-//! `Effects` is the output of one call of the engine, and holds the jobs (*rows*) to which a reply refers.
-//! *Extras* are a job's optional fields, and a *spilled* body is one that must be read from disk.
+//! `Effects` is the output of one call of the engine, and holds the jobs (rows) to which a reply refers.
 
 use super::refusal::refusal_text;
 use super::{ReplyContext, details, job_and_worker_with};

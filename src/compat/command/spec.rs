@@ -1,5 +1,5 @@
-//! The released command table, whose rows are derived at compile time from the server's internal table, the
-//! *core* (see `compat/mod.rs`).
+//! The released command table, whose rows are derived at compile time from the core's table (see
+//! `compat/mod.rs`).
 //!
 //! Programs may construct and match these types, so they cannot gain fields or variants. The methods convert
 //! a row back with `to_core`, and call the core's method.

@@ -1,5 +1,4 @@
-//! The released types for the engine's output, as a facade over the server's internal types, the *core* (see
-//! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
+//! The released types for the engine's output, as a facade over the core (see `compat/mod.rs`).
 //!
 //! Released enums cannot gain variants, so they are frozen copies, which `released_enum!` declares together
 //! with their conversions. A `from_core` block converts the variants that only the core has. `Effects` keeps

@@ -1,5 +1,5 @@
 //! The released types for the engine's input, which are frozen copies of the server's internal enums (see
-//! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
+//! `compat/mod.rs`).
 //!
 //! `released_enum!` declares each enum, and its conversion to the internal one. In a variant, what follows a
 //! `;` is not a field: it is the value for a field that only the internal variant has. `from_core` converts

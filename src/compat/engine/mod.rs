@@ -1,9 +1,8 @@
 //! The released `Engine`, a facade that converts inputs and effects for the server's internal engine (see
-//! `compat/mod.rs`). The *driver* is the program that steps the engine and performs its effects.
+//! `compat/mod.rs`).
 //!
-//! Each method calls its namesake in the internal engine (`core`). The engine performs no I/O: a *step* takes
-//! one input, and returns the replies, messages and AOF records as *effects*. A *slot* is a position in the
-//! table of jobs or queues, and an *outcome* is the record that remains of an ended job.
+//! Each method calls its namesake in the internal engine (`core`). The engine performs no I/O: a step takes
+//! one input, and returns the replies, messages and AOF records as *effects*.
 
 mod effect;
 mod getjob;
