@@ -4,8 +4,8 @@
 //! A job stays scheduled only while some node could take a replica. When a node returns or fails, `resync.rs` checks
 //! all jobs again.
 //!
-//! Only confirmed replicas on *trusted* nodes count, which are those neither suspected nor failed. The *transfer
-//! window* limits the bytes of the replicas in transit.
+//! Only confirmed replicas on the `counted_holders` count, which are the nodes that are neither suspected nor failed.
+//! The *transfer window* limits the bytes of the replicas in transit.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -104,8 +104,8 @@ impl Repairs {
     }
 }
 
-/// Returns how many replicas a job lacks on trusted nodes, if this node is responsible for them and some node could
-/// take one.
+/// Returns how many replicas a job lacks on the `counted_holders`, if this node is responsible for them and some node
+/// could take one.
 fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
