@@ -21,7 +21,7 @@ fn one_of_three_away() -> Net {
 #[test]
 fn a_producer_waits_for_a_node_that_is_restarting() {
     let mut net = one_of_three_away();
-    let client = net.tell(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
     net.run(Millis(2000));
     assert_eq!(net.answer(0, client), None, "it waits");
     net.restart(2);
@@ -33,10 +33,10 @@ fn a_producer_waits_for_a_node_that_is_restarting() {
 #[test]
 fn a_sync_job_waits_for_a_restarting_node() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.kill(2);
     net.run(Millis(1));
-    let client = net.tell(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60 SYNC");
+    let client = net.send(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60 SYNC");
     net.run(Millis(2000));
     assert_eq!(net.answer(0, client), None, "it waits");
     let back = net.restart(2);
@@ -59,11 +59,11 @@ fn an_async_job_gets_its_replica_when_the_node_returns() {
 #[test]
 fn a_leaving_node_waits_for_a_restarting_node_to_replicate() {
     let mut net = Net::cluster(4);
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run(Millis(100));
     net.kill(3);
     net.run(Millis(1));
-    let client = net.tell(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
     net.run(Millis(2000));
     assert_eq!(net.answer(0, client), None, "it waits");
     net.restart(3);
@@ -75,7 +75,7 @@ fn a_leaving_node_waits_for_a_restarting_node_to_replicate() {
 fn a_node_that_is_suspected_is_not_waited_for() {
     let mut net = one_of_three_away();
     net.run(Millis(16_000));
-    assert_eq!(net.say(0, "ADDJOB q hello 10000 REPLICATE 3"), FEW);
+    assert_eq!(net.call(0, "ADDJOB q hello 10000 REPLICATE 3"), FEW);
 }
 
 #[test]
@@ -102,11 +102,11 @@ fn by_default_a_job_gets_as_many_copies_as_nodes_are_there_and_the_others_when_t
 fn by_default_a_job_waits_a_second_for_a_frozen_node() {
     let mut net = Net::cluster(3);
     net.freeze(2);
-    let client = net.tell(0, "ADDJOB q hello 10000 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 10000 RETRY 60");
     net.run(Millis(999));
     assert_eq!(net.answer(0, client), None);
     assert!(net.await_answer(0, client, Millis(1)).is_some_and(|answer| answer.starts_with("+D-")));
-    let client = net.tell(0, "ADDJOB q hello 200 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 200 RETRY 60");
     let answer = net.await_answer(0, client, Millis(200)).expect("its time is over");
     assert!(answer.starts_with("+D-"), "two copies are enough: {answer}");
 }
@@ -116,11 +116,11 @@ fn default_replicate_min_says_how_few_copies_are_enough() {
     let mut net = Net::cluster(3);
     (1..3).for_each(|place| net.kill(place));
     net.run(Millis(16_000));
-    assert_eq!(net.say(0, "ADDJOB q hello 10000"), FEW, "two by default");
+    assert_eq!(net.call(0, "ADDJOB q hello 10000"), FEW, "two by default");
     net.set_default_replicate_min(0, 1);
     let job = net.add_job(0, "ADDJOB q hello 10000 RETRY 60");
     assert_eq!(net.holders(&job), 1);
-    assert_eq!(net.say(0, "ADDJOB q hello 10000 REPLICATE 2"), FEW, "a number is meant as it is said");
+    assert_eq!(net.call(0, "ADDJOB q hello 10000 REPLICATE 2"), FEW, "a number is meant as it is said");
     net.restart(1);
     net.restart(2);
     net.run(Millis(1000));
@@ -129,7 +129,7 @@ fn default_replicate_min_says_how_few_copies_are_enough() {
     net.set_default_replicate_min(0, 3);
     net.kill(3);
     net.run(Millis(16_000));
-    assert_eq!(net.say(0, "ADDJOB q hello 10000"), FEW, "as strict as REPLICATE 3");
+    assert_eq!(net.call(0, "ADDJOB q hello 10000"), FEW, "as strict as REPLICATE 3");
 }
 
 #[test]
@@ -137,11 +137,11 @@ fn sync_and_large_batches_honour_default_replicate_min() {
     let long = "x".repeat(600_000);
     for rest in ["SYNC BODIES a b c".to_owned(), format!("BODIES {long} {long} c")] {
         let mut net = Net::cluster(2);
-        net.turn_files_on(&[0, 1]);
+        net.enable_aof(&[0, 1]);
         net.set_default_replicate_min(0, 1);
         net.kill(1);
         net.run(Millis(1));
-        assert!(net.say(0, &format!("ADDJOBS q 1000 {rest}")).starts_with("*3 "));
-        assert_eq!(net.say(0, "QLEN q"), ":3");
+        assert!(net.call(0, &format!("ADDJOBS q 1000 {rest}")).starts_with("*3 "));
+        assert_eq!(net.call(0, "QLEN q"), ":3");
     }
 }

@@ -56,7 +56,7 @@ fn working_keeps_a_job_from_coming_back() {
     for turn in 0..20 {
         net.run(Millis(1500));
         // Any node that knows the job may be told.
-        assert_eq!(net.say(turn % 3, &format!("WORKING {job}")), ":2");
+        assert_eq!(net.call(turn % 3, &format!("WORKING {job}")), ":2");
         assert_eq!(net.states(&job), ["active"; 3]);
     }
     assert_eq!(deliveries(&mut net, Millis(1_900)), 0);
@@ -76,9 +76,9 @@ fn when_the_node_of_the_worker_dies_another_delivers_the_job() {
 /// How many jobs of `q` workers of each node have. A queue is there to be asked about.
 fn in_flight(net: &mut Net) -> Vec<String> {
     let of = |net: &mut Net, place| {
-        net.say(place, "PAUSE q out");
-        let stat = net.say(place, "QSTAT q");
-        net.say(place, "PAUSE q none");
+        net.call(place, "PAUSE q out");
+        let stat = net.call(place, "QSTAT q");
+        net.call(place, "PAUSE q none");
         let count = stat.split("in-flight :").nth(1).and_then(|rest| rest.split(' ').next());
         count.map(str::to_owned).unwrap_or(stat.clone())
     };
@@ -94,14 +94,14 @@ fn a_job_is_in_flight_where_its_worker_is() {
     net.run(Millis(500));
     assert_eq!(in_flight(&mut net), ["1", "0", "0"]);
     // The worker's node is gone, or it goes to another one at least.
-    net.say(1, &format!("WORKING {job}"));
+    net.call(1, &format!("WORKING {job}"));
     net.run(Millis(500));
     assert_eq!(in_flight(&mut net), ["0", "1", "0"]);
     net.run(Millis(10_000));
     assert_eq!(in_flight(&mut net), ["0", "0", "0"], "{:?}", net.states(&job));
     let at = (0..3).find(|place| net.take(*place, "q").is_some()).expect("it was queued again");
     assert_eq!(in_flight(&mut net)[at], "1");
-    assert_eq!(net.say((at + 1) % 3, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call((at + 1) % 3, &format!("ACKJOB {job}")), ":1");
     net.run(Millis(5_000));
     assert_eq!((net.jobs(), in_flight(&mut net)), (0, vec!["0".to_owned(); 3]));
 }
@@ -114,7 +114,7 @@ fn a_nacked_job_is_delivered_again_and_counted_everywhere() {
         // From the second time on it waits for a second, then for two.
         net.run(Millis(2_000));
         assert_eq!(net.take(0, "q"), Some(job.clone()));
-        assert_eq!(net.say(0, &format!("NACK {job}")), ":1");
+        assert_eq!(net.call(0, &format!("NACK {job}")), ":1");
         net.run(Millis(10));
         for place in 0..3 {
             assert_eq!(net.show(place, &job, "nacks"), Some(round.to_string()));
@@ -131,14 +131,14 @@ fn nack_counts_catch_up_after_a_partition() {
     for _ in 0..3 {
         net.run(Millis(2_000));
         assert_eq!(net.take(0, "q"), Some(job.clone()));
-        assert_eq!(net.say(0, &format!("NACK {job}")), ":1");
+        assert_eq!(net.call(0, &format!("NACK {job}")), ":1");
     }
     net.run(Millis(100));
     assert_eq!(net.show(1, &job, "nacks"), Some("0".to_owned()));
     net.heal();
     net.run(Millis(2_000));
     assert_eq!(net.take(0, "q"), Some(job.clone()));
-    assert_eq!(net.say(0, &format!("NACK {job}")), ":1");
+    assert_eq!(net.call(0, &format!("NACK {job}")), ":1");
     net.run(Millis(100));
     assert_eq!(net.show(1, &job, "nacks"), Some("4".to_owned()));
 }
@@ -167,7 +167,7 @@ fn a_mixed_cluster_delivers_once_too() {
         assert_eq!(net.states(&job), ["queued", "active", "active"], "RC1 at {rc1}");
         assert_eq!(net.take(0, "q"), Some(job.clone()));
         assert_eq!(deliveries(&mut net, Millis(1_900)), 0);
-        assert_eq!(net.say(1, &format!("ACKJOB {job}")), ":1");
+        assert_eq!(net.call(1, &format!("ACKJOB {job}")), ":1");
         net.run(Millis(5_000));
         assert_eq!(net.jobs(), 0, "{:?}", net.states(&job));
     }
@@ -177,7 +177,7 @@ fn a_mixed_cluster_delivers_once_too() {
 fn fail_twice(net: &mut Net, job: &str) -> disque::types::UnixMillis {
     for _ in 0..2 {
         assert_eq!(net.take(0, "q").as_deref(), Some(job));
-        assert_eq!(net.say(0, &format!("NACK {job}")), ":1");
+        assert_eq!(net.call(0, &format!("NACK {job}")), ":1");
     }
     net.now
 }
@@ -191,7 +191,7 @@ fn no_node_queues_a_job_during_its_backoff() {
             fail_twice(&mut net, &job);
         } else {
             assert_eq!(net.take(0, "q"), Some(job.clone()));
-            assert_eq!(net.say(0, &format!("NACK {job}")), ":1");
+            assert_eq!(net.call(0, &format!("NACK {job}")), ":1");
         }
         let begin = net.now;
         net.run_until(Millis(pause + 100), |net| net.states(&job)[0] == "queued").expect("it comes back");
@@ -222,7 +222,7 @@ fn an_rc1_holder_gets_working_until_the_backoff_ends() {
         net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
     }
     let jobs: Vec<String> = std::iter::from_fn(|| net.take(0, "q")).take(40).collect();
-    assert_eq!(net.say(0, &format!("NACK {} DELAY 10", jobs.join(" "))), ":40");
+    assert_eq!(net.call(0, &format!("NACK {} DELAY 10", jobs.join(" "))), ":40");
     net.run(Millis(9550));
     net.delivered.clear();
     net.run(Millis(400));
@@ -234,7 +234,7 @@ fn an_rc1_holder_gets_working_until_the_backoff_ends() {
 fn two_nodes_that_have_both_queued_a_job_remember_each_other_as_holders() {
     for first in 0..2 {
         let mut net = Net::cluster(2);
-        net.turn_files_on(&[0, 1]);
+        net.enable_aof(&[0, 1]);
         let job = net.add_job(first, "ADDJOB q hello 1000 REPLICATE 1");
         let (header, from) = (net.nodes[1 - first].engine.header(), net.nodes[1 - first].ip);
         let notice = Notice::Queued { counts: Counts::NONE, totals: None };

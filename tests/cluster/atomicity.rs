@@ -13,7 +13,7 @@ use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::clients::job_in;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 const NODES: usize = 4;
 const BOUND: [&str; 3] = ["a", "b", "c"];
@@ -62,7 +62,7 @@ struct Storm {
     rng: Rng,
     ledger: Ledger,
     /// Where each node is now; it moves when it comes back.
-    places: Vec<Place>,
+    places: Vec<NodeNumber>,
     down: Option<usize>,
 }
 
@@ -70,7 +70,7 @@ impl Storm {
     fn begin(seed: u64) -> Storm {
         let mut net = Net::cluster(NODES);
         for queue in BOUND {
-            net.say(0, &format!("QBIND topic {queue}"));
+            net.call(0, &format!("QBIND topic {queue}"));
         }
         net.run(Millis(2000));
         let numbers = Rc::new(Cell::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
@@ -86,7 +86,7 @@ impl Storm {
         Storm { net, rng: Rng(numbers), ledger: Ledger::default(), places: (0..NODES).collect(), down: None }
     }
 
-    fn some_node(&self) -> Place {
+    fn some_node(&self) -> NodeNumber {
         let up = (0..NODES).filter(|node| Some(*node) != self.down);
         let up: Vec<usize> = up.collect();
         self.places[up[self.rng.below(up.len() as u64) as usize]]
@@ -95,7 +95,7 @@ impl Storm {
     /// A command, and its answer if one comes.
     fn ask(&mut self, line: &str) -> Option<String> {
         let place = self.some_node();
-        let client = self.net.tell(place, line);
+        let client = self.net.send(place, line);
         self.net.await_answer(place, client, Millis(1500))
     }
 

@@ -17,7 +17,7 @@ fn copies_and_jobs_that_are_handed_over_keep_their_attributes() {
     // A node without a copy gets the job by YOURJOBS.
     let third =
         (0..3).find(|place| net.show(*place, &job, "state").is_none()).expect("a node without a copy");
-    let client = net.tell(third, "GETJOB WITHATTRS FROM q");
+    let client = net.send(third, "GETJOB WITHATTRS FROM q");
     let answer = net.await_answer(third, client, Millis(5000)).expect("the job comes");
     assert!(answer.contains("attributes *2 $6 tenant $4 blue"), "{answer}");
 }
@@ -35,9 +35,9 @@ fn a_node_of_an_older_version_gets_the_job_without_its_attributes() {
 #[test]
 fn attributes_outlive_a_restart() {
     let mut net = Net::cluster(2);
-    net.turn_files_on(&[0]);
+    net.enable_aof(&[0]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 5 ATTR tenant blue");
-    let client = net.tell(0, "GETJOB FROM q");
+    let client = net.send(0, "GETJOB FROM q");
     assert!(net.await_answer(0, client, Millis(10)).is_some());
     net.kill(0);
     let place = net.restart_from_file(0);
@@ -47,14 +47,14 @@ fn attributes_outlive_a_restart() {
 #[test]
 fn every_holder_reports_the_result_of_a_job() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0]);
+    net.enable_aof(&[0]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 5 KEEP 1h");
     let third =
         (0..3).find(|place| net.show(*place, &job, "state").is_none()).expect("a node without a copy");
     // Who waits at a node that does not hold the job hears of its end a second later at the worst.
-    let client = net.tell(third, &format!("WAITJOB {job}"));
+    let client = net.send(third, &format!("WAITJOB {job}"));
     assert_eq!(net.await_answer(third, client, Millis(5000)), None);
-    assert_eq!(net.say(0, &format!("ACKJOB {job} RESULT 42")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job} RESULT 42")), ":1");
     let end = format!("*1 *4 $40 {job} $4 done $12 acknowledged $2 42");
     assert_eq!(net.await_answer(third, client, Millis(1100)), Some(end.clone()));
     net.run(Millis(10_000));
@@ -63,7 +63,7 @@ fn every_holder_reports_the_result_of_a_job() {
     assert!(told.iter().all(|result| *result == Some("42".to_owned())), "{told:?}");
     net.kill(0);
     let place = net.restart_from_file(0);
-    assert_eq!(net.say(place, &format!("WAITJOB {job}")), end);
+    assert_eq!(net.call(place, &format!("WAITJOB {job}")), end);
 }
 
 #[test]
@@ -72,13 +72,13 @@ fn a_result_given_at_a_node_that_does_not_hold_the_job_reaches_the_holders() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60 KEEP 1h");
     let holders: Vec<_> = (0..3).filter(|place| net.show(*place, &job, "state").is_some()).collect();
     let third = (0..3).find(|place| !holders.contains(place)).expect("a node without a copy");
-    net.say(third, &format!("ACKJOB {job} RESULT 42"));
+    net.call(third, &format!("ACKJOB {job} RESULT 42"));
     net.run(Millis(5000));
     for place in holders {
         assert_eq!(net.show(place, &job, "result"), Some("42".to_owned()), "node {place}");
     }
     net.run(Millis::from_secs(3600));
-    assert_eq!(net.say(0, &format!("WAITJOB {job}")), format!("*1 *4 $40 {job} $7 unknown $-1 $-1"));
+    assert_eq!(net.call(0, &format!("WAITJOB {job}")), format!("*1 *4 $40 {job} $7 unknown $-1 $-1"));
 }
 
 #[test]
@@ -90,11 +90,11 @@ fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() 
         ("order-7", " RESULT done", true),
     ] {
         let mut net = Net::cluster(2);
-        net.turn_files_on(&[0, 1]);
+        net.enable_aof(&[0, 1]);
         let add = format!("ADDJOB q x 0 KEEP 3600 DEDUP {key} WINDOW 5");
         let job = net.add_job(0, &add);
         net.take(0, "q");
-        net.must(0, &format!("ACKJOB {job}{result}"));
+        net.call_ok(0, &format!("ACKJOB {job}{result}"));
         net.run(Millis(4000));
         assert_eq!(net.add_job(1, &add), job);
         net.run(Millis(1100));
@@ -102,7 +102,7 @@ fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() 
         net.restart_from_file(1);
         net.run(Millis(3000));
         for place in [0, 1] {
-            let shown = net.must(place, &format!("SHOW {job}"));
+            let shown = net.call_ok(place, &format!("SHOW {job}"));
             assert_eq!((shown.contains(key), shown.contains("done")), (stays, !result.is_empty()), "{shown}");
         }
     }

@@ -3,16 +3,16 @@
 use disque::internals::{Message, Request};
 use disque::types::Millis;
 
-use crate::net::{LEGACY, Net, Place, id};
+use crate::net::{LEGACY, Net, NodeNumber, id};
 
 /// Three nodes with append-only files.
 fn cluster() -> Net {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net
 }
 
-fn add_jobs(net: &mut Net, place: Place, count: usize, options: &str) -> Vec<String> {
+fn add_jobs(net: &mut Net, place: NodeNumber, count: usize, options: &str) -> Vec<String> {
     (0..count).map(|_| net.add_job(place, &format!("ADDJOB q hello 1000 REPLICATE 3 {options}"))).collect()
 }
 
@@ -40,8 +40,8 @@ fn assert_quiet(what: &str, prepare: impl Fn(&mut Net), fill: impl Fn(&mut Net))
     assert_eq!(records, 0, "{what}");
 }
 
-fn queued_at(net: &mut Net, place: Place) -> usize {
-    net.say(place, "QLEN q")[1..].parse().expect("a length")
+fn queued_at(net: &mut Net, place: NodeNumber) -> usize {
+    net.call(place, "QLEN q")[1..].parse().expect("a length")
 }
 
 /// A backlog at node 0. `phase` shifts the present against the pings.
@@ -100,18 +100,18 @@ fn jobs_that_wait_for_other_reasons_are_quiet_too() {
     for verdict in ["DELAY 1h", "DEAD"] {
         assert_quiet(
             verdict,
-            |net| _ = net.say(0, "QCONF SET q.dead retry 2"),
+            |net| _ = net.call(0, "QCONF SET q.dead retry 2"),
             |net| {
-                net.say(0, "QCONF SET q.dead retry 2");
+                net.call(0, "QCONF SET q.dead retry 2");
                 for job in add_jobs(net, 0, 20, "RETRY 2") {
                     assert_eq!(net.take(0, "q").as_ref(), Some(&job));
-                    assert_eq!(net.say(0, &format!("NACK {job} {verdict}")), ":1");
+                    assert_eq!(net.call(0, &format!("NACK {job} {verdict}")), ":1");
                 }
             },
         );
     }
     for (pause, options) in [("out", "RETRY 2"), ("in", "RETRY 2"), ("in", "RETRY 2 DELAY 3")] {
-        let pause = |net: &mut Net| _ = net.say(0, &format!("PAUSE q {pause} bcast"));
+        let pause = |net: &mut Net| _ = net.call(0, &format!("PAUSE q {pause} bcast"));
         assert_quiet(options, pause, |net| {
             add_jobs(net, 0, 20, options);
             pause(net);
@@ -122,7 +122,7 @@ fn jobs_that_wait_for_other_reasons_are_quiet_too() {
 #[test]
 fn jobs_that_are_taken_over_in_a_paused_queue_are_quiet() {
     let (mut net, jobs) = settled(2, 0);
-    net.say(0, "PAUSE q in bcast");
+    net.call(0, "PAUSE q in bcast");
     net.run(Millis(10));
     net.kill(0);
     net.run(Millis(30_000));
@@ -146,13 +146,13 @@ fn a_backlog_costs_no_message_per_job() {
 #[test]
 fn jobs_that_end_early_cost_no_announcement() {
     let (mut net, jobs) = settled(5, 0);
-    assert_eq!(net.say(1, &format!("ACKJOB {}", jobs.join(" "))), ":8");
+    assert_eq!(net.call(1, &format!("ACKJOB {}", jobs.join(" "))), ":8");
     net.run(Millis(10_000));
     net.delivered.clear();
     for job in add_jobs(&mut net, 0, 10, "RETRY 5") {
         net.run(Millis(300));
         assert_eq!(net.take(0, "q").as_ref(), Some(&job));
-        net.say(0, &format!("ACKJOB {job}"));
+        net.call(0, &format!("ACKJOB {job}"));
     }
     net.run(Millis(20_000));
     assert_eq!((net.jobs(), net.delivered.get("STATE")), (0, None));
@@ -200,7 +200,7 @@ fn replicas_take_over_in_time_from_an_owner_that_drops_its_jobs() {
     let delete = |net: &mut Net, jobs: &[String]| {
         // A new replica would let node 0 win the jobs back.
         net.set_disk_failing(0, true);
-        assert_eq!(net.say(0, &format!("DELJOB {}", jobs.join(" "))), ":8");
+        assert_eq!(net.call(0, &format!("DELJOB {}", jobs.join(" "))), ":8");
     };
     assert_failover("DELJOB", delete);
     assert_failover_after("DELJOB, and the release is lost", 6000, |net, jobs| {
@@ -236,7 +236,7 @@ fn a_job_that_moves_between_holders_fails_over_from_its_last_owner() {
         for place in [1, 0, 2, 1, 0] {
             net.run(Millis(8_000));
             assert_eq!(net.take(place, "q").as_ref(), Some(&job));
-            assert_eq!(net.say(place, &format!("NACK {job} DELAY 0")), ":1");
+            assert_eq!(net.call(place, &format!("NACK {job} DELAY 0")), ":1");
         }
         net.run(Millis(8_000));
         assert_eq!(net.states(&job), ["queued", "active", "active"]);
@@ -252,7 +252,7 @@ fn a_drained_backlog_is_quiet_at_its_new_owners() {
     let mut net = Net::cluster(4);
     let jobs = add_jobs(&mut net, 0, 8, "RETRY 2");
     net.run(Millis(8_000));
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(20_000), |net| net.nodes[0].engine.job_count() == 0).expect("it is drained");
     net.run(Millis(8_000));
     cost(&mut net, Millis(8_000));

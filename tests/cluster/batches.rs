@@ -20,7 +20,7 @@ fn delivered(net: &Net, name: &str) -> usize {
 #[test]
 fn one_message_brings_all_jobs_to_a_node_and_one_confirms_them() {
     let mut net = Net::cluster(3);
-    let answer = net.say(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c d e");
+    let answer = net.call(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c d e");
     let jobs = ids_in(&answer);
     assert_eq!(jobs.len(), 5, "{answer}");
     assert_eq!((delivered(&net, "REPLJOBS"), delivered(&net, "GOTJOBS")), (2, 2));
@@ -37,7 +37,7 @@ fn nodes_of_older_versions_and_of_rc1_get_each_job_alone() {
     }] {
         let mut net = Net::cluster(3);
         turn(&mut net);
-        let jobs = ids_in(&net.say(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c"));
+        let jobs = ids_in(&net.call(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c"));
         assert_eq!(jobs.len(), 3);
         assert_eq!(delivered(&net, "REPLJOB"), 3);
         jobs.iter().for_each(|job| assert_eq!(net.holders(job), 3));
@@ -51,7 +51,7 @@ fn if_the_copies_cannot_be_made_no_job_exists() {
     net.lose = Some(Box::new(|_, to, message| {
         to == 2 && matches!(message, Message::ReplJobs { .. } | Message::ReplJob { .. })
     }));
-    let client = net.tell(0, "ADDJOBS q 500 REPLICATE 3 BODIES a b c");
+    let client = net.send(0, "ADDJOBS q 500 REPLICATE 3 BODIES a b c");
     let answer = net.await_answer(0, client, Millis(2000)).expect("an answer");
     assert!(answer.starts_with("-NOREPL"), "{answer}");
     net.run(Millis(1000));
@@ -69,8 +69,8 @@ fn a_batch_is_resent_and_not_delivered_until_fully_replicated() {
         Message::ReplJob { job, .. } => job.body.bytes() == b"b" && is_held_back.get(),
         _ => false,
     }));
-    let worker = net.tell(0, "GETJOB FROM q");
-    let client = net.tell(0, "ADDJOBS q 5000 REPLICATE 2 BODIES a b c");
+    let worker = net.send(0, "GETJOB FROM q");
+    let client = net.send(0, "ADDJOBS q 5000 REPLICATE 2 BODIES a b c");
     net.run_until(Millis(1000), |net| delivered(net, "REPLJOB") > 0).expect("the first copies");
     net.run(Millis(500));
     assert_eq!(net.answer(0, worker), None, "the others are not there yet");
@@ -84,7 +84,7 @@ fn a_batch_is_resent_and_not_delivered_until_fully_replicated() {
 #[test]
 fn a_batch_is_dropped_if_its_producer_disconnects() {
     let mut net = Net::cluster(3);
-    let client = net.tell(0, "ADDJOBS q 5000 REPLICATE 3 BODIES a b c");
+    let client = net.send(0, "ADDJOBS q 5000 REPLICATE 3 BODIES a b c");
     net.hang_up(0, client);
     net.run(Millis(1000));
     assert_eq!(net.jobs(), 0);
@@ -96,13 +96,13 @@ fn a_batch_stays_atomic_when_its_node_dies() {
     for (lost, expected) in [(false, 4), (true, 0)] {
         let mut net = Net::cluster(3);
         net.lose = Some(Box::new(move |_, _, message| lost && matches!(message, Message::ReplJobs { .. })));
-        net.tell(0, "ADDJOBS q 5000 REPLICATE 3 RETRY 1 BODIES a b c d");
+        net.send(0, "ADDJOBS q 5000 REPLICATE 3 RETRY 1 BODIES a b c d");
         net.run(Millis(1));
         net.kill(0);
         net.run(Millis(10_000));
         let mut taken = 0;
         while let Some(job) = net.take(1, "q") {
-            net.say(1, &format!("ACKJOB {job}"));
+            net.call(1, &format!("ACKJOB {job}"));
             taken += 1;
         }
         assert_eq!(taken, expected);
@@ -112,9 +112,9 @@ fn a_batch_stays_atomic_when_its_node_dies() {
 #[test]
 fn a_batch_may_be_async_and_needs_the_aof_for_sync() {
     let mut net = Net::cluster(3);
-    let answer = net.say(0, "ADDJOBS q 1000 ASYNC REPLICATE 3 BODIES a b");
+    let answer = net.call(0, "ADDJOBS q 1000 ASYNC REPLICATE 3 BODIES a b");
     net.run(Millis(1000));
     ids_in(&answer).iter().for_each(|job| assert_eq!(net.holders(job), 3));
-    let answer = net.say(0, "ADDJOBS q 1000 SYNC REPLICATE 3 BODIES a b");
+    let answer = net.call(0, "ADDJOBS q 1000 SYNC REPLICATE 3 BODIES a b");
     assert!(answer.starts_with("-ERR SYNC needs the append-only file"), "{answer}");
 }

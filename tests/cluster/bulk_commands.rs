@@ -11,7 +11,7 @@ fn cluster() -> Net {
     for place in 0..3 {
         net.add_job(place, &format!("ADDJOB q failing-{place} 0 REPLICATE 3 RETRY 1000"));
         let job = net.take(place, "q").expect("it was added there");
-        assert_eq!(net.say(place, &format!("NACK {job} DELAY 900s REASON tired")), ":1");
+        assert_eq!(net.call(place, &format!("NACK {job} DELAY 900s REASON tired")), ":1");
         net.add_job(place, &format!("ADDJOB q late-{place} 0 REPLICATE 3 RETRY 1000 DELAY 900"));
     }
     net.run(Millis(500));
@@ -19,26 +19,26 @@ fn cluster() -> Net {
 }
 
 fn len(net: &mut Net) -> String {
-    net.say(1, "QLEN q GLOBAL").split(' ').nth(1).expect("a number").to_owned()
+    net.call(1, "QLEN q GLOBAL").split(' ').nth(1).expect("a number").to_owned()
 }
 
 #[test]
 fn jobs_that_wait_for_their_next_try_are_queued_once_each() {
     let mut net = cluster();
-    assert_eq!(net.say(1, "ENQUEUE IN q STATE retrying"), ":3");
+    assert_eq!(net.call(1, "ENQUEUE IN q STATE retrying"), ":3");
     net.run(Millis(500));
     assert_eq!(len(&mut net), ":3");
-    assert_eq!(net.say(2, "ENQUEUE IN q STATE retrying"), ":0");
+    assert_eq!(net.call(2, "ENQUEUE IN q STATE retrying"), ":0");
 }
 
 #[test]
 fn a_delayed_job_that_was_queued_early_is_not_queued_again_when_its_time_comes() {
     let mut net = cluster();
-    assert_eq!(net.say(0, "ENQUEUE IN q STATE delayed"), ":3");
+    assert_eq!(net.call(0, "ENQUEUE IN q STATE delayed"), ":3");
     for place in 0..3 {
         let job =
             (0..3).find_map(|at| net.take(at, "q")).unwrap_or_else(|| panic!("no job for worker {place}"));
-        assert_eq!(net.say(place, &format!("ACKJOB {job}")), ":1");
+        assert_eq!(net.call(place, &format!("ACKJOB {job}")), ":1");
     }
     net.run(Millis(880_000));
     assert_eq!(len(&mut net), ":0");
@@ -51,20 +51,20 @@ fn listed_jobs_are_handled_on_all_nodes_if_they_are_in_the_state() {
     let ids = [(0, "DELAY 900"), (1, "DELAY 900"), (2, "DELAY 900"), (2, "")]
         .map(|(place, delay)| net.add_job(place, format!("ADDJOB q x 0 REPLICATE 1 {delay}").trim()));
     let command = format!("CANCEL IN q STATE delayed IDS {},{}", ids.join(","), ids[0]);
-    assert_eq!(net.say(1, &command), ":3");
-    assert_eq!(net.say(1, "ENQUEUE IN q STATE delayed"), ":3", "the jobs that were not listed");
+    assert_eq!(net.call(1, &command), ":3");
+    assert_eq!(net.call(1, "ENQUEUE IN q STATE delayed"), ":3", "the jobs that were not listed");
     net.turn_old(2, Features::from_bits(Features::OURS.bits() & !ID_LISTS));
     net.run(Millis(3000));
-    assert!(net.say(1, &command).starts_with('-'), "an older member would skip its jobs");
+    assert!(net.call(1, &command).starts_with('-'), "an older member would skip its jobs");
 }
 
 #[test]
 fn cancel_in_removes_only_matching_jobs_on_all_nodes() {
     let mut net = cluster();
-    assert_eq!(net.say(0, "CANCEL IN * STATE retrying FIND failing-2"), ":1");
-    assert_eq!(net.say(0, "CANCEL IN other STATE retrying"), ":0");
+    assert_eq!(net.call(0, "CANCEL IN * STATE retrying FIND failing-2"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN other STATE retrying"), ":0");
     net.run(Millis(500));
-    assert_eq!(net.say(0, "ENQUEUE IN * STATE retrying"), ":2");
+    assert_eq!(net.call(0, "ENQUEUE IN * STATE retrying"), ":2");
 }
 
 #[test]
@@ -73,20 +73,20 @@ fn dead_letters_go_back_to_where_they_come_from() {
     for place in 0..3 {
         net.add_job(place, "ADDJOB q broken 1000 REPLICATE 3 RETRY 1000");
         let job = net.take(place, "q").expect("it was added there");
-        assert_eq!(net.say(place, &format!("NACK {job} DEAD")), ":1");
+        assert_eq!(net.call(place, &format!("NACK {job} DEAD")), ":1");
     }
     net.run(Millis(500));
-    assert_eq!(net.say(2, "ENQUEUE IN q STATE dead"), ":3");
+    assert_eq!(net.call(2, "ENQUEUE IN q STATE dead"), ":3");
     net.run(Millis(500));
     assert_eq!(len(&mut net), ":3");
-    assert_eq!(net.say(2, "CANCEL IN q STATE dead"), ":0");
+    assert_eq!(net.call(2, "CANCEL IN q STATE dead"), ":0");
 }
 
 #[test]
 fn a_frozen_node_makes_a_bulk_command_partial() {
     let mut net = cluster();
     net.freeze(2);
-    let client = net.tell(0, "ENQUEUE IN q STATE retrying");
+    let client = net.send(0, "ENQUEUE IN q STATE retrying");
     let answer = net.await_answer(0, client, Millis(10_000)).expect("an answer");
     assert!(answer.starts_with("-PARTIAL ") && answer.contains("1 node did not answer"), "{answer}");
 }

@@ -6,7 +6,7 @@ use disque::internals::{self, CommandTable, Control, Effects, Input, Reply, Requ
 use disque::resp::{Next, Output, Protocol, RequestReader};
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// A reply as RESP2 with blanks for line ends: `$5 hello`, `*-1`, `+OK`.
 pub fn text_of(reply: &Reply, effects: &Effects) -> String {
@@ -29,22 +29,22 @@ pub fn text_of(reply: &Reply, effects: &Effects) -> String {
 
 impl Net {
     /// A client connects to a node and sends a command; what it is answered is found with [`Net::answer`].
-    pub fn tell(&mut self, place: Place, line: &str) -> ClientId {
-        self.try_to_tell(place, line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    pub fn send(&mut self, place: NodeNumber, line: &str) -> ClientId {
+        self.try_send(place, line).unwrap_or_else(|error| panic!("{line}: {error}"))
     }
 
     /// The same for a command that may have wrong arguments.
-    pub fn try_to_tell(&mut self, place: Place, line: &str) -> Result<ClientId, String> {
+    pub fn try_send(&mut self, place: NodeNumber, line: &str) -> Result<ClientId, String> {
         self.submit(place, line, false)
     }
 
     /// A command as EXEC runs it, and its answer.
-    pub fn say_in_transaction(&mut self, place: Place, line: &str) -> String {
+    pub fn call_in_transaction(&mut self, place: NodeNumber, line: &str) -> String {
         let client = self.submit(place, line, true).expect("the arguments are right");
         self.answer(place, client).expect("a transaction does not wait")
     }
 
-    fn submit(&mut self, place: Place, line: &str, is_in_transaction: bool) -> Result<ClientId, String> {
+    fn submit(&mut self, place: NodeNumber, line: &str, is_in_transaction: bool) -> Result<ClientId, String> {
         // A last argument in quotes may have blanks.
         let (plain, quoted) = line.strip_suffix('"').and_then(|line| line.split_once(" \"")).unzip();
         let words: Vec<&[u8]> = plain.unwrap_or(line).split(' ').chain(quoted).map(str::as_bytes).collect();
@@ -72,24 +72,24 @@ impl Net {
     }
 
     /// The client's oldest answer that was not asked for yet.
-    pub fn answer(&mut self, place: Place, client: ClientId) -> Option<String> {
+    pub fn answer(&mut self, place: NodeNumber, client: ClientId) -> Option<String> {
         let answers = self.nodes[place].clients.get_mut(&client)?;
         (!answers.is_empty()).then(|| answers.remove(0))
     }
 
     /// A command and its answer, which must come within a second.
-    pub fn say(&mut self, place: Place, line: &str) -> String {
-        self.say_within(place, line, Millis(1000))
+    pub fn call(&mut self, place: NodeNumber, line: &str) -> String {
+        self.call_within(place, line, Millis(1000))
     }
 
     /// A command and its answer, which must come within `limit`.
-    pub fn say_within(&mut self, place: Place, line: &str, limit: Millis) -> String {
-        let client = self.tell(place, line);
+    pub fn call_within(&mut self, place: NodeNumber, line: &str, limit: Millis) -> String {
+        let client = self.send(place, line);
         self.await_answer(place, client, limit).unwrap_or_else(|| panic!("no answer to {line}"))
     }
 
     /// The client's answer, if it comes in time.
-    pub fn await_answer(&mut self, place: Place, client: ClientId, limit: Millis) -> Option<String> {
+    pub fn await_answer(&mut self, place: NodeNumber, client: ClientId, limit: Millis) -> Option<String> {
         let there =
             |net: &mut Net| net.nodes[place].clients.get(&client).is_some_and(|answers| !answers.is_empty());
         self.run_until(limit, there)?;
@@ -97,25 +97,25 @@ impl Net {
     }
 
     /// Adds a job; its ID.
-    pub fn add_job(&mut self, place: Place, line: &str) -> String {
-        let answer = self.say(place, line);
+    pub fn add_job(&mut self, place: NodeNumber, line: &str) -> String {
+        let answer = self.call(place, line);
         answer.strip_prefix('+').unwrap_or_else(|| panic!("{line}: {answer}")).to_owned()
     }
 
     /// Takes a job from a queue, if there is one: its ID.
-    pub fn take(&mut self, place: Place, queue: &str) -> Option<String> {
-        let answer = self.say(place, &format!("GETJOB NOHANG FROM {queue}"));
+    pub fn take(&mut self, place: NodeNumber, queue: &str) -> Option<String> {
+        let answer = self.call(place, &format!("GETJOB NOHANG FROM {queue}"));
         job_in(&answer)
     }
 
     /// The client's connection ends.
-    pub fn hang_up(&mut self, place: Place, client: ClientId) {
+    pub fn hang_up(&mut self, place: NodeNumber, client: ClientId) {
         self.step(place, Input::ClientGone { client });
     }
 
     /// A field of SHOW, `None` if the node does not know the job.
-    pub fn show(&mut self, place: Place, job: &str, field: &str) -> Option<String> {
-        let answer = self.say(place, &format!("SHOW {job}"));
+    pub fn show(&mut self, place: NodeNumber, job: &str, field: &str) -> Option<String> {
+        let answer = self.call(place, &format!("SHOW {job}"));
         let words: Vec<&str> = answer.split(' ').collect();
         let at = words.iter().position(|word| *word == field)?;
         let value = words[at + 1];
@@ -130,7 +130,7 @@ impl Net {
 
     /// The job's state at each node, `-` where it is not known.
     pub fn states(&mut self, job: &str) -> Vec<String> {
-        let places: Vec<Place> = (0..self.nodes.len()).filter(|place| self.nodes[*place].up).collect();
+        let places: Vec<NodeNumber> = (0..self.nodes.len()).filter(|place| self.nodes[*place].up).collect();
         places.iter().map(|place| self.show(*place, job, "state").unwrap_or_else(|| "-".to_owned())).collect()
     }
 
@@ -144,13 +144,13 @@ impl Net {
         self.nodes.iter().filter(|node| node.up).map(|node| node.engine.job_count()).sum()
     }
 
-    pub fn set_default_replicate_min(&mut self, place: Place, copies: u16) {
+    pub fn set_default_replicate_min(&mut self, place: NodeNumber, copies: u16) {
         self.nodes[place].settings.default_replicate_min = copies;
         self.control(place, Control::Settings(self.nodes[place].settings.clone()));
     }
 
     /// Makes a node short of memory, so that it keeps no new copies, or ends that.
-    pub fn set_short_of_memory(&mut self, place: Place, short: bool) {
+    pub fn set_short_of_memory(&mut self, place: NodeNumber, short: bool) {
         self.nodes[place].settings.maxmemory = if short { 1 << 20 } else { 0 };
         let settings = self.nodes[place].settings.clone();
         self.control(place, Control::Settings(settings));
@@ -158,7 +158,7 @@ impl Net {
     }
 
     /// The node's append-only file cannot be written, so that it refuses every replica, or can again.
-    pub fn set_disk_failing(&mut self, place: Place, fails: bool) {
+    pub fn set_disk_failing(&mut self, place: NodeNumber, fails: bool) {
         self.nodes[place].disk_fails = fails;
         self.control(place, Control::DiskFailing(fails));
     }

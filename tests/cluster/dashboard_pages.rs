@@ -59,8 +59,8 @@ fn cluster() -> Net {
         net.add_job(number % 3, "ADDJOB q b 0 REPLICATE 3 RETRY 1000");
         let job = net.take(number % 3, "q").expect("it was added there");
         match number {
-            0 | 1 => assert_eq!(net.say(number % 3, &format!("NACK {job} DELAY 400s REASON tired")), ":1"),
-            2 => assert_eq!(net.say(number % 3, &format!("NACK {job} DEAD REASON broken")), ":1"),
+            0 | 1 => assert_eq!(net.call(number % 3, &format!("NACK {job} DELAY 400s REASON tired")), ":1"),
+            2 => assert_eq!(net.call(number % 3, &format!("NACK {job} DEAD REASON broken")), ":1"),
             _ => {}
         }
     }

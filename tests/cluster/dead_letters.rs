@@ -2,18 +2,18 @@
 
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// Has a worker give the job up at a node.
-fn bury(net: &mut Net, place: Place, job: &str) {
-    assert_eq!(net.say(place, &format!("NACK {job} DEAD REASON broken")), ":1");
+fn bury(net: &mut Net, place: NodeNumber, job: &str) {
+    assert_eq!(net.call(place, &format!("NACK {job} DEAD REASON broken")), ":1");
 }
 
 /// The IDs of the jobs that wait in a queue, at whichever node.
 fn waiting(net: &mut Net, queue: &str) -> Vec<String> {
     let mut found = Vec::new();
     for place in 0..net.nodes.len() {
-        let answer = net.say(place, &format!("QPEEK {queue} 100"));
+        let answer = net.call(place, &format!("QPEEK {queue} 100"));
         found.extend(answer.split(' ').filter(|word| word.contains("D-")).map(str::to_owned));
     }
     found
@@ -87,7 +87,7 @@ fn an_ack_withdraws_a_dead_letter_made_across_a_partition() {
         net.cut_link(b, a);
     }
     bury(&mut net, 0, &job);
-    assert_eq!(net.say(2, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(2, &format!("ACKJOB {job}")), ":1");
     net.run(Millis(20_000));
     assert_eq!(waiting(&mut net, "q.dead").len(), 1);
     net.heal();
@@ -100,7 +100,7 @@ fn an_ack_withdraws_a_dead_letter_made_across_a_partition() {
 fn a_lease_that_is_longer_than_the_retry_time_holds_at_all_nodes() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 2");
-    assert!(net.say(0, "GETJOB LEASE 1m FROM q").contains(&job));
+    assert!(net.call(0, "GETJOB LEASE 1m FROM q").contains(&job));
     for _ in 0..58 {
         net.run(Millis(1_000));
         assert_eq!(net.states(&job), ["active"; 3]);
@@ -113,7 +113,7 @@ fn a_lease_that_is_longer_than_the_retry_time_holds_at_all_nodes() {
 #[test]
 fn a_restart_does_not_withdraw_a_dead_letter() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0]);
+    net.enable_aof(&[0]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     // The end of the job is remembered until this node has heard of it.
@@ -131,7 +131,7 @@ fn a_restart_does_not_withdraw_a_dead_letter() {
 fn a_lone_leaving_node_keeps_its_dead_letter() {
     let mut net = Net::cluster(1);
     let job = net.add_job(0, "ADDJOB q hello 1000 RETRY 60");
-    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING yes"), "+OK");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     bury(&mut net, 0, &job);
     net.run(Millis(1_000));
@@ -143,13 +143,13 @@ fn a_lone_leaving_node_keeps_its_dead_letter() {
 #[test]
 fn an_acknowledged_job_expires_without_a_dead_letter() {
     let mut net = Net::cluster(3);
-    assert_eq!(net.say(0, "QCONF SET q dead-expired yes"), "+OK");
+    assert_eq!(net.call(0, "QCONF SET q dead-expired yes"), "+OK");
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 5 TTL 20");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     net.cut(0, 1);
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     // Of a job that this node does not know, the record has no queue.
-    assert_eq!(net.say(0, "ACKJOB D-01020304-AAAAAAAAAAAAAAAAAAAAAAAA-0001"), ":0");
+    assert_eq!(net.call(0, "ACKJOB D-01020304-AAAAAAAAAAAAAAAAAAAAAAAA-0001"), ":0");
     net.run(Millis(130_000));
     assert_eq!(waiting(&mut net, "q.dead"), Vec::<String>::new());
 }
@@ -198,7 +198,7 @@ fn a_remote_ack_withdraws_the_dead_letter_of_an_at_most_once_job() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     bury(&mut net, 0, &job);
-    net.say(1, &format!("ACKJOB {job}"));
+    net.call(1, &format!("ACKJOB {job}"));
     net.run(Millis(100));
     assert_eq!(net.jobs(), 0);
 }
@@ -234,8 +234,8 @@ fn a_nack_that_does_nothing_makes_no_queue() {
     let job = net.add_job(0, "ADDJOB q hello 0 RETRY 0");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     net.run(Millis(301_000));
-    assert_eq!(net.say(0, &format!("NACK {job}")), ":0");
-    assert_eq!(net.say(0, "QSTAT q"), net.say(0, "QSTAT never-used"));
+    assert_eq!(net.call(0, &format!("NACK {job}")), ":0");
+    assert_eq!(net.call(0, "QSTAT q"), net.call(0, "QSTAT never-used"));
 }
 
 /// On a new link a node says only after a round trip that it understands what comes with a letter.
@@ -248,7 +248,7 @@ fn a_reconnected_holder_keeps_the_job_until_it_has_the_dead_letter() {
     net.run(Millis(20_000));
     net.heal();
     net.run_until(Millis(30_000), |net| net.line(0, holder).connected).expect("the link comes up");
-    net.tell(0, &format!("NACK {job} DEAD"));
+    net.send(0, &format!("NACK {job} DEAD"));
     for _ in 0..100 {
         net.run(Millis(1));
         let [_, active, queued, _] = net.nodes[1].engine.job_counts();
@@ -262,7 +262,7 @@ fn a_leaving_node_waits_to_replicate_a_dead_letter_to_a_restarting_node() {
     let mut net = Net::cluster(3);
     net.kill(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
-    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING yes"), "+OK");
     bury(&mut net, 0, &job);
     net.run(Millis(300));
     assert_eq!(net.holders(&job), 2);
@@ -275,19 +275,19 @@ fn a_leaving_node_waits_to_replicate_a_dead_letter_to_a_restarting_node() {
 #[test]
 fn a_job_that_expires_while_its_node_is_down_is_dead_lettered_once() {
     let mut net = Net::cluster(1);
-    net.turn_files_on(&[0]);
-    net.say(0, "QCONF SET q dead-expired yes");
+    net.enable_aof(&[0]);
+    net.call(0, "QCONF SET q dead-expired yes");
     net.add_job(0, "ADDJOB q earlier 0 TTL 1");
     net.add_job(0, "ADDJOB q later 0 TTL 10");
     net.run(Millis(2000));
     let letter = net.take(0, "q.dead").expect("the letter of the earlier job");
-    net.say(0, &format!("ACKJOB {letter}"));
+    net.call(0, &format!("ACKJOB {letter}"));
     net.kill(0);
     net.run(Millis(20_000));
     let place = net.restart_from_file(0);
     assert_eq!(net.take(place, "q"), None);
     net.run(Millis(10));
-    let letters = net.say(place, "QPEEK q.dead 10");
+    let letters = net.call(place, "QPEEK q.dead 10");
     assert!(letters.starts_with("*1 ") && letters.contains("later"), "{letters}");
 }
 
@@ -297,16 +297,16 @@ fn an_ack_withdraws_an_at_most_once_dead_letter_in_transit() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     bury(&mut net, 0, &job);
-    let worker = net.tell(1, "GETJOB TIMEOUT 500 FROM q.dead");
+    let worker = net.send(1, "GETJOB TIMEOUT 500 FROM q.dead");
     net.run_until(Millis(400), |net| net.nodes[1].engine.job_count() == 1).expect("the letter travels");
-    net.say(1, &format!("ACKJOB {job}"));
+    net.call(1, &format!("ACKJOB {job}"));
     assert_eq!(net.await_answer(1, worker, Millis(1000)).as_deref(), Some("*-1"));
 }
 
 #[test]
 fn the_dead_letter_precedes_the_end_of_its_job_after_a_restart() {
     let mut net = Net::cluster(2);
-    net.turn_files_on(&[0, 1]);
+    net.enable_aof(&[0, 1]);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     net.kill(1);
     net.run(Millis(10));
@@ -324,7 +324,7 @@ fn an_unreplicated_job_that_expires_in_a_remote_lease_is_dead_lettered_once() {
     let mut net = Net::cluster(3);
     net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 TTL 6 MAXDELIVERIES 2");
     net.run(Millis(4000));
-    assert!(net.say(1, "GETJOB TIMEOUT 900 LEASE 5s FROM q").contains("hello"));
+    assert!(net.call(1, "GETJOB TIMEOUT 900 LEASE 5s FROM q").contains("hello"));
     for span in [2100, 10_000] {
         net.run(Millis(span));
         assert_eq!(waiting(&mut net, "q.dead").len(), 1);

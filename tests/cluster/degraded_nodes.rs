@@ -6,9 +6,9 @@ use disque::types::Millis;
 
 use crate::budget::sample;
 use crate::combined::support::{each, field, pairs};
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
-const SICK: Place = 2;
+const SICK: NodeNumber = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -35,8 +35,8 @@ fn set_fault(net: &mut Net, fault: Fault, is_on: bool) {
 }
 
 /// The answer to a command, and how long it took.
-fn timed(net: &mut Net, place: Place, line: &str) -> (String, Millis) {
-    let (start, client) = (net.now, net.tell(place, line));
+fn timed(net: &mut Net, place: NodeNumber, line: &str) -> (String, Millis) {
+    let (start, client) = (net.now, net.send(place, line));
     let answer = net.await_answer(place, client, Millis(60_000)).expect("an answer");
     (answer, net.now.since(start))
 }
@@ -96,7 +96,7 @@ fn a_producer_that_demands_all_replicas_waits_for_a_lagging_node() {
             let mut net = cluster(3);
             set_fault(&mut net, fault, true);
             timed(&mut net, 0, "ADDJOB q x 5000");
-            let producer = net.tell(0, &format!("ADDJOB q x 0 {options}"));
+            let producer = net.send(0, &format!("ADDJOB q x 0 {options}"));
             assert_eq!(net.await_answer(0, producer, Millis(3000)), None);
             set_fault(&mut net, fault, false);
             let job =
@@ -119,7 +119,7 @@ fn a_node_that_was_slow_takes_the_second_replica_when_no_other_can() {
 #[test]
 fn a_node_that_is_paused_for_one_queue_keeps_getting_the_replicas_of_others() {
     let mut net = cluster(3);
-    net.say(SICK, "PAUSE paused in");
+    net.call(SICK, "PAUSE paused in");
     timed(&mut net, 0, "ADDJOB paused x 5000");
     let job = net.add_job(0, "ADDJOB q x 5000");
     assert_eq!(net.holders(&job), 3);
@@ -138,7 +138,7 @@ fn the_jobs_of_a_frozen_node_reach_other_workers_within_four_seconds() {
         let (answer, took) = timed(&mut net, 0, &format!("GETJOB FROM {queue}"));
         assert_eq!(job_in(&answer), Some(job.clone()));
         assert!(took <= Millis(4000), "{took:?}");
-        net.say(0, &format!("ACKJOB {job}"));
+        net.call(0, &format!("ACKJOB {job}"));
         net.thaw(SICK);
         net.run(Millis(5000));
         assert_eq!(net.jobs(), 0);
@@ -155,7 +155,7 @@ fn a_pause_of_less_than_two_seconds_moves_no_job() {
         net.thaw(SICK);
         net.run(Millis(1330));
     }
-    assert_eq!([0, 1, SICK].map(|place| net.say(place, "QLEN q")), [":0", ":0", ":1"]);
+    assert_eq!([0, 1, SICK].map(|place| net.call(place, "QLEN q")), [":0", ":0", ":1"]);
 }
 
 #[test]
@@ -165,14 +165,14 @@ fn a_node_that_is_silent_for_a_minority_keeps_its_jobs() {
     net.cut(0, SICK);
     net.cut(SICK, 0);
     net.run(Millis(10_000));
-    assert_eq!([0, 1, SICK].map(|place| net.say(place, "QLEN q")), [":0", ":0", ":1"]);
+    assert_eq!([0, 1, SICK].map(|place| net.call(place, "QLEN q")), [":0", ":0", ":1"]);
 }
 
 #[test]
 fn a_limited_queue_goes_on_soon_after_its_coordinator_has_frozen() {
     each(pairs(&["rate 100/s", "in-flight 10"], &QUEUES), |(limit, queue)| {
         let mut net = cluster(3);
-        net.must(0, &format!("QCONF SET {queue} {limit}"));
+        net.call_ok(0, &format!("QCONF SET {queue} {limit}"));
         (0..2).for_each(|_| _ = net.add_job(0, &format!("ADDJOB {queue} x 1000")));
         net.fetch(0, &format!("FROM {queue}"));
         net.freeze(SICK);
@@ -186,9 +186,9 @@ fn a_limited_queue_goes_on_soon_after_its_coordinator_has_frozen() {
 fn a_limited_queue_keeps_flowing_beside_a_crash_loop_and_keeps_to_its_rate() {
     each(QUEUES, |queue| {
         let mut net = cluster(3);
-        net.must(0, &format!("QCONF SET {queue} rate 9/s"));
+        net.call_ok(0, &format!("QCONF SET {queue} rate 9/s"));
         (0..300).for_each(|_| _ = net.add_job(0, &format!("ADDJOB {queue} x 1000 REPLICATE 1")));
-        let workers = Vec::from_iter((0..300).map(|_| net.tell(0, &format!("GETJOB FROM {queue}"))));
+        let workers = Vec::from_iter((0..300).map(|_| net.send(0, &format!("GETJOB FROM {queue}"))));
         let served =
             |net: &mut Net| workers.iter().filter(|worker| net.answer(0, **worker).is_some()).count();
         net.run(Millis(1000));
@@ -217,8 +217,8 @@ fn a_node_that_catches_up_for_long_holds_up_no_queue() {
     let mut net = cluster(3);
     (0..3).for_each(|place| net.nodes[place].is_audited = false);
     (0..10)
-        .for_each(|_| _ = net.say(SICK, &format!("ADDJOBS old 0 REPLICATE 1 BODIES{}", " x".repeat(1000))));
-    QUEUES.iter().for_each(|queue| _ = net.must(0, &format!("QCONF SET {queue} rate 100/s")));
+        .for_each(|_| _ = net.call(SICK, &format!("ADDJOBS old 0 REPLICATE 1 BODIES{}", " x".repeat(1000))));
+    QUEUES.iter().for_each(|queue| _ = net.call_ok(0, &format!("QCONF SET {queue} rate 100/s")));
     net.kill(SICK);
     net.run(Millis(5000));
     // The peers keep answering, but their last answer never arrives.
@@ -239,7 +239,7 @@ fn a_node_that_catches_up_for_long_holds_up_no_queue() {
 fn both_sides_of_a_partition_together_keep_to_a_rate() {
     each(QUEUES, |queue| {
         let mut net = cluster(3);
-        net.must(0, &format!("QCONF SET {queue} rate 9/s"));
+        net.call_ok(0, &format!("QCONF SET {queue} rate 9/s"));
         for place in [0, SICK] {
             (0..150).for_each(|_| _ = net.add_job(place, &format!("ADDJOB {queue} x 1000 REPLICATE 1")));
         }
@@ -249,7 +249,7 @@ fn both_sides_of_a_partition_together_keep_to_a_rate() {
         }
         let workers: Vec<_> = (0..300)
             .map(|n| n % 2 * SICK)
-            .map(|place| (place, net.tell(place, &format!("GETJOB FROM {queue}"))))
+            .map(|place| (place, net.send(place, &format!("GETJOB FROM {queue}"))))
             .collect();
         let served = |net: &mut Net| {
             workers.iter().filter(|(place, worker)| net.answer(*place, *worker).is_some()).count()
@@ -287,7 +287,7 @@ fn a_redrive_does_not_wait_for_a_lagging_node() {
     let mut net = cluster(3);
     let job = net.add_job(0, "ADDJOB q x 1000");
     net.fetch(0, "FROM q");
-    net.must(0, &format!("NACK {job} DEAD"));
+    net.call_ok(0, &format!("NACK {job} DEAD"));
     net.freeze(SICK);
     net.run(Millis(2500));
     let (answer, took) = timed(&mut net, 0, "ENQUEUE IN q STATE dead");

@@ -3,21 +3,21 @@
 use disque::types::Millis;
 
 use crate::clients::job_in;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// Three nodes, the first with a file, and jobs of different priorities that wait there.
 fn with_urgent_jobs() -> (Net, Vec<String>) {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0]);
+    net.enable_aof(&[0]);
     let add = |priority| format!("ADDJOB q hello 1000 REPLICATE 1 RETRY 5 PRIORITY {priority}");
     let jobs = [-1, 0, 3, 2].map(|priority| net.add_job(0, &add(priority)));
     let by_urgency = [2, 3, 1, 0].map(|at| jobs[at].clone());
     (net, by_urgency.into())
 }
 
-fn takes_them_in_order(net: &mut Net, place: Place, jobs: &[String]) {
+fn takes_them_in_order(net: &mut Net, place: NodeNumber, jobs: &[String]) {
     for job in jobs {
-        let client = net.tell(place, "GETJOB FROM q");
+        let client = net.send(place, "GETJOB FROM q");
         let answer = net.await_answer(place, client, Millis(5000)).expect("jobs wait");
         assert_eq!(job_in(&answer).as_ref(), Some(job));
     }
@@ -31,18 +31,18 @@ fn a_worker_at_another_node_gets_the_most_urgent_jobs_first() {
 }
 
 /// How many jobs wait at each of these nodes.
-fn waiting(net: &mut Net, places: std::ops::Range<Place>) -> usize {
-    let len = |place| net.say(place, "QLEN q").trim_start_matches(':').parse::<usize>().expect("a number");
+fn waiting(net: &mut Net, places: std::ops::Range<NodeNumber>) -> usize {
+    let len = |place| net.call(place, "QLEN q").trim_start_matches(':').parse::<usize>().expect("a number");
     places.map(len).sum()
 }
 
 #[test]
 fn jobs_of_a_node_that_leaves_keep_their_order_where_they_go() {
     let (mut net, jobs) = with_urgent_jobs();
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(60_000), |net| waiting(net, 1..3) == 4).expect("the others have all jobs");
     for place in 1..3 {
-        let answer = net.say(place, "QPEEK q 4");
+        let answer = net.call(place, "QPEEK q 4");
         let places: Vec<_> = jobs.iter().filter_map(|job| answer.find(job.as_str())).collect();
         assert!(places.is_sorted(), "node {place}: {answer}");
     }

@@ -12,7 +12,7 @@ fn maxlen_counts_what_waits_here_and_a_refused_job_leaves_no_copies() {
     net.add_job(0, "ADDJOB q one 0 REPLICATE 3 MAXLEN 2");
     net.add_job(0, "ADDJOB q two 0 REPLICATE 3 MAXLEN 2");
     let jobs = net.jobs();
-    let refused = net.say(0, "ADDJOB q three 0 REPLICATE 3 MAXLEN 2");
+    let refused = net.call(0, "ADDJOB q three 0 REPLICATE 3 MAXLEN 2");
     assert!(refused.starts_with("-MAXLEN"), "{refused}");
     net.run(Millis(100));
     assert_eq!(net.jobs(), jobs, "no node keeps anything of the refused job");
@@ -30,7 +30,7 @@ fn a_large_body_reaches_rc1_and_current_nodes() {
     for place in 0..3 {
         assert_eq!(net.show(place, &job, "body").map(|body| body.len()), Some(5 << 20), "node {place}");
     }
-    let client = net.tell(2, "GETJOB FROM q");
+    let client = net.send(2, "GETJOB FROM q");
     let answer = net.await_answer(2, client, Millis(5_000)).expect("it is served from node 0");
     assert!(answer.contains(&body));
 }
@@ -42,11 +42,11 @@ fn enqueue_and_dequeue_keep_one_delivery_in_a_mixed_cluster() {
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 3600");
     for place in [0, 1, 2] {
         // Wherever it is taken out, it is in no queue then; wherever it is put in, it is in that queue alone.
-        net.say(0, &format!("DEQUEUE {job}"));
-        net.say(1, &format!("DEQUEUE {job}"));
-        net.say(2, &format!("DEQUEUE {job}"));
+        net.call(0, &format!("DEQUEUE {job}"));
+        net.call(1, &format!("DEQUEUE {job}"));
+        net.call(2, &format!("DEQUEUE {job}"));
         assert!((0..3).all(|place| net.take(place, "q").is_none()), "out of all queues before {place}");
-        assert_eq!(net.say(place, &format!("ENQUEUE {job}")), ":1");
+        assert_eq!(net.call(place, &format!("ENQUEUE {job}")), ":1");
         net.run(Millis(20));
         let queued = net.states(&job).iter().filter(|state| *state == "queued").count();
         assert_eq!(queued, 1, "put in at {place}: {:?}", net.states(&job));
@@ -63,7 +63,7 @@ fn a_consumer_at_a_node_without_memory_loses_no_job_that_is_sent_to_it() {
     let often = net.add_job(0, "ADDJOB q often 0 REPLICATE 1");
     let mut served = Vec::new();
     for _ in 0..2 {
-        let client = net.tell(1, "GETJOB FROM q");
+        let client = net.send(1, "GETJOB FROM q");
         let answer = net.await_answer(1, client, Millis(10_000));
         served.extend(answer.as_deref().and_then(job_in));
         net.hang_up(1, client);
@@ -86,7 +86,7 @@ fn a_node_that_was_forgotten_and_is_met_again_does_not_deliver_what_is_acknowled
     net.forget(0, id(3));
     net.forget(1, id(3));
     assert_eq!(net.take(0, "q"), Some(done.clone()));
-    net.say(0, &format!("ACKJOB {done}"));
+    net.call(0, &format!("ACKJOB {done}"));
     net.run(Millis(1_000));
     assert_eq!(
         (net.show(0, &done, "state"), net.show(1, &done, "state")),

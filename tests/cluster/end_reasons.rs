@@ -18,8 +18,8 @@ fn waitjob_gives_the_end_reason_at_any_holder() {
         for place in 0..3 {
             let mut net = Net::cluster(3);
             let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 3");
-            let client = net.tell(place, &format!("WAITJOB {job}"));
-            net.say(0, &command.replace('%', &job));
+            let client = net.send(place, &format!("WAITJOB {job}"));
+            net.call(0, &command.replace('%', &job));
             let answer = net.await_answer(place, client, Millis(5000)).expect("an answer");
             assert!(answer.contains(reason), "{command}, node {place}: {answer}");
         }
@@ -32,10 +32,10 @@ fn waitjob_gives_the_end_reason_while_a_holder_is_down() {
         let mut net = Net::cluster(3);
         let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 3");
         net.kill(2);
-        net.say(0, &command.replace('%', &job));
+        net.call(0, &command.replace('%', &job));
         net.run(Millis(3000));
         for place in 0..2 {
-            let answer = net.say(place, &format!("WAITJOB {job}"));
+            let answer = net.call(place, &format!("WAITJOB {job}"));
             assert!(answer.contains(reason), "{command}, node {place}: {answer}");
         }
     }
@@ -45,7 +45,7 @@ fn waitjob_gives_the_end_reason_while_a_holder_is_down() {
 fn a_remotely_cancelled_at_most_once_job_keeps_its_outcome() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1 RETRY 0 KEEP 1h");
-    net.say(1, &format!("CANCEL {job}"));
+    net.call(1, &format!("CANCEL {job}"));
     net.run(Millis(10));
-    assert!(net.say(0, &format!("WAITJOB {job}")).contains("cancelled"));
+    assert!(net.call(0, &format!("WAITJOB {job}")).contains("cancelled"));
 }

@@ -5,7 +5,7 @@ use disque::engine::EngineSettings;
 use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
-use crate::net::{Net, Place, id, ip};
+use crate::net::{Net, NodeNumber, id, ip};
 
 /// Clusters of these tests have a node timeout of three seconds.
 fn quick(count: usize) -> Net {
@@ -24,7 +24,7 @@ fn quick(count: usize) -> Net {
     net
 }
 
-fn is(net: &mut Net, place: Place, node: usize, flag: NodeFlags) -> bool {
+fn is(net: &mut Net, place: NodeNumber, node: usize, flag: NodeFlags) -> bool {
     net.line(place, id(node)).flags.has(flag)
 }
 
@@ -121,7 +121,7 @@ fn a_one_way_link_makes_nobody_fail() {
     assert!(net.members(2).contains(&id(1)));
 }
 
-fn fail_about(net: &mut Net, place: Place, sender: usize, node: usize) {
+fn fail_about(net: &mut Net, place: NodeNumber, sender: usize, node: usize) {
     let header = Header { sender: id(sender), ..net.nodes[sender - 1].engine.header() };
     net.inject(place, ip(sender), &header, Message::Fail { node: id(node) });
 }

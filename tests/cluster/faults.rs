@@ -16,7 +16,7 @@ fn a_node_may_be_forgotten_while_a_producer_waits_for_its_copy() {
     let mut net = Net::cluster(4);
     net.set_short_of_memory(2, true);
     net.set_short_of_memory(3, true);
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 3");
     net.run(Millis(300));
     net.kill(2);
     net.forget(0, id(3));
@@ -32,13 +32,13 @@ fn an_acknowledgement_at_the_node_whose_producer_waits_answers_the_producer() {
     // In RC1 the producer never gets its ID.
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 1");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 1");
     net.run(Millis(3_000));
     assert_eq!(net.take(1, "q"), None, "the job does not exist before it has its replicas");
-    let job = job_in(&net.say(1, "JSCAN 0 BUSYLOOP REPLY all")).expect("node 1 has a replica");
-    net.say(1, &format!("ENQUEUE {job}"));
+    let job = job_in(&net.call(1, "JSCAN 0 BUSYLOOP REPLY all")).expect("node 1 has a replica");
+    net.call(1, &format!("ENQUEUE {job}"));
     assert_eq!(net.take(1, "q"), Some(job.clone()));
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     assert_eq!(net.await_answer(0, client, Millis(1000)), Some(format!("+{job}")));
     net.run(Millis(10_000));
     assert_eq!(net.jobs(), 0);
@@ -55,7 +55,7 @@ fn an_ack_placeholder_is_dropped_by_setack_but_not_by_other_notices() {
     for (notice, stays) in notices {
         let mut net = Net::cluster(3);
         net.kill(1);
-        net.say(2, "ACKJOB D-01234567-abcdefghijklmnopqrstuvwx-05a1");
+        net.call(2, "ACKJOB D-01234567-abcdefghijklmnopqrstuvwx-05a1");
         net.run(Millis(10));
         assert_eq!(net.nodes[2].engine.job_count(), 1, "the dead may know it");
         let job = JobId::parse(b"D-01234567-abcdefghijklmnopqrstuvwx-05a1").expect("an ID");
@@ -70,7 +70,7 @@ fn a_delay_counts_from_the_command_and_not_from_the_copies() {
     let mut net = Net::cluster(2);
     net.set_short_of_memory(1, true);
     let begin = net.now;
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 2 TTL 10 DELAY 9 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 2 TTL 10 DELAY 9 RETRY 60");
     net.run(Millis(3_000));
     net.set_short_of_memory(1, false);
     assert!(net.await_answer(0, client, Millis(1000)).is_some());
@@ -81,7 +81,7 @@ fn a_delay_counts_from_the_command_and_not_from_the_copies() {
 #[test]
 fn a_client_that_waited_before_there_was_a_cluster_is_served_by_it() {
     let mut net = Net::of(2);
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
     net.run(Millis(1000));
     net.meet(0, 1);
@@ -92,7 +92,7 @@ fn a_client_that_waited_before_there_was_a_cluster_is_served_by_it() {
 #[test]
 fn a_lost_match_message_is_sent_again() {
     let mut net = Net::cluster(3);
-    let (one, other) = (net.tell(1, "GETJOB FROM q"), net.tell(2, "GETJOB FROM q"));
+    let (one, other) = (net.send(1, "GETJOB FROM q"), net.send(2, "GETJOB FROM q"));
     net.run(Millis(5_000));
     let mut lost = 0;
     net.lose = Some(Box::new(move |_, _, message| {
@@ -143,7 +143,7 @@ fn an_ack_stops_waiting_for_a_non_member_that_a_peer_has_forgotten() {
     let job = copy_of_job(0, net.now + Millis(3_600_000), vec![id(2)]);
     let (ack, header, from) = (format!("ACKJOB {}", job.id), net.nodes[0].engine.header(), net.nodes[0].ip);
     net.inject(newcomer, from, &header, Message::ReplJob { job, no_reply: true });
-    assert_eq!(net.say(newcomer, &ack), ":1");
+    assert_eq!(net.call(newcomer, &ack), ":1");
     net.run(Millis(70_000));
     assert_eq!(net.nodes[newcomer].engine.job_count(), 0);
 }
@@ -178,7 +178,7 @@ fn a_lease_dequeues_the_job_on_the_other_side_of_a_healed_partition() {
     net.cut(0, 1);
     net.cut(1, 0);
     net.run(Millis(29_000));
-    assert_eq!(net.say(0, &format!("WORKING {job}")), ":30");
+    assert_eq!(net.call(0, &format!("WORKING {job}")), ":30");
     net.run(Millis(3_000));
     assert_eq!(net.states(&job), ["active", "queued"], "the other half did not hear");
     net.heal();
@@ -241,12 +241,12 @@ fn evicted_acknowledgements_are_remembered_for_a_while() {
         net.cut(place, 2);
         net.cut(2, place);
     }
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     net.run(Millis(1_000));
     for place in [0, 1] {
         net.set_short_of_memory(place, true);
         net.control(place, disque::internals::Control::ShellMemory(1 << 20));
-        net.say(place, "QLEN q");
+        net.call(place, "QLEN q");
         assert_eq!(net.nodes[place].engine.job_count(), 0, "it is evicted");
     }
     net.heal();
@@ -265,9 +265,9 @@ fn the_half_ttl_limit_of_working_ignores_clock_skew() {
         net.run(Millis(10_000));
         let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60 TTL 600");
         net.run(Millis(290_000));
-        assert_eq!(net.say(1, &format!("WORKING {job}")), ":60", "clock {ahead} is ahead");
+        assert_eq!(net.call(1, &format!("WORKING {job}")), ":60", "clock {ahead} is ahead");
         net.run(Millis(20_000));
-        assert!(net.say(1, &format!("WORKING {job}")).starts_with("-TOOLATE"), "clock {ahead} is ahead");
+        assert!(net.call(1, &format!("WORKING {job}")).starts_with("-TOOLATE"), "clock {ahead} is ahead");
     }
 }
 
@@ -276,9 +276,9 @@ fn a_pending_addjob_succeeds_when_its_node_starts_leaving() {
     // RC1 refuses the job, although it was about to be copied.
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 60");
     net.run(Millis(200));
-    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING yes"), "+OK");
     net.set_short_of_memory(2, false);
     assert!(net.await_answer(0, client, Millis(2_000)).is_some_and(|answer| answer.starts_with("+D-")));
 }
@@ -289,9 +289,9 @@ fn jobs_that_came_from_elsewhere_are_delivered_in_the_order_of_their_creation() 
     let old: Vec<String> = (0..3).map(|_| net.add_job(0, "ADDJOB q old 0 REPLICATE 1 RETRY 600")).collect();
     net.run(Millis(10));
     let young = net.add_job(1, "ADDJOB q young 0 REPLICATE 1 RETRY 600");
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run(Millis(2_000));
-    assert_eq!(net.say(1, "QLEN q"), ":4");
+    assert_eq!(net.call(1, "QLEN q"), ":4");
     let taken: Vec<String> = std::iter::from_fn(|| net.take(1, "q")).collect();
     assert_eq!(taken, [&old[..], &[young]].concat());
 }
@@ -303,23 +303,23 @@ fn the_job_lifecycle_and_pauses_work_with_rc1_peers() {
         net.turn_rc1(rc1, true);
         // Consumed elsewhere, given back, worked on, and acknowledged where it was consumed.
         let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 5");
-        let client = net.tell(rc1, "GETJOB TIMEOUT 20000 FROM q");
+        let client = net.send(rc1, "GETJOB TIMEOUT 20000 FROM q");
         let answer = net.await_answer(rc1, client, Millis(20_000)).expect("it is served");
         assert_eq!(job_in(&answer), Some(job.clone()));
-        assert_eq!(net.say(rc1, &format!("NACK {job}")), ":1");
+        assert_eq!(net.call(rc1, &format!("NACK {job}")), ":1");
         assert_eq!(net.take(rc1, "q"), Some(job.clone()));
         for _ in 0..4 {
             net.run(Millis(3_000));
-            assert_eq!(net.say(rc1, &format!("WORKING {job}")), ":5");
+            assert_eq!(net.call(rc1, &format!("WORKING {job}")), ":5");
             assert!((0..3).all(|place| net.take(place, "q").is_none()));
         }
-        assert_eq!(net.say(rc1, &format!("ACKJOB {job}")), ":1");
+        assert_eq!(net.call(rc1, &format!("ACKJOB {job}")), ":1");
         net.run(Millis(20_000));
         assert_eq!(net.jobs(), 0, "RC1 at {rc1}: {:?}", net.states(&job));
         // Pausing everywhere.
-        assert_eq!(net.say(0, "PAUSE p in bcast"), "+in");
+        assert_eq!(net.call(0, "PAUSE p in bcast"), "+in");
         net.run(Millis(10));
-        assert!(net.say(rc1, "ADDJOB p hello 0 REPLICATE 1").starts_with("-PAUSED"));
+        assert!(net.call(rc1, "ADDJOB p hello 0 REPLICATE 1").starts_with("-PAUSED"));
     }
 }
 

@@ -12,7 +12,7 @@ fn a_blocked_consumer_is_served_from_another_node_within_some_round_trips() {
     // In RC1 it may wait for the next request to everybody, up to 30 seconds.
     let mut net = Net::cluster(3);
     for wait in [10, 3_000, 70_000] {
-        let client = net.tell(2, "GETJOB FROM q");
+        let client = net.send(2, "GETJOB FROM q");
         net.run(Millis(wait));
         let begin = net.now;
         let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
@@ -23,7 +23,7 @@ fn a_blocked_consumer_is_served_from_another_node_within_some_round_trips() {
             "after {wait} ms of waiting it took {:?}",
             net.now.since(begin)
         );
-        net.say(2, &format!("ACKJOB {job}"));
+        net.call(2, &format!("ACKJOB {job}"));
         net.run(Millis(100));
         assert_eq!(net.jobs(), 0);
     }
@@ -33,7 +33,7 @@ fn a_blocked_consumer_is_served_from_another_node_within_some_round_trips() {
 fn a_consumer_finds_what_already_waits_elsewhere() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
-    let client = net.tell(2, "GETJOB FROM q");
+    let client = net.send(2, "GETJOB FROM q");
     let answer = net.await_answer(2, client, Millis(100)).expect("it is served");
     assert_eq!(job_in(&answer), Some(job));
 }
@@ -42,7 +42,7 @@ fn a_consumer_finds_what_already_waits_elsewhere() {
 fn a_node_that_waits_for_jobs_of_rc1_asks_as_rc1_does() {
     let mut net = Net::cluster(2);
     net.turn_rc1(0, true);
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     net.run(Millis(100));
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
     let answer =
@@ -56,7 +56,7 @@ fn a_worker_at_a_node_of_version_0_1_0_is_served_at_once() {
     let mut net = Net::cluster(2);
     let old = Features::from_bits(7);
     net.turn_old(1, old);
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     net.run(Millis(100));
     let sender = net.nodes[1].engine.me();
     let header = Header { sender, ip: None, port: 7711, bus_port: None, leaving: false, features: Some(old) };
@@ -70,7 +70,7 @@ fn a_worker_at_a_node_of_version_0_1_0_is_served_at_once() {
 fn an_importing_node_becomes_a_holder() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 3");
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     net.await_answer(1, client, Millis(100)).expect("it is served");
     for place in 0..2 {
         assert_eq!(net.show(place, &job, "nodes-delivered"), Some("2".to_owned()), "node {place}");
@@ -87,7 +87,7 @@ fn an_importing_node_becomes_a_holder() {
 fn an_at_most_once_job_leaves_its_source() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     net.await_answer(1, client, Millis(100)).expect("it is served");
     net.run(Millis(10));
     assert_eq!(net.states(&job), ["-", "active"]);
@@ -103,7 +103,7 @@ fn a_late_queued_notice_does_not_dequeue_an_imported_at_most_once_job() {
         net.turn_rc1(from, true);
         let jobs: Vec<String> =
             (0..20).map(|_| net.add_job(from, "ADDJOB q hello 0 REPLICATE 1 RETRY 0")).collect();
-        let client = net.tell(to, "GETJOB FROM q");
+        let client = net.send(to, "GETJOB FROM q");
         net.await_answer(to, client, Millis(100)).expect("it is served");
         net.run(Millis(10));
         let moved: Vec<&String> = jobs.iter().filter(|job| net.states(job)[to] == "queued").collect();
@@ -115,7 +115,7 @@ fn a_late_queued_notice_does_not_dequeue_an_imported_at_most_once_job() {
             let (header, ip) = (net.nodes[from].engine.header(), net.nodes[from].ip);
             net.inject(to, ip, &header, Message::Notice { job: id, notice });
         }
-        assert_eq!(net.say(to, "QLEN q"), format!(":{}", moved.len()));
+        assert_eq!(net.call(to, "QLEN q"), format!(":{}", moved.len()));
     }
 }
 
@@ -125,10 +125,10 @@ fn a_client_gets_one_job_and_the_others_stay() {
     for _ in 0..10 {
         net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
     }
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     net.await_answer(1, client, Millis(100)).expect("it is served");
     net.run(Millis(5));
-    assert_eq!(net.say(0, "QLEN q"), ":9");
+    assert_eq!(net.call(0, "QLEN q"), ":9");
 }
 
 #[test]
@@ -139,10 +139,10 @@ fn a_consumer_elsewhere_drains_a_queue_without_pauses() {
     }
     let begin = net.now;
     for _ in 0..500 {
-        let client = net.tell(1, "GETJOB FROM q");
+        let client = net.send(1, "GETJOB FROM q");
         let answer = net.await_answer(1, client, Millis(1000)).expect("it is served");
         let job = job_in(&answer).expect("a job");
-        net.say(1, &format!("ACKJOB {job}"));
+        net.call(1, &format!("ACKJOB {job}"));
     }
     assert!(net.now.since(begin) < Millis(3_000), "{:?}", net.now.since(begin));
     net.run(Millis(5_000));
@@ -153,10 +153,10 @@ fn a_consumer_elsewhere_drains_a_queue_without_pauses() {
 fn a_queue_that_is_paused_in_output_gives_nothing_away() {
     let mut net = Net::cluster(2);
     net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
-    net.say(0, "PAUSE q out");
-    let client = net.tell(1, "GETJOB FROM q");
+    net.call(0, "PAUSE q out");
+    let client = net.send(1, "GETJOB FROM q");
     assert_eq!(net.await_answer(1, client, Millis(1000)), None);
-    net.say(0, "PAUSE q none");
+    net.call(0, "PAUSE q none");
     assert!(net.await_answer(1, client, Millis(100)).is_some(), "it is told when the pause ends");
 }
 
@@ -164,10 +164,10 @@ fn a_queue_that_is_paused_in_output_gives_nothing_away() {
 fn a_leaving_node_exports_jobs_but_imports_none() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run(Millis(100));
-    assert!(net.say(0, "GETJOB FROM empty").starts_with("-LEAVING"));
-    let client = net.tell(1, "GETJOB FROM q");
+    assert!(net.call(0, "GETJOB FROM empty").starts_with("-LEAVING"));
+    let client = net.send(1, "GETJOB FROM q");
     let answer = net.await_answer(1, client, Millis(1000)).expect("it is drained by others");
     assert_eq!(job_in(&answer), Some(job));
 }
@@ -178,7 +178,7 @@ fn a_job_stays_queued_if_the_requester_is_unreachable() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
     net.cut_link(0, 1);
-    net.tell(1, "GETJOB FROM q");
+    net.send(1, "GETJOB FROM q");
     net.run(Millis(5));
     assert_eq!(net.take(0, "q"), Some(job));
 }
@@ -187,7 +187,7 @@ fn a_job_stays_queued_if_the_requester_is_unreachable() {
 fn a_ten_minute_wait_causes_no_burst_of_requests() {
     // RC1's pause overflows after some nine minutes.
     let mut net = Net::cluster(2);
-    net.tell(1, "GETJOB FROM q");
+    net.send(1, "GETJOB FROM q");
     net.run(Millis(600_000));
     assert!(!net.delivered.contains_key("NEEDJOBS"), "nobody here is old");
     assert!(net.delivered.get("MATCH").is_none_or(|count| *count < 50), "{:?}", net.delivered);
@@ -199,9 +199,9 @@ fn the_import_rate_is_shown() {
     for _ in 0..20 {
         net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
     }
-    let client = net.tell(1, "GETJOB COUNT 3 FROM q");
+    let client = net.send(1, "GETJOB COUNT 3 FROM q");
     net.await_answer(1, client, Millis(1000)).expect("it is served");
-    let stat = net.say(1, "QSTAT q");
+    let stat = net.call(1, "QSTAT q");
     assert!(stat.contains("import-rate :60"), "{stat}");
 }
 
@@ -210,14 +210,14 @@ fn the_import_rate_is_shown() {
 fn qstat_omits_forgotten_nodes_from_its_import_sources() {
     let mut net = Net::cluster(2);
     let job = net.add_job(1, "ADDJOB q hello 1000 REPLICATE 1");
-    let client = net.tell(0, "GETJOB FROM q");
+    let client = net.send(0, "GETJOB FROM q");
     let answer = net.await_answer(0, client, Millis(1_000)).expect("it comes from the other node");
     assert!(answer.contains(&job), "{answer}");
-    assert!(net.say(0, "QSTAT q").contains(&net.nodes[1].engine.me().to_string()));
-    net.say(0, &format!("ACKJOB {job}"));
+    assert!(net.call(0, "QSTAT q").contains(&net.nodes[1].engine.me().to_string()));
+    net.call(0, &format!("ACKJOB {job}"));
     net.run(Millis(1_000));
     let other = net.nodes[1].engine.me();
     net.forget(0, other);
     net.run(Millis(500));
-    assert!(!net.say(0, "QSTAT q").contains(&other.to_string()));
+    assert!(!net.call(0, "QSTAT q").contains(&other.to_string()));
 }

@@ -10,7 +10,7 @@ fn two_regions() -> Net {
     let mut net = Net::cluster(3);
     for place in 0..3 {
         for (region, jobs) in [("us", 1200), ("eu", 150)] {
-            net.say(
+            net.call(
                 place,
                 &format!("ADDJOBS q 1000 REPLICATE 2 ATTR region {region} BODIES{}", " x".repeat(jobs)),
             );
@@ -22,11 +22,11 @@ fn two_regions() -> Net {
 #[test]
 fn move_takes_the_matches_of_all_nodes() {
     let mut net = two_regions();
-    assert_eq!(net.say(0, "MOVE q europe WHERE \"region = eu\""), "+OK");
+    assert_eq!(net.call(0, "MOVE q europe WHERE \"region = eu\""), "+OK");
     net.run(Millis(15_000));
-    assert!(net.say(0, "MOVE q STATE").contains("ended"));
-    assert_eq!(net.say(0, "QLEN europe"), ":450");
-    assert_eq!([0, 1, 2].map(|place| net.say(place, "QLEN q")), [":1200"; 3]);
+    assert!(net.call(0, "MOVE q STATE").contains("ended"));
+    assert_eq!(net.call(0, "QLEN europe"), ":450");
+    assert_eq!([0, 1, 2].map(|place| net.call(place, "QLEN q")), [":1200"; 3]);
 }
 
 #[test]
@@ -34,12 +34,12 @@ fn a_purge_with_a_filter_reaches_a_node_that_was_away_and_spares_later_jobs() {
     let mut net = two_regions();
     (0..3).for_each(|place| net.control(place, Control::TakeoverTimeout(Millis(15_000))));
     net.freeze(2);
-    assert_eq!(net.say(0, "QPURGE q WHERE \"region = eu\""), "+OK");
+    assert_eq!(net.call(0, "QPURGE q WHERE \"region = eu\""), "+OK");
     net.add_job(0, "ADDJOB q later 1000 REPLICATE 1 ATTR region eu");
     net.run(Millis(1000));
     net.thaw(2);
     net.run(Millis(30_000));
-    assert_eq!([0, 1, 2].map(|place| net.say(place, "QLEN q")), [":1201", ":1200", ":1200"]);
+    assert_eq!([0, 1, 2].map(|place| net.call(place, "QLEN q")), [":1201", ":1200", ":1200"]);
     assert_eq!(net.jobs(), 2 * 3600 + 1);
 }
 
@@ -53,7 +53,7 @@ fn a_purge_compares_numbers_exactly_and_quoted_values_as_text() {
     ] {
         let mut net = Net::cluster(3);
         let jobs = [purged, kept].map(|n| net.add_job(0, &format!("ADDJOB q x 1000 ATTR n {n}")));
-        net.say(1, &format!("QPURGE q WHERE \"{filter}\""));
+        net.call(1, &format!("QPURGE q WHERE \"{filter}\""));
         net.run(Millis(1000));
         assert_eq!(jobs.map(|job| net.holders(&job)), [0, 3], "{filter}");
     }

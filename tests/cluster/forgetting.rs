@@ -127,7 +127,7 @@ fn a_job_that_waits_for_copies_does_not_wait_for_a_node_that_was_forgotten() {
     let mut net = Net::cluster(3);
     net.set_short_of_memory(1, true);
     net.set_short_of_memory(2, true);
-    let client = net.tell(0, "ADDJOB q hello 60000 REPLICATE 3");
+    let client = net.send(0, "ADDJOB q hello 60000 REPLICATE 3");
     net.run(Millis(1000));
     net.forget(0, id(3));
     net.run(Millis(5000));
@@ -143,7 +143,7 @@ fn an_ack_reaches_a_forgotten_holder_that_rejoins() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 10");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     net.cut(0, 1);
-    net.say(0, &format!("ACKJOB {job}"));
+    net.call(0, &format!("ACKJOB {job}"));
     net.forget(0, id(2));
     net.run(Millis(3000));
     net.heal();
@@ -159,18 +159,18 @@ fn a_job_that_follows_from_another_does_not_inherit_a_forgotten_holder() {
     for (options, command) in [("", "NACK % DEAD"), ("", "MOVE last other"), (" PREPARED 1h", "ENQUEUE %")] {
         let mut net = Net::cluster(3);
         if !options.is_empty() {
-            net.say(0, "QBIND last other");
+            net.call(0, "QBIND last other");
         }
         let first = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1");
-        net.say(0, &format!("ADDJOBS q 1000 REPLICATE 3 BODIES{}", " x".repeat(250)));
+        net.call(0, &format!("ADDJOBS q 1000 REPLICATE 3 BODIES{}", " x".repeat(250)));
         let last = net.add_job(0, &format!("ADDJOB last x 1000 REPLICATE 3{options}"));
-        net.say(0, &format!("DELJOB {first}"));
+        net.call(0, &format!("DELJOB {first}"));
         net.kill(2);
         net.forget(0, id(3));
         net.run(Millis(1));
-        net.say(0, &command.replace('%', &last));
+        net.call(0, &command.replace('%', &last));
         net.run(Millis(100));
-        let jobs = net.say(0, "JSCAN 0 BUSYLOOP REPLY all");
+        let jobs = net.call(0, "JSCAN 0 BUSYLOOP REPLY all");
         assert!(jobs.contains("last.dead") || jobs.contains("other"), "{command}");
         assert!(!jobs.contains(&id(3).to_string()), "{command}");
     }

@@ -8,7 +8,7 @@ use disque::types::Millis;
 
 use crate::budget::sized;
 use crate::clients::job_in;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 use crate::rng::Rng;
 
 const MAXMEMORY: u64 = 1 << 20;
@@ -53,21 +53,21 @@ struct Run {
     timeout: u64,
     /// How many adds the producer at each node keeps under way.
     depth: usize,
-    sent: Vec<(Place, ClientId, Sent)>,
+    sent: Vec<(NodeNumber, ClientId, Sent)>,
     last_number: u64,
     last_job: String,
     /// The queue and tag of each job that was confirmed, and of each that was delivered.
     confirmed: BTreeSet<String>,
     delivered: BTreeSet<String>,
     /// The nodes and kinds for which an add has succeeded.
-    accepted: BTreeSet<(Place, usize)>,
+    accepted: BTreeSet<(NodeNumber, usize)>,
 }
 
 impl Run {
     fn new(seed: u64, shortage: Shortage, kinds: Vec<usize>, (timeout, depth): (u64, usize)) -> Run {
         let mut net = Net::cluster(3);
         if shortage == Shortage::Disk {
-            net.turn_files_on(&[0, 1, 2]);
+            net.enable_aof(&[0, 1, 2]);
         }
         for place in 0..3 {
             net.nodes[place].is_audited = false;
@@ -75,7 +75,7 @@ impl Run {
             net.control(place, Control::Settings(net.nodes[place].settings.clone()));
         }
         for line in ["QBIND topic bound", "CRON SET tick EVERY 1s QUEUE ticks BODY tick"] {
-            assert_eq!(net.say(0, line), "+OK");
+            assert_eq!(net.call(0, line), "+OK");
         }
         let last_job = net.add_job(0, "ADDJOB q first 0");
         net.run(Millis(1000));
@@ -97,15 +97,15 @@ impl Run {
         }
     }
 
-    fn send(&mut self, place: Place, line: &str, what: Sent) {
-        self.sent.push((place, self.net.tell(place, line), what));
+    fn send(&mut self, place: NodeNumber, line: &str, what: Sent) {
+        self.sent.push((place, self.net.send(place, line), what));
     }
 
-    fn count_sent(&self, place: Place, is_meant: fn(&Sent) -> bool) -> usize {
+    fn count_sent(&self, place: NodeNumber, is_meant: fn(&Sent) -> bool) -> usize {
         self.sent.iter().filter(|(at, _, what)| *at == place && is_meant(what)).count()
     }
 
-    fn produce(&mut self, place: Place) {
+    fn produce(&mut self, place: NodeNumber) {
         for _ in self.count_sent(place, |what| matches!(what, Sent::Add { .. }))..self.depth {
             self.last_number += 1;
             let kind = self.kinds[self.rng.below(self.kinds.len() as u64) as usize];
@@ -119,18 +119,18 @@ impl Run {
         }
     }
 
-    fn fetch(&mut self, place: Place) {
+    fn fetch(&mut self, place: NodeNumber) {
         if self.count_sent(place, |what| !matches!(what, Sent::Add { .. })) == 0 {
             self.send(place, "GETJOB TIMEOUT 100 COUNT 4 FROM ticks next bound chained q", Sent::Fetch);
         }
     }
 
-    fn add_successor(&mut self, place: Place, job: String, tag: String) {
+    fn add_successor(&mut self, place: NodeNumber, job: String, tag: String) {
         let line = format!("ACKJOB {job} THEN ADDJOB next {} 500", body(&tag));
         self.send(place, &line, Sent::Then { job, tag });
     }
 
-    fn take_answer(&mut self, place: Place, what: Sent, answer: &str) {
+    fn take_answer(&mut self, place: NodeNumber, what: Sent, answer: &str) {
         match what {
             Sent::Add { .. } | Sent::Fetch if answer.starts_with('-') => {}
             Sent::Add { kind, tag } => {
@@ -140,7 +140,7 @@ impl Run {
                 self.last_job =
                     job_in(&format!(" {answer}").replace(" +", " ")).unwrap_or(self.last_job.clone());
                 if KINDS[kind].contains("PREPARED") {
-                    self.net.tell(place, &format!("ENQUEUE {}", self.last_job));
+                    self.net.send(place, &format!("ENQUEUE {}", self.last_job));
                 }
             }
             Sent::Then { job, tag } if answer.starts_with('-') => self.add_successor(place, job, tag),
@@ -153,7 +153,7 @@ impl Run {
                     self.delivered.insert(format!("{queue} {tag}"));
                     match queue {
                         "chained" => self.add_successor(place, job.to_owned(), tag.to_owned()),
-                        _ => _ = self.net.tell(place, &format!("ACKJOB {job}")),
+                        _ => _ = self.net.send(place, &format!("ACKJOB {job}")),
                     }
                 }
             }
@@ -170,7 +170,7 @@ impl Run {
         let end = self.net.now + limit;
         while !is_done(self) && self.net.now < end {
             // The node that comes first takes the space that workers have freed.
-            let first = self.rng.below(3) as Place;
+            let first = self.rng.below(3) as NodeNumber;
             for place in (first..3).chain(0..first) {
                 if self.shortage == Shortage::Disk {
                     let engine = &mut self.net.nodes[place].engine;
@@ -260,15 +260,15 @@ fn a_keyed_add_beside_full_peers_waits_in_order_and_leaves_no_job_at_its_timeout
     let known = net.add_job(0, "ADDJOB other x 0 DEDUP known");
     (1..3).for_each(|peer| net.set_short_of_memory(peer, true));
     net.run(Millis(300));
-    assert!(net.say(0, "ADDJOB q x 200 DEDUP late").starts_with("-NOREPL"));
+    assert!(net.call(0, "ADDJOB q x 200 DEDUP late").starts_with("-NOREPL"));
     assert_eq!(net.jobs(), 3);
-    assert_eq!(net.say_within(0, "ADDJOB other x 0 DEDUP known", Millis(0))[1..], known);
-    assert!(net.say_within(0, "ADDJOB other x 0 DEDUP long MAXLEN 1", Millis(10)).starts_with("-MAXLEN"));
-    assert!(net.say_within(0, "ADDJOB other x 0 DEDUP alone REPLICATE 1", Millis(10)).starts_with('+'));
+    assert_eq!(net.call_within(0, "ADDJOB other x 0 DEDUP known", Millis(0))[1..], known);
+    assert!(net.call_within(0, "ADDJOB other x 0 DEDUP long MAXLEN 1", Millis(10)).starts_with("-MAXLEN"));
+    assert!(net.call_within(0, "ADDJOB other x 0 DEDUP alone REPLICATE 1", Millis(10)).starts_with('+'));
 
-    let clients: Vec<_> = (0..20).map(|n| net.tell(0, &format!("ADDJOB q {n} 0 DEDUP k{n}"))).collect();
+    let clients: Vec<_> = (0..20).map(|n| net.send(0, &format!("ADDJOB q {n} 0 DEDUP k{n}"))).collect();
     net.run(Millis(5000));
-    let rival = net.tell(1, "ADDJOB q rival 0 DEDUP k0");
+    let rival = net.send(1, "ADDJOB q rival 0 DEDUP k0");
     net.set_short_of_memory(1, false);
     net.run(Millis(400));
     let jobs: Vec<_> = clients.iter().map(|client| net.answer(0, *client).expect("a reply")).collect();
@@ -279,7 +279,7 @@ fn a_keyed_add_beside_full_peers_waits_in_order_and_leaves_no_job_at_its_timeout
 #[test]
 fn tentative_jobs_take_a_bounded_share_of_memory() {
     let mut run = Run::new(0, Shortage::Memory, vec![2], (100, 8));
-    run.net.say(0, "CRON DEL tick");
+    run.net.call(0, "CRON DEL tick");
     run.net.lose = Some(Box::new(|_, _, message| message.name() == "REPLJOB"));
     run.run((true, false), Millis(5000), |_| false);
     let [tentative, ..] = run.net.nodes[0].engine.job_counts();
@@ -293,7 +293,7 @@ fn keyed_jobs_that_wait_for_a_third_replica_hold_up_no_other_keyed_job() {
     let mut net = Run::new(0, Shortage::Memory, Vec::new(), (0, 0)).net;
     net.set_short_of_memory(2, true);
     for key in 0..40 {
-        net.tell(0, &format!("ADDJOB q {} 0 REPLICATE 3 DEDUP {key}", body(&key.to_string())));
+        net.send(0, &format!("ADDJOB q {} 0 REPLICATE 3 DEDUP {key}", body(&key.to_string())));
     }
     net.run(Millis(200));
     assert_eq!(net.nodes[0].engine.job_counts()[0], 40);

@@ -12,8 +12,8 @@ fn figures_are_added_up_over_all_nodes() {
     for place in [0, 1, 1, 2] {
         net.add_job(place, "ADDJOB q b 0 REPLICATE 1");
     }
-    assert_eq!(net.say(0, "QLEN q GLOBAL"), "*2 :4 :2", "a round trip takes two milliseconds");
-    let stat = net.say(2, "QSTAT q GLOBAL");
+    assert_eq!(net.call(0, "QLEN q GLOBAL"), "*2 :4 :2", "a round trip takes two milliseconds");
+    let stat = net.call(2, "QSTAT q GLOBAL");
     assert!(stat.contains("$3 len :4 ") && stat.contains("$5 nodes :3 $6 silent :0"), "{stat}");
 }
 
@@ -24,7 +24,7 @@ fn nodes_that_do_not_answer_are_counted() {
         net.add_job(place, "ADDJOB q b 0 REPLICATE 1");
     }
     net.freeze(1);
-    let client = net.tell(0, "QSTAT q GLOBAL");
+    let client = net.send(0, "QSTAT q GLOBAL");
     assert_eq!(net.await_answer(0, client, Millis(900)), None, "it has a second");
     let stat = net.await_answer(0, client, Millis(200)).expect("that is over");
     assert!(stat.contains("$3 len :2 ") && stat.contains("$5 nodes :2 $6 silent :1 $3 age :1000"), "{stat}");
@@ -32,7 +32,7 @@ fn nodes_that_do_not_answer_are_counted() {
     // The others notice the change only with its next heartbeat.
     net.drops_unknown = true;
     net.turn_rc1(2, true);
-    let stat = net.say(0, "QSTAT q GLOBAL");
+    let stat = net.call(0, "QSTAT q GLOBAL");
     assert!(stat.contains("$5 nodes :2 $6 silent :1 "), "{stat}");
 }
 
@@ -45,7 +45,7 @@ fn a_scan_shows_each_queue_of_the_cluster_once() {
     }
     let (mut cursor, mut found) = ("0".to_owned(), BTreeMap::new());
     loop {
-        let answer = net.say(0, &format!("QSCAN {cursor} GLOBAL COUNT 7"));
+        let answer = net.call(0, &format!("QSCAN {cursor} GLOBAL COUNT 7"));
         let words: Vec<&str> = answer.split(' ').collect();
         for at in (0..words.len()).filter(|at| words[*at] == "name") {
             *found.entry(words[at + 2].to_owned()).or_insert(0) += 1;
@@ -66,13 +66,13 @@ fn each_delayed_job_is_counted_once_until_it_is_due_or_deleted() {
     let ids = [(0, 5), (1, 60), (2, 60)]
         .map(|(place, delay)| net.add_job(place, &format!("ADDJOB q b 0 DELAY {delay}")));
     let delayed = |net: &mut Net| {
-        net.say(0, "QSTAT q GLOBAL").split_once("$7 delayed ").map(|(_, rest)| rest.to_owned())
+        net.call(0, "QSTAT q GLOBAL").split_once("$7 delayed ").map(|(_, rest)| rest.to_owned())
     };
     assert_eq!(delayed(&mut net).as_deref(), Some(":3"));
     net.run(Millis(6000));
     assert_eq!(delayed(&mut net).as_deref(), Some(":2"));
-    net.say(1, &format!("DELJOB {}", ids[1]));
-    net.say(1, &format!("ACKJOB {}", ids[2]));
+    net.call(1, &format!("DELJOB {}", ids[1]));
+    net.call(1, &format!("ACKJOB {}", ids[2]));
     net.run(Millis(100));
     assert_eq!(delayed(&mut net).as_deref(), Some(":0"));
 }

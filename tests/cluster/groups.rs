@@ -6,7 +6,7 @@ use disque::engine::ClientId;
 use disque::types::{Millis, UnixMillis};
 
 use crate::clients::job_in;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// Adds the jobs of some groups in turn, each at another node, while workers at all nodes take them. Checks the order, and how
 /// many jobs of a group are in flight.
@@ -14,10 +14,10 @@ fn run_orders(net: &mut Net, replicate: usize, in_flight: usize) {
     const GROUPS: usize = 3;
     const EACH: usize = 12;
     let nodes = net.nodes.len();
-    net.say(0, &format!("QCONF SET q group-in-flight {in_flight}"));
-    let mut workers: Vec<(Place, ClientId)> =
-        (0..10).map(|at| (at % nodes, net.tell(at % nodes, "GETJOB FROM q"))).collect();
-    let mut at_work: BTreeMap<(UnixMillis, String), (Place, usize)> = BTreeMap::new();
+    net.call(0, &format!("QCONF SET q group-in-flight {in_flight}"));
+    let mut workers: Vec<(NodeNumber, ClientId)> =
+        (0..10).map(|at| (at % nodes, net.send(at % nodes, "GETJOB FROM q"))).collect();
+    let mut at_work: BTreeMap<(UnixMillis, String), (NodeNumber, usize)> = BTreeMap::new();
     let (mut done, mut most) = ([0; GROUPS], 0);
     // So few steps that no node can have waited for a timer to ask again.
     for step in 0..900 {
@@ -31,9 +31,9 @@ fn run_orders(net: &mut Net, replicate: usize, in_flight: usize) {
         net.run(Millis(1));
         while at_work.first_key_value().is_some_and(|((due, _), _)| *due <= net.now) {
             let ((_, job), (place, group)) = at_work.pop_first().expect("it is there");
-            net.say(place, &format!("ACKJOB {job}"));
+            net.call(place, &format!("ACKJOB {job}"));
             done[group] += 1;
-            workers.push((place, net.tell(place, "GETJOB FROM q")));
+            workers.push((place, net.send(place, "GETJOB FROM q")));
         }
         workers.retain(|(place, client)| {
             let Some(answer) = net.answer(*place, *client) else { return true };
@@ -65,8 +65,8 @@ fn group_in_flight_counts_the_jobs_of_all_nodes() {
 }
 
 /// The next job at a node and its token, if one comes within a minute.
-fn fetch(net: &mut Net, place: Place) -> Option<(String, u64)> {
-    let client = net.tell(place, "GETJOB TIMEOUT 60000 WITHTOKEN FROM q");
+fn fetch(net: &mut Net, place: NodeNumber) -> Option<(String, u64)> {
+    let client = net.send(place, "GETJOB TIMEOUT 60000 WITHTOKEN FROM q");
     let answer = net.await_answer(place, client, Millis(61_000)).expect("a job or none");
     Some((job_in(&answer)?, answer.rsplit(':').next()?.trim().parse().expect("a token")))
 }
@@ -74,16 +74,16 @@ fn fetch(net: &mut Net, place: Place) -> Option<(String, u64)> {
 /// Three nodes, and three jobs of one group that were added at the first node.
 fn three_jobs(order: &str) -> (Net, [String; 3]) {
     let mut net = Net::cluster(3);
-    net.say(0, &format!("QCONF SET q group-order {order} retry 5"));
+    net.call(0, &format!("QCONF SET q group-order {order} retry 5"));
     let jobs = [0, 1, 2].map(|number| net.add_job(0, &format!("ADDJOB q {number} 1000 GROUP g")));
     (net, jobs)
 }
 
-fn do_in_order(net: &mut Net, place: Place, jobs: &[String]) {
+fn do_in_order(net: &mut Net, place: NodeNumber, jobs: &[String]) {
     for job in jobs {
         let (id, token) = fetch(net, place).expect("the next job");
         assert_eq!(&id, job);
-        assert_eq!(net.say(place, &format!("ACKJOB {id} TOKEN {token}")), ":1");
+        assert_eq!(net.call(place, &format!("ACKJOB {id} TOKEN {token}")), ":1");
     }
 }
 
@@ -111,7 +111,7 @@ fn a_strict_group_continues_only_in_the_majority() {
     net.cut_off(0);
     assert_eq!(fetch(&mut net, 0), None);
     assert!(
-        net.say(0, "ADDJOB q x 100 GROUP g REPLICATE 1")
+        net.call(0, "ADDJOB q x 100 GROUP g REPLICATE 1")
             .starts_with("-NOREPL The queue has group-order strict")
     );
     let plain = net.add_job(0, "ADDJOB q plain 100 REPLICATE 1");
@@ -131,17 +131,17 @@ fn the_worker_of_a_node_that_was_cut_off_is_fenced() {
     assert!(token > late);
     for (place, command) in [(1, "ACKJOB"), (2, "ACKJOB"), (1, "NACK"), (2, "WORKING")] {
         assert!(
-            net.say(place, &format!("{command} {job} TOKEN {late}")).starts_with("-STALE "),
+            net.call(place, &format!("{command} {job} TOKEN {late}")).starts_with("-STALE "),
             "{command} at {place}"
         );
     }
-    assert_eq!(net.say(2, &format!("ACKJOB {job} TOKEN {token}")), ":1");
+    assert_eq!(net.call(2, &format!("ACKJOB {job} TOKEN {token}")), ":1");
 }
 
 #[test]
 fn a_node_that_missed_the_end_of_a_job_does_not_deliver_it_behind_later_jobs() {
     let mut net = Net::cluster(3);
-    net.say(0, "QCONF SET q group-order strict retry 5 replicate 2");
+    net.call(0, "QCONF SET q group-order strict retry 5 replicate 2");
     let first = net.add_job(0, "ADDJOB q 0 1000 GROUP g");
     let stale = if net.states(&first)[1] == "-" { 2 } else { 1 };
     net.cut_off(stale);
@@ -160,14 +160,14 @@ fn a_node_that_missed_the_end_of_a_job_does_not_deliver_it_behind_later_jobs() {
 #[test]
 fn a_batch_and_a_poll_keep_the_order_of_a_group() {
     let mut net = Net::cluster(3);
-    let added = net.say(0, "ADDJOBS q 1000 REPLICATE 1 GROUP g BODIES a b c d");
+    let added = net.call(0, "ADDJOBS q 1000 REPLICATE 1 GROUP g BODIES a b c d");
     net.run(Millis(50));
     let jobs: Vec<&str> = added.split(' ').filter(|word| word.starts_with("D-")).collect();
     assert_eq!(jobs.len(), 4);
     for (at, job) in jobs.into_iter().enumerate() {
         assert_eq!(net.take(at % 3, "q").as_deref(), Some(job));
         assert_eq!(net.take((at + 1) % 3, "q"), None);
-        net.say(at % 3, &format!("ACKJOB {job}"));
+        net.call(at % 3, &format!("ACKJOB {job}"));
         net.run(Millis(50));
     }
 }

@@ -5,10 +5,10 @@ use disque::engine::{EngineSettings, Persistence};
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
 /// Adds an empty node that meets the node `other`.
-fn grow(net: &mut Net, other: Place) -> Place {
+fn grow(net: &mut Net, other: NodeNumber) -> NodeNumber {
     let settings = EngineSettings { maxmemory: 0, ..EngineSettings::default() };
     let place = net.add_node(net.nodes.len() + 1, settings);
     net.meet(place, other);
@@ -34,7 +34,7 @@ fn a_default_number_of_replicas_rises_to_three_as_members_join() {
 #[test]
 fn a_requested_number_of_replicas_stays() {
     let mut net = Net::of(1);
-    net.say(0, "QCONF SET single replicate 1");
+    net.call(0, "QCONF SET single replicate 1");
     let jobs = ["ADDJOB q x 0 REPLICATE 1", "ADDJOB single x 0", "ADDJOB q x 0 RETRY 0"]
         .map(|add| net.add_job(0, add));
     grow(&mut net, 0);
@@ -47,9 +47,9 @@ fn a_requested_number_of_replicas_stays() {
 fn jobs_of_every_origin_get_their_replicas_also_after_a_restart() {
     let mut net = Net::of(1);
     net.control(0, Control::Persist(Persistence::On));
-    net.say(0, "QBIND news reader");
+    net.call(0, "QBIND news reader");
     let failing = net.add_job(0, "ADDJOB failing x 0");
-    net.say(0, &format!("NACK {failing} DEAD"));
+    net.call(0, &format!("NACK {failing} DEAD"));
     for command in
         ["ADDJOB news x 0", "ADDJOB q x 0 DELAY 600", "ADDJOB q x 0 DEDUP k", "ADDJOB q x 0 GROUP g"]
     {
@@ -69,14 +69,14 @@ fn jobs_of_every_origin_get_their_replicas_also_after_a_restart() {
 fn a_job_that_has_moved_to_the_second_node_gets_a_third_replica() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q x 1000");
-    assert_eq!(crate::clients::job_in(&net.say(1, "GETJOB TIMEOUT 1000 FROM q")), Some(job.clone()));
+    assert_eq!(crate::clients::job_in(&net.call(1, "GETJOB TIMEOUT 1000 FROM q")), Some(job.clone()));
     grow(&mut net, 0);
     net.run(Millis(10_000));
     assert_eq!(net.holders(&job), 3);
 }
 
 /// Runs until a node that has just started has met the others and is ready. Returns how long that took.
-fn await_readiness(net: &mut Net, place: Place) -> Millis {
+fn await_readiness(net: &mut Net, place: NodeNumber) -> Millis {
     let is_ready = |net: &mut Net| {
         let engine = &net.nodes[place].engine;
         !engine.is_alone() && !engine.is_starting() && !engine.monitoring().is_bootstrapping()
@@ -125,13 +125,13 @@ fn a_further_node_is_ready_soon_if_no_job_lacks_a_replica() {
 }
 
 /// Lets two node timeouts pass, and returns what the node still waits for.
-fn lasting_obstacle(net: &mut Net, place: Place) -> String {
+fn lasting_obstacle(net: &mut Net, place: NodeNumber) -> String {
     net.run(Millis(30_000));
     net.nodes[place].engine.monitoring().bootstrap_obstacle().expect("the node is not ready")
 }
 
 /// Replaces the first node by one that has an AOF and one job, and no room for replicas.
-fn replace_by_full_node(net: &mut Net) -> Place {
+fn replace_by_full_node(net: &mut Net) -> NodeNumber {
     net.stop(0);
     let new = grow(net, 1);
     net.control(new, Control::Persist(Persistence::On));
@@ -183,7 +183,7 @@ fn an_empty_node_among_older_nodes_is_ready_only_with_its_replicas() {
 #[test]
 fn a_replacement_waits_for_two_nodes_that_were_lost_together_until_both_are_removed() {
     let mut net = Net::cluster(4);
-    net.turn_files_on(&[2, 3]);
+    net.enable_aof(&[2, 3]);
     (0..2).for_each(|place| net.kill(place));
     net.run(Millis(20_000));
     let others = [2, 3].map(|place| net.reboot(place));
@@ -212,7 +212,7 @@ fn new_nodes_wait_for_the_only_node_that_has_jobs() {
 fn nodes_that_restart_with_their_aof_are_ready_although_they_are_full_and_one_stays_down() {
     for jobs in [0, 10] {
         let mut net = Net::cluster(4);
-        net.turn_files_on(&[0, 1, 2, 3]);
+        net.enable_aof(&[0, 1, 2, 3]);
         (0..jobs).for_each(|_| _ = net.add_job(0, "ADDJOB q x 1000"));
         (0..4).for_each(|place| net.stop(place));
         for place in 0..3 {

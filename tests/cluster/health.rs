@@ -2,10 +2,10 @@
 
 use disque::types::Millis;
 
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
-const OBSERVER: Place = 0;
-const MEMBER: Place = 2;
+const OBSERVER: NodeNumber = 0;
+const MEMBER: NodeNumber = 2;
 
 fn purposes(net: &Net) -> Vec<(&'static str, bool)> {
     net.nodes[OBSERVER].engine.monitoring().purposes_of(&id(MEMBER + 1)).to_vec()
@@ -14,14 +14,14 @@ fn purposes(net: &Net) -> Vec<(&'static str, bool)> {
 /// Returns a cluster in which `MEMBER` is in the condition that heads a column.
 fn cluster_with(condition: &str) -> Net {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.add_job(OBSERVER, "ADDJOB q x 0");
     let mut time = Millis(500);
     match condition {
         "healthy" => {}
         "brief stall" => {
             net.stall(MEMBER);
-            net.say_within(OBSERVER, "ADDJOB q x 0", Millis(100));
+            net.call_within(OBSERVER, "ADDJOB q x 0", Millis(100));
             time = Millis(0);
         }
         "stalled" => {
@@ -31,12 +31,12 @@ fn cluster_with(condition: &str) -> Net {
         "slow disk" => {
             net.nodes[MEMBER].syncs_always = true;
             net.let_disk_hang(MEMBER, true);
-            net.say_within(OBSERVER, "ADDJOB q x 0", Millis(1100));
+            net.call_within(OBSERVER, "ADDJOB q x 0", Millis(1100));
         }
         "full memory" => net.set_short_of_memory(MEMBER, true),
         "full disk" => net.set_disk_failing(MEMBER, true),
         "at maxclients" => net.control(MEMBER, disque::internals::Control::AtMaxClients(true)),
-        "drained" => _ = net.say(MEMBER, "CLUSTER LEAVING yes"),
+        "drained" => _ = net.call(MEMBER, "CLUSTER LEAVING yes"),
         "restarted empty" => {
             net.kill(MEMBER);
             net.restart(MEMBER);

@@ -8,10 +8,10 @@ use disque::internals::{Control, Message, Refusal, Reply};
 use disque::types::Millis;
 
 use crate::budget::sized;
-use crate::net::{Net, Place, id, ip};
+use crate::net::{Net, NodeNumber, id, ip};
 
-fn seeds(net: &Net, places: &[Place]) -> Control {
-    let address = |place: &Place| SocketAddr::new(net.nodes[*place].ip, net.nodes[*place].settings.port);
+fn seeds(net: &Net, places: &[NodeNumber]) -> Control {
+    let address = |place: &NodeNumber| SocketAddr::new(net.nodes[*place].ip, net.nodes[*place].settings.port);
     Control::Seeds(places.iter().map(address).collect())
 }
 
@@ -147,7 +147,7 @@ fn seeds_are_met_automatically() {
     assert!(net.run_until(Millis(100), Net::agrees).is_some());
     net.run(Millis(5000));
     let to_itself =
-        |place: Place| net.nodes[place].opened.iter().filter(|(_, to)| to.ip() == ip(place + 1)).count();
+        |place: NodeNumber| net.nodes[place].opened.iter().filter(|(_, to)| to.ip() == ip(place + 1)).count();
     assert_eq!([0, 1, 2].map(to_itself), [1, 1, 1], "each finds out that one of the seeds is itself");
 }
 
@@ -156,14 +156,14 @@ fn seeds_are_met_automatically() {
 fn a_new_cluster_makes_copies_at_once() {
     for count in [2, 3, 5] {
         let mut net = Net::of(count);
-        let all: Vec<Place> = (0..count).collect();
+        let all: Vec<NodeNumber> = (0..count).collect();
         for place in 0..count {
             let seeds = seeds(&net, &all);
             net.control(place, seeds);
         }
         net.run_until(Millis(2000), Net::agrees).expect("they find each other");
         for place in 0..count {
-            let client = net.tell(place, &format!("ADDJOB q hello 1000 REPLICATE {count}"));
+            let client = net.send(place, &format!("ADDJOB q hello 1000 REPLICATE {count}"));
             assert!(net.await_answer(place, client, Millis(20)).is_some(), "node {place} of {count}");
         }
     }
@@ -246,8 +246,8 @@ fn nodes_with_ports_of_their_own_join_as_fast_as_others() {
     assert!(unusual.0 <= usual.0 + 200, "{unusual:?} instead of {usual:?}");
 }
 
-fn takes_jobs(net: &mut Net, place: Place) -> bool {
-    let answer = net.say(place, "ADDJOB queue body 100 REPLICATE 1");
+fn takes_jobs(net: &mut Net, place: NodeNumber) -> bool {
+    let answer = net.call(place, "ADDJOB queue body 100 REPLICATE 1");
     assert!(
         answer.starts_with('+')
             || answer.starts_with("-NOREPL No other node of the cluster accepts this one"),

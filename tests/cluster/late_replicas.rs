@@ -4,10 +4,10 @@ use disque::bus::Notice;
 use disque::internals::Input;
 use disque::types::{JobId, Millis};
 
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
 /// Gives a node so many tombstones that it forgets all earlier ones.
-fn displace_tombstones(net: &mut Net, place: Place) {
+fn displace_tombstones(net: &mut Net, place: NodeNumber) {
     let deletion = |number: u32| {
         let mut random = [0; 18];
         random[..4].copy_from_slice(&number.to_be_bytes());
@@ -20,10 +20,10 @@ fn displace_tombstones(net: &mut Net, place: Place) {
 /// Adds jobs at node 0 while its link to node 2 is broken. Returns the cluster and the jobs.
 fn add_beside_a_broken_link(add: &str) -> (Net, Vec<String>) {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.buffer(0, 2);
     net.buffer(2, 0);
-    let clients: Vec<_> = (0..3).map(|n| net.tell(0, &add.replace('#', &n.to_string()))).collect();
+    let clients: Vec<_> = (0..3).map(|n| net.send(0, &add.replace('#', &n.to_string()))).collect();
     net.run(Millis(2000));
     let answers: Vec<_> = clients.iter().map(|client| net.answer(0, *client).expect("a reply")).collect();
     let words = answers.iter().flat_map(|answer| answer.split(' ')).map(|word| word.trim_start_matches('+'));
@@ -40,7 +40,7 @@ fn an_ended_job_is_not_revived_after_its_tombstone_is_gone() {
     for add in ADDS {
         for waits_for_expiry in [false, true] {
             let (mut net, jobs) = add_beside_a_broken_link(add);
-            net.say(1, &format!("ACKJOB {}", jobs.join(" ")));
+            net.call(1, &format!("ACKJOB {}", jobs.join(" ")));
             net.run(Millis(if waits_for_expiry { 150_000 } else { 5000 }));
             (0..3).filter(|_| !waits_for_expiry).for_each(|place| displace_tombstones(&mut net, place));
             net.heal();
@@ -70,11 +70,11 @@ fn a_late_transfer_neither_revives_nor_loses_its_job() {
         net.set_short_of_memory(2, false);
         net.run(Millis(2000));
         net.buffer(0, 2);
-        let worker = net.tell(2, "GETJOB FROM q");
+        let worker = net.send(2, "GETJOB FROM q");
         net.run(Millis(500));
         assert_eq!(net.states(&job), ["active", "active", "-"], "the transfer is under way");
         if is_acknowledged {
-            net.say(1, &format!("ACKJOB {job}"));
+            net.call(1, &format!("ACKJOB {job}"));
             net.run(Millis(100));
         }
         displace_tombstones(&mut net, 2);

@@ -6,11 +6,11 @@ use disque::bus::Notice;
 use disque::internals::{Control, Message};
 use disque::types::{JobId, Millis};
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// Lets a node leave; how long it takes until it holds nothing.
-fn leave(net: &mut Net, place: Place) -> Option<Millis> {
-    assert_eq!(net.say(place, "CLUSTER LEAVING yes"), "+OK");
+fn leave(net: &mut Net, place: NodeNumber) -> Option<Millis> {
+    assert_eq!(net.call(place, "CLUSTER LEAVING yes"), "+OK");
     let took = net.run_until(Millis(60_000), |net| net.nodes[place].engine.job_count() == 0);
     // Its last words are under way.
     net.run(Millis(2));
@@ -18,7 +18,7 @@ fn leave(net: &mut Net, place: Place) -> Option<Millis> {
 }
 
 /// Takes what the queue has at each of the nodes: how often each job came.
-fn take_all(net: &mut Net, places: &[Place]) -> BTreeMap<String, usize> {
+fn take_all(net: &mut Net, places: &[NodeNumber]) -> BTreeMap<String, usize> {
     let mut taken = BTreeMap::new();
     for place in places {
         while let Some(job) = net.take(*place, "q") {
@@ -52,13 +52,13 @@ fn nodes_that_leave_one_after_the_other_or_together_lose_no_job() {
         let jobs: Vec<String> =
             (0..50).map(|_| net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 20")).collect();
         if together {
-            (0..2).for_each(|place| _ = net.tell(place, "CLUSTER LEAVING yes"));
+            (0..2).for_each(|place| _ = net.send(place, "CLUSTER LEAVING yes"));
             net.run(Millis(5_000));
         } else {
             for place in 0..3 {
                 leave(&mut net, place).expect("it ends");
                 net.run(Millis(1_000));
-                net.say(place, "CLUSTER LEAVING no");
+                net.call(place, "CLUSTER LEAVING no");
                 net.run(Millis(1_000));
             }
         }
@@ -74,7 +74,7 @@ fn a_node_that_stops_leaving_gets_replicas_again() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     leave(&mut net, 0).expect("it ends");
     assert_eq!(net.holders(&job), 1);
-    net.say(0, "CLUSTER LEAVING no");
+    net.call(0, "CLUSTER LEAVING no");
     net.run(Millis(1000));
     assert_eq!(net.holders(&job), 2);
 }
@@ -92,7 +92,7 @@ fn a_job_with_one_copy_moves() {
 fn sync_jobs_drain_to_nodes_with_an_aof() {
     for copies in [1, 2] {
         let mut net = Net::cluster(5);
-        net.turn_files_on(&[0, 2, 4]);
+        net.enable_aof(&[0, 2, 4]);
         for _ in 0..20 {
             net.add_job(0, &format!("ADDJOB q hello 1000 REPLICATE {copies} SYNC RETRY 600"));
         }
@@ -113,13 +113,13 @@ fn an_acknowledgement_finds_a_job_that_was_given_away_meanwhile() {
         let third = 3 - holder;
         net.cut(holder, 0);
         net.cut(holder, third);
-        assert_eq!(net.say(holder, &format!("ACKJOB {job}")), ":1");
+        assert_eq!(net.call(holder, &format!("ACKJOB {job}")), ":1");
         // The others give the holder up.
         net.run(Millis(40_000));
         leave(&mut net, 0).expect("it ends");
         assert_eq!(net.show(third, &job, "state").as_deref(), Some("queued"));
         if stays {
-            net.say(0, "CLUSTER LEAVING no");
+            net.call(0, "CLUSTER LEAVING no");
         }
         // The link between the two that hold the job comes back last.
         net.heal();
@@ -156,12 +156,12 @@ fn a_worker_keeps_the_job_that_it_got_from_the_node_and_may_acknowledge_it_there
         let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 10");
         net.run(Millis(9_000));
         assert_eq!(net.take(0, "q"), Some(job.clone()));
-        net.say(0, "CLUSTER LEAVING yes");
+        net.call(0, "CLUSTER LEAVING yes");
         net.run(Millis(9_000));
         assert!(take_all(&mut net, &[1, 2]).is_empty(), "its lease lasts");
         assert_eq!(net.nodes[0].engine.job_count(), 1, "the drain waits for the worker");
         if acknowledges {
-            net.say(0, &format!("ACKJOB {job}"));
+            net.call(0, &format!("ACKJOB {job}"));
         }
         net.run(Millis(10_000));
         assert_eq!(take_all(&mut net, &[1, 2]).len(), usize::from(!acknowledges));
@@ -192,7 +192,7 @@ fn a_node_leaves_when_all_holders_have_heard_of_its_acknowledgements() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 20");
     let holder = (1..3).find(|place| net.show(*place, &job, "state").is_some()).expect("a copy");
     net.freeze(holder);
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     assert_eq!(leave(&mut net, 0), None, "a holder is away");
     net.thaw(holder);
     net.run_until(Millis(30_000), |net| net.nodes[0].engine.job_count() == 0).expect("it is back");
@@ -218,7 +218,7 @@ fn a_node_that_was_told_to_stay_keeps_what_is_left() {
     net.set_short_of_memory(1, true);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 600");
     assert_eq!(leave(&mut net, 0), None, "nobody has room for it");
-    assert_eq!(net.say(0, "CLUSTER LEAVING no"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING no"), "+OK");
     net.set_short_of_memory(1, false);
     net.run(Millis(10_000));
     assert_eq!(net.take(0, "q"), Some(job));
@@ -246,7 +246,7 @@ fn a_copy_that_a_node_of_rc1_counts_on_stays_unless_others_have_enough() {
         }
         assert_eq!(leave(&mut net, 0), None, "two copies would be left");
         net.thaw(1);
-        net.say(0, "CLUSTER LEAVING no");
+        net.call(0, "CLUSTER LEAVING no");
         net.run(Millis(1000));
         assert_eq!(net.holders(&job), 3, "away: {away}, {:?}", net.states(&job));
     }
@@ -264,7 +264,7 @@ fn a_job_that_stays_at_a_leaving_node_finds_its_worker() {
     net.turn_rc1(1, true);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     assert_eq!(leave(&mut net, 0), None);
-    let worker = net.tell(1, "GETJOB FROM q");
+    let worker = net.send(1, "GETJOB FROM q");
     let answer = net.await_answer(1, worker, Millis(10_000)).expect("it comes");
     assert!(answer.contains(&job), "{answer}");
 }
@@ -274,7 +274,7 @@ fn a_copy_that_a_leaving_node_has_removed_is_not_promised_to_the_producer() {
     let mut net = Net::cluster(3);
     net.cut_link(0, 2);
     net.cut_link(2, 0);
-    let client = net.tell(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
     net.run(Millis(100));
     leave(&mut net, 1).expect("both others have the job");
     net.heal();
@@ -298,7 +298,7 @@ fn a_leaving_node_waits_for_a_node_that_restarts() {
     let mut net = Net::cluster(3);
     net.kill(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
-    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING yes"), "+OK");
     net.run(Millis(3000));
     assert!(net.show(0, &job, "state").is_some(), "one copy elsewhere is not enough");
     let back = net.restart(2);
@@ -318,13 +318,13 @@ fn an_ack_at_a_once_drained_node_reaches_the_replacement_holder() {
     net.cut(1, 2);
     net.run(Millis(30_000));
     leave(&mut net, 0).expect("it ends");
-    assert_eq!(net.say(0, "CLUSTER LEAVING no"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING no"), "+OK");
     net.heal();
     net.cut(1, 2);
-    assert_eq!(net.say(1, &format!("NACK {job}")), ":1");
-    let worker = net.tell(0, "GETJOB FROM q");
+    assert_eq!(net.call(1, &format!("NACK {job}")), ":1");
+    let worker = net.send(0, "GETJOB FROM q");
     net.await_answer(0, worker, Millis(60_000)).expect("the job comes back");
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     net.run(Millis(1000));
     assert_eq!(net.holders(&job), 0);
 }
@@ -332,16 +332,16 @@ fn an_ack_at_a_once_drained_node_reaches_the_replacement_holder() {
 #[test]
 fn an_at_most_once_job_is_released_only_after_its_handoff_is_on_disk() {
     let mut net = Net::cluster(2);
-    net.turn_files_on(&[0, 1]);
+    net.enable_aof(&[0, 1]);
     net.nodes[0].syncs_always = true;
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(2000), |net| net.jobs() == 2).expect("the other node gets a copy");
     net.let_disk_hang(0, true);
     net.run(Millis(100));
     assert_eq!(net.take(1, "q"), None, "after a crash the leaving node would deliver the job too");
     // A node that leaves drops the copies that nobody has set free.
-    net.say(1, "CLUSTER LEAVING yes");
+    net.call(1, "CLUSTER LEAVING yes");
     net.run(Millis(15_000));
     net.let_disk_hang(0, false);
     net.run(Millis(100));
@@ -352,34 +352,34 @@ fn an_at_most_once_job_is_released_only_after_its_handoff_is_on_disk() {
 fn a_prepared_at_most_once_job_goes_to_another_node_and_stays_prepared() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0 PREPARED 1h");
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run(Millis(20_000));
     assert_eq!(net.states(&job), ["-", "active"]);
-    assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.call(1, &format!("ENQUEUE {job}")), ":1");
     assert_eq!(net.take(1, "q"), Some(job));
 }
 
 #[test]
 fn bulk_commands_and_expiry_do_not_rely_on_a_drained_node() {
     let mut net = Net::cluster(3);
-    net.say(0, "QCONF SET q dead-expired yes");
+    net.call(0, "QCONF SET q dead-expired yes");
     for _ in 0..20 {
         let job = net.add_job(0, "ADDJOB q hello 1000 TTL 60");
         net.take(0, "q");
-        net.say(0, &format!("NACK {job} DELAY 50"));
+        net.call(0, &format!("NACK {job} DELAY 50"));
     }
-    net.say(2, "CLUSTER LEAVING yes");
+    net.call(2, "CLUSTER LEAVING yes");
     net.run(Millis(5000));
-    assert_eq!(net.say(1, "ENQUEUE IN q STATE retrying"), ":20");
+    assert_eq!(net.call(1, "ENQUEUE IN q STATE retrying"), ":20");
     net.run(Millis(60_000));
-    assert!(net.say(0, "QLEN q.dead GLOBAL").starts_with("*2 :20 "));
+    assert!(net.call(0, "QLEN q.dead GLOBAL").starts_with("*2 :20 "));
 }
 
 #[test]
 fn a_leaving_node_keeps_an_at_most_once_job_while_its_file_cannot_be_written() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     for (fails, states) in [(true, ["queued", "-"]), (false, ["-", "queued"])] {
         net.control(0, disque::internals::Control::DiskFailing(fails));
         net.run(Millis(5000));

@@ -6,13 +6,13 @@ use disque::engine::ClientId;
 use disque::types::{Millis, UnixMillis};
 
 use crate::clients::job_in;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// Workers that always want a job of one queue, and take some time for each.
 struct Crew {
-    waiting: Vec<(Place, ClientId)>,
+    waiting: Vec<(NodeNumber, ClientId)>,
     /// Jobs with workers, by when they are done.
-    at_work: BTreeMap<(UnixMillis, String), Place>,
+    at_work: BTreeMap<(UnixMillis, String), NodeNumber>,
     work: Millis,
     /// When each job was handed out, and how many were in flight then.
     handed_out: Vec<UnixMillis>,
@@ -20,9 +20,9 @@ struct Crew {
 }
 
 impl Crew {
-    fn new(net: &mut Net, places: &[Place], each: usize, work: Millis) -> Crew {
+    fn new(net: &mut Net, places: &[NodeNumber], each: usize, work: Millis) -> Crew {
         let workers = places.iter().flat_map(|place| std::iter::repeat_n(*place, each));
-        let waiting = workers.map(|place| (place, net.tell(place, "GETJOB FROM q"))).collect();
+        let waiting = workers.map(|place| (place, net.send(place, "GETJOB FROM q"))).collect();
         Crew { waiting, at_work: BTreeMap::new(), work, handed_out: Vec::new(), most_in_flight: 0 }
     }
 
@@ -32,8 +32,8 @@ impl Crew {
             net.run(Millis(2));
             while self.at_work.first_key_value().is_some_and(|((due, _), _)| *due <= net.now) {
                 let ((_, job), place) = self.at_work.pop_first().expect("it is there");
-                assert_eq!(net.say(place, &format!("ACKJOB {job}")), ":1");
-                self.waiting.push((place, net.tell(place, "GETJOB FROM q")));
+                assert_eq!(net.call(place, &format!("ACKJOB {job}")), ":1");
+                self.waiting.push((place, net.send(place, "GETJOB FROM q")));
             }
             for (place, client) in std::mem::take(&mut self.waiting) {
                 match net.answer(place, client) {
@@ -61,7 +61,7 @@ impl Crew {
 fn limited(nodes: usize, policy: &str, jobs: usize) -> Net {
     let mut net = Net::cluster(nodes);
     net.run(Millis(30_000));
-    net.say(1, &format!("QCONF SET q {policy}"));
+    net.call(1, &format!("QCONF SET q {policy}"));
     net.run(Millis(100));
     for place in 0..nodes {
         for _ in 0..jobs {
@@ -136,16 +136,16 @@ fn a_rate_holds_when_one_node_still_reaches_a_failing_coordinator() {
 #[test]
 fn a_slow_rate_holds_although_the_queue_is_idle_between_two_jobs() {
     let mut net = Net::of(1);
-    net.say(0, "QCONF SET q rate 1/h");
+    net.call(0, "QCONF SET q rate 1/h");
     let job = net.add_job(0, "ADDJOB q x 0");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
-    net.say(0, &format!("ACKJOB {job}"));
+    net.call(0, &format!("ACKJOB {job}"));
     net.run(Millis(1_800_000));
     let job = net.add_job(0, "ADDJOB q x 0");
     assert_eq!(net.take(0, "q"), None);
     net.run(Millis(1_800_000));
     assert_eq!(net.take(0, "q"), Some(job.clone()));
-    net.say(0, &format!("ACKJOB {job}"));
+    net.call(0, &format!("ACKJOB {job}"));
     net.run(Millis(3_600_000));
     assert_eq!(net.nodes[0].engine.queue_count(), 0, "the queue goes when its rate allows the next job");
 }
@@ -155,12 +155,12 @@ fn a_worker_that_does_not_wait_gets_the_jobs_that_the_rate_allows() {
     for (nodes, place) in [(1, 0), (3, 0), (3, 1), (3, 2)] {
         for from in ["FROM q", "COUNT 5 FROM q", "FROM PATTERN q*"] {
             let mut net = Net::cluster(nodes);
-            net.say(0, "QCONF SET q rate 1/s");
-            net.say(0, &format!("ADDJOBS q 1000 BODIES{}", " x".repeat(40)));
+            net.call(0, "QCONF SET q rate 1/s");
+            net.call(0, &format!("ADDJOBS q 1000 BODIES{}", " x".repeat(40)));
             let (end, mut jobs) = (net.now + Millis(20_000), 0);
             while net.now < end {
                 net.run(Millis(230));
-                jobs += net.say(place, &format!("GETJOB NOHANG {from}")).matches(" D-").count();
+                jobs += net.call(place, &format!("GETJOB NOHANG {from}")).matches(" D-").count();
             }
             assert!((15..=21).contains(&jobs), "{jobs} jobs at node {place} of {nodes}, {from}");
         }
@@ -173,9 +173,9 @@ fn a_limit_holds_before_its_coordinator_learns_of_it() {
     for place in 0..2 {
         let mut net = Net::cluster(2);
         net.lose = Some(Box::new(|_, _, message| message.name() == "POLICIES"));
-        net.say(place, "QCONF SET q rate 1/m");
-        net.say(place, "ADDJOBS q 1000 BODIES a b c");
-        let workers = [(); 3].map(|()| net.tell(place, "GETJOB FROM q"));
+        net.call(place, "QCONF SET q rate 1/m");
+        net.call(place, "ADDJOBS q 1000 BODIES a b c");
+        let workers = [(); 3].map(|()| net.send(place, "GETJOB FROM q"));
         net.run(Millis(2000));
         net.lose = None;
         net.run(Millis(10_000));
@@ -186,9 +186,9 @@ fn a_limit_holds_before_its_coordinator_learns_of_it() {
 #[test]
 fn a_higher_rate_holds_at_once() {
     let mut net = Net::of(1);
-    net.say(0, "ADDJOBS q 0 BODIES a b");
+    net.call(0, "ADDJOBS q 0 BODIES a b");
     for (rate, gets_one) in [("1/h", true), ("1/h", false), ("100/s", true)] {
-        net.say(0, &format!("QCONF SET q rate {rate}"));
+        net.call(0, &format!("QCONF SET q rate {rate}"));
         assert_eq!(net.take(0, "q").is_some(), gets_one, "{rate}");
     }
 }

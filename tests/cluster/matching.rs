@@ -4,7 +4,7 @@ use disque::types::Millis;
 
 use crate::budget::{sample, sized};
 use crate::clients::job_in;
-use crate::net::{LEGACY, Net, Place};
+use crate::net::{LEGACY, Net, NodeNumber};
 
 /// Messages by which jobs found their workers, and jobs that came from other nodes, over all nodes.
 fn matching(net: &Net) -> (u64, u64) {
@@ -42,14 +42,14 @@ fn no_job_goes_to_a_node_that_does_not_know_the_sender_yet() {
     let new = net.add_node(5, settings);
     net.meet(new, 0);
     net.run(Millis(8000));
-    let workers: Vec<_> = (0..20).map(|n| net.tell(new, &format!("GETJOB FROM q{n}"))).collect();
+    let workers: Vec<_> = (0..20).map(|n| net.send(new, &format!("GETJOB FROM q{n}"))).collect();
     let back = net.restart(2);
     let ids = [back, new].map(|place| net.nodes[place].disk.nodes[0].id);
     let met = net.run_until(Millis(1000), |net| net.members(back).contains(&ids[1]));
     assert!(met.is_some() && !net.members(new).contains(&ids[0]), "one knows the other");
     for n in 0..20 {
         // The start barrier holds the first one for a second after the other peers have answered.
-        let producer = net.tell(back, &format!("ADDJOB q{n} hello 0 REPLICATE 1 RETRY 0"));
+        let producer = net.send(back, &format!("ADDJOB q{n} hello 0 REPLICATE 1 RETRY 0"));
         assert!(net.await_answer(back, producer, Millis(1100)).is_some_and(|id| id.starts_with("+D-")));
         net.run(Millis(2));
     }
@@ -63,7 +63,7 @@ fn a_poll_is_answered_when_nobody_has_a_job() {
     let mut net = Net::cluster(10);
     for queues in ["q", "q1 q2 q3"] {
         let begin = net.now;
-        assert!(net.say(4, &format!("GETJOB NOHANG FROM {queues}")).ends_with("-1"));
+        assert!(net.call(4, &format!("GETJOB NOHANG FROM {queues}")).ends_with("-1"));
         assert!(net.now.since(begin) <= Millis(6), "{:?}", net.now.since(begin));
     }
     net.run(Millis(1000));
@@ -77,7 +77,7 @@ fn a_poll_asks_for_the_queues_in_the_order_in_which_they_are_named() {
     let high = net.add_job(2, "ADDJOB high hello 1000");
     net.run(Millis(50));
     for job in [high, low] {
-        assert_eq!(job_in(&net.say(0, "GETJOB NOHANG FROM high low")), Some(job));
+        assert_eq!(job_in(&net.call(0, "GETJOB NOHANG FROM high low")), Some(job));
     }
 }
 
@@ -87,8 +87,8 @@ fn jobs_move_at_most_once_and_finding_workers_costs_the_same_in_any_cluster() {
     for nodes in [3, 10, sized(15, 40)] {
         let mut net = Net::cluster(nodes);
         let before = matching(&net);
-        let mut waiting: Vec<(Place, _)> =
-            (0..nodes).step_by(2).map(|place| (place, net.tell(place, "GETJOB FROM q"))).collect();
+        let mut waiting: Vec<(NodeNumber, _)> =
+            (0..nodes).step_by(2).map(|place| (place, net.send(place, "GETJOB FROM q"))).collect();
         net.run(Millis(50));
         let (mut added, mut done) = (0, 0);
         for turn in 0..1000 {
@@ -100,8 +100,8 @@ fn jobs_move_at_most_once_and_finding_workers_costs_the_same_in_any_cluster() {
             for (place, client) in &mut waiting {
                 if let Some(answer) = net.answer(*place, *client) {
                     let job = job_in(&answer).expect("a job");
-                    net.say(*place, &format!("FASTACK {job}"));
-                    *client = net.tell(*place, "GETJOB FROM q");
+                    net.call(*place, &format!("FASTACK {job}"));
+                    *client = net.send(*place, "GETJOB FROM q");
                     done += 1;
                 }
             }
@@ -121,7 +121,7 @@ fn a_lost_queue_coordinator_is_replaced_at_once() {
     // One of them is that of the queue, or one of those where job and worker are.
     for gone in 2..6 {
         let mut net = Net::cluster(6);
-        let client = net.tell(1, "GETJOB FROM q");
+        let client = net.send(1, "GETJOB FROM q");
         net.run(Millis(2_000));
         net.kill(gone);
         net.run(Millis(10));
@@ -145,7 +145,7 @@ fn jobs_reach_workers_when_nodes_disagree_on_the_coordinator() {
         }
         net.wear_out();
         net.run(Millis(60_000));
-        let client = net.tell(1, "GETJOB FROM q");
+        let client = net.send(1, "GETJOB FROM q");
         let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
         let answer = net.await_answer(1, client, Millis(60_000)).expect("it is served");
         assert_eq!(job_in(&answer), Some(job));
@@ -157,14 +157,14 @@ fn a_job_costs_a_busy_worker_no_messages_for_its_other_queues() {
     let messages = |queues: &str| {
         let mut net = Net::cluster(3);
         let fetch = format!("GETJOB COUNT 9 FROM {queues}");
-        let worker = net.tell(1, &fetch);
+        let worker = net.send(1, &fetch);
         net.run(Millis(100));
         let sent = |net: &mut Net| (0..3).map(|place| net.info(place).matching_sent).sum::<u64>();
         let before = sent(&mut net);
         net.add_job(0, "ADDJOB q x 0");
         assert!(net.await_answer(1, worker, Millis(100)).is_some());
         net.run(Millis(50));
-        net.tell(1, &fetch);
+        net.send(1, &fetch);
         net.run(Millis(300));
         sent(&mut net) - before
     };
@@ -174,7 +174,7 @@ fn a_job_costs_a_busy_worker_no_messages_for_its_other_queues() {
 #[test]
 fn a_disconnected_worker_attracts_no_job() {
     let mut net = Net::cluster(3);
-    let client = net.tell(1, "GETJOB FROM q");
+    let client = net.send(1, "GETJOB FROM q");
     net.run(Millis(100));
     net.hang_up(1, client);
     net.run(Millis(10));
@@ -186,7 +186,7 @@ fn a_disconnected_worker_attracts_no_job() {
 #[test]
 fn a_worker_whose_node_was_alone_for_a_while_gets_jobs_from_others_again() {
     let mut net = Net::cluster(2);
-    let worker = net.tell(0, "GETJOB FROM q");
+    let worker = net.send(0, "GETJOB FROM q");
     net.run(Millis(1000));
     net.forget(0, crate::net::id(2));
     net.forget(1, crate::net::id(1));
@@ -211,8 +211,8 @@ fn a_body_does_not_travel_again_to_a_node_that_has_its_copy() {
 fn a_node_that_has_lost_its_copy_gets_the_whole_job() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600");
-    assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");
-    let worker = net.tell(1, "GETJOB FROM q");
+    assert_eq!(net.call(1, &format!("DELJOB {job}")), ":1");
+    let worker = net.send(1, "GETJOB FROM q");
     let answer = net.await_answer(1, worker, Millis(50)).expect("it takes a few round trips more");
     assert_eq!(job_in(&answer), Some(job));
 }
@@ -221,7 +221,7 @@ fn a_node_that_has_lost_its_copy_gets_the_whole_job() {
 fn a_poll_gets_a_job_whose_copy_its_node_has_lost() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600");
-    assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");
+    assert_eq!(net.call(1, &format!("DELJOB {job}")), ":1");
     net.run(Millis(50));
     assert_eq!(net.take(1, "q"), Some(job));
 }
@@ -231,7 +231,7 @@ fn a_coordinator_learns_the_workers_of_a_rejoined_node_at_once() {
     let mut net = Net::cluster(3);
     let seeker = net.nodes[1].engine.me();
     net.forget(0, seeker);
-    let workers: Vec<_> = (0..20).map(|n| net.tell(1, &format!("GETJOB FROM q{n}"))).collect();
+    let workers: Vec<_> = (0..20).map(|n| net.send(1, &format!("GETJOB FROM q{n}"))).collect();
     net.run(Millis(32_000));
     net.meet(0, 1);
     net.run(Millis(3000));
@@ -247,11 +247,11 @@ fn a_job_that_reaches_an_older_node_after_its_nack_keeps_its_backoff() {
     net.turn_old(1, LEGACY);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
-    let worker = net.tell(1, "GETJOB FROM q");
+    let worker = net.send(1, "GETJOB FROM q");
     net.nodes[0].syncs_always = true;
     net.let_disk_hang(0, true);
     net.run_until(Millis(3000), |net| net.info(0).jobs_went == 1).expect("the lease runs out");
-    net.tell(0, &format!("NACK {job} DELAY 60"));
+    net.send(0, &format!("NACK {job} DELAY 60"));
     net.run(Millis(10));
     net.let_disk_hang(0, false);
     assert_eq!(net.await_answer(1, worker, Millis(50_000)), None);
@@ -264,12 +264,12 @@ fn workers_of_a_node_that_is_gone_do_not_hold_up_other_workers() {
     for dies in [false, true] {
         for queue in ["a", "b", "c", "d", "e", "f"] {
             let mut net = Net::cluster(3);
-            net.tell(0, &format!("GETJOB FROM {queue}"));
+            net.send(0, &format!("GETJOB FROM {queue}"));
             net.run(Millis(50));
             if dies {
                 net.kill(0);
             } else {
-                net.say(0, "CLUSTER LEAVING yes");
+                net.call(0, "CLUSTER LEAVING yes");
             }
             net.run(Millis(200));
             for _ in 0..20 {
@@ -277,7 +277,7 @@ fn workers_of_a_node_that_is_gone_do_not_hold_up_other_workers() {
             }
             net.run(Millis(50));
             for n in 0..20 {
-                let worker = net.tell(1, &format!("GETJOB FROM {queue}"));
+                let worker = net.send(1, &format!("GETJOB FROM {queue}"));
                 let answer = net.await_answer(1, worker, Millis(20));
                 assert!(answer.is_some(), "job {n} of queue {queue} is late, dies: {dies}");
             }

@@ -21,7 +21,7 @@ struct Load {
 impl Load {
     fn new(count: usize) -> Load {
         let mut net = Net::cluster(count);
-        let consumers = (0..count).map(|of| net.tell((of + 1) % count, &wish(of))).collect();
+        let consumers = (0..count).map(|of| net.send((of + 1) % count, &wish(of))).collect();
         Load { net, consumers, acked: 0 }
     }
 
@@ -29,7 +29,7 @@ impl Load {
         for _ in 0..seconds * PER_SECOND {
             for place in 0..self.consumers.len() {
                 let body = "x".repeat(100);
-                self.net.tell(place, &format!("ADDJOB q{place} {body} 1000 REPLICATE 3 RETRY 60"));
+                self.net.send(place, &format!("ADDJOB q{place} {body} 1000 REPLICATE 3 RETRY 60"));
             }
             for _ in 0..10 {
                 self.net.run(Millis(1000 / PER_SECOND / 10));
@@ -44,9 +44,9 @@ impl Load {
             let at = (of + 1) % count;
             let Some(answer) = self.net.answer(at, self.consumers[of]) else { continue };
             let job = job_in(&answer).expect("a consumer gets a job");
-            self.net.tell(at, &format!("ACKJOB {job}"));
+            self.net.send(at, &format!("ACKJOB {job}"));
             self.acked += 1;
-            self.consumers[of] = self.net.tell(at, &wish(of));
+            self.consumers[of] = self.net.send(at, &wish(of));
         }
     }
 }

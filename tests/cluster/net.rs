@@ -30,7 +30,7 @@ const LATENCY: Millis = Millis(1);
 const SLOW_LATENCY: Millis = Millis(20);
 
 /// A node of the test, by its place in the list.
-pub type Place = usize;
+pub type NodeNumber = usize;
 /// A frame that a link has yet to deliver, and when it was sent.
 type BufferedFrame = (Via, Vec<u8>, UnixMillis);
 
@@ -100,9 +100,9 @@ enum Held {
 }
 
 struct Wire {
-    from: Place,
+    from: NodeNumber,
     link: LinkId,
-    to: Place,
+    to: NodeNumber,
     /// The address that was used.
     to_ip: IpAddr,
     peer_link: PeerLinkId,
@@ -111,14 +111,14 @@ struct Wire {
 }
 
 enum Event {
-    Up { place: Place, link: LinkId },
-    Down { place: Place, link: LinkId },
-    Refused { place: Place, link: LinkId },
-    Frame { to: Place, via: Via, bytes: Vec<u8> },
+    Up { place: NodeNumber, link: LinkId },
+    Down { place: NodeNumber, link: LinkId },
+    Refused { place: NodeNumber, link: LinkId },
+    Frame { to: NodeNumber, via: Via, bytes: Vec<u8> },
 }
 
 /// Whether a message is lost: asked with sender, receiver and message.
-pub type Loses = dyn FnMut(Place, Place, &Message<'_>) -> bool;
+pub type Loses = dyn FnMut(NodeNumber, NodeNumber, &Message<'_>) -> bool;
 
 #[derive(Default)]
 pub struct Net {
@@ -128,15 +128,15 @@ pub struct Net {
     events: BTreeMap<(UnixMillis, u64), Event>,
     next: u64,
     /// Pairs between which nothing passes, not even a refusal; in this direction.
-    cuts: BTreeSet<(Place, Place)>,
+    cuts: BTreeSet<(NodeNumber, NodeNumber)>,
     /// The frames that wait for each stalled node.
-    unread: BTreeMap<Place, Vec<(Via, Vec<u8>)>>,
+    unread: BTreeMap<NodeNumber, Vec<(Via, Vec<u8>)>>,
     /// The sender and receiver whose frames are buffered, as by TCP on a broken link, and those frames with their times.
-    buffered: BTreeMap<(Place, Place), Vec<BufferedFrame>>,
+    buffered: BTreeMap<(NodeNumber, NodeNumber), Vec<BufferedFrame>>,
     /// The sender and receiver whose frames take `SLOW_LATENCY`.
-    pub slow_link: Option<(Place, Place)>,
+    pub slow_link: Option<(NodeNumber, NodeNumber)>,
     /// A node whose frames take this long, in both directions.
-    pub distant: Option<(Place, Millis)>,
+    pub distant: Option<(NodeNumber, Millis)>,
     pub lose: Option<Box<Loses>>,
     /// Whether a message may be lost, as in a server, since its receiver has not said on a new link that it knows such messages.
     pub drops_unknown: bool,
@@ -178,13 +178,13 @@ impl Net {
         net
     }
 
-    pub fn add_node(&mut self, n: usize, settings: EngineSettings) -> Place {
+    pub fn add_node(&mut self, n: usize, settings: EngineSettings) -> NodeNumber {
         let conf = NodesConf::alone(id(n), settings.port);
         self.start(ip(n), settings, conf)
     }
 
     /// Starts a node with what it has on its disk.
-    pub fn start(&mut self, ip: IpAddr, settings: EngineSettings, disk: NodesConf) -> Place {
+    pub fn start(&mut self, ip: IpAddr, settings: EngineSettings, disk: NodesConf) -> NodeNumber {
         let seed = Seed([self.nodes.len() as u8; 32]);
         let engine = Engine::new(settings.clone(), &disk, seed, self.now);
         self.nodes.push(Node {
@@ -222,7 +222,7 @@ impl Net {
     }
 
     /// The process ends, as if killed: connections break, the machine goes on.
-    pub fn kill(&mut self, place: Place) {
+    pub fn kill(&mut self, place: NodeNumber) {
         (self.nodes[place].up, self.nodes[place].is_killed) = (false, true);
         for wire in std::mem::take(&mut self.wires) {
             if wire.to == place {
@@ -234,23 +234,23 @@ impl Net {
     }
 
     /// The process shuts down in order.
-    pub fn stop(&mut self, place: Place) {
+    pub fn stop(&mut self, place: NodeNumber) {
         self.control(place, Control::Shutdown);
         self.kill(place);
     }
 
     /// The process stands still: its connections stay, but nobody reads or writes. What comes for it is lost.
-    pub fn freeze(&mut self, place: Place) {
+    pub fn freeze(&mut self, place: NodeNumber) {
         self.nodes[place].up = false;
     }
 
     /// Like `freeze`, but the node reads after its thaw what has come meanwhile.
-    pub fn stall(&mut self, place: Place) {
+    pub fn stall(&mut self, place: NodeNumber) {
         self.freeze(place);
         self.unread.insert(place, Vec::new());
     }
 
-    pub fn thaw(&mut self, place: Place) {
+    pub fn thaw(&mut self, place: NodeNumber) {
         self.nodes[place].up = true;
         for (via, bytes) in self.unread.remove(&place).unwrap_or_default() {
             self.receive(place, via, (&bytes, self.now));
@@ -258,7 +258,7 @@ impl Net {
     }
 
     /// Starts a killed node again with its disk. It has a new place; the old one stays dead.
-    pub fn restart(&mut self, place: Place) -> Place {
+    pub fn restart(&mut self, place: NodeNumber) -> NodeNumber {
         let (ip, settings, disk) =
             (self.nodes[place].ip, self.nodes[place].settings.clone(), self.nodes[place].disk.clone());
         let disk = NodesConf::parse(disk.to_string().as_bytes()).expect("what is stored can be read");
@@ -266,7 +266,7 @@ impl Net {
     }
 
     /// The node comes back with what is in its append-only file.
-    pub fn restart_from_file(&mut self, place: Place) -> Place {
+    pub fn restart_from_file(&mut self, place: NodeNumber) -> NodeNumber {
         let file = std::mem::take(&mut self.nodes[place].file);
         let place = self.restart(place);
         let (now, engine) = (self.now, &mut self.nodes[place].engine);
@@ -281,19 +281,19 @@ impl Net {
     }
 
     /// A node speaks and understands only what Disque 1.0-rc1 does, from now on; the others notice.
-    pub fn turn_rc1(&mut self, place: Place, rc1: bool) {
+    pub fn turn_rc1(&mut self, place: NodeNumber, rc1: bool) {
         self.nodes[place].rc1 = rc1;
         self.run(Millis(16_000));
     }
 
     /// A node is of an older version from now on, with these features; the others notice.
-    pub fn turn_old(&mut self, place: Place, features: Features) {
+    pub fn turn_old(&mut self, place: NodeNumber, features: Features) {
         self.nodes[place].old = Some(features);
         self.run(Millis(16_000));
     }
 
     /// The link that one node has to another is gone, and does not come back.
-    pub fn cut_link(&mut self, from: Place, to: Place) {
+    pub fn cut_link(&mut self, from: NodeNumber, to: NodeNumber) {
         self.cuts.insert((from, to));
         let gone: Vec<LinkId> = self
             .wires
@@ -307,16 +307,16 @@ impl Net {
         }
     }
 
-    pub fn cut(&mut self, from: Place, to: Place) {
+    pub fn cut(&mut self, from: NodeNumber, to: NodeNumber) {
         self.cuts.insert((from, to));
     }
 
-    pub fn cut_off(&mut self, place: Place) {
+    pub fn cut_off(&mut self, place: NodeNumber) {
         self.cuts.extend((0..self.nodes.len()).flat_map(|other| [(place, other), (other, place)]));
     }
 
     /// What one node sends to another arrives only after `heal`.
-    pub fn buffer(&mut self, from: Place, to: Place) {
+    pub fn buffer(&mut self, from: NodeNumber, to: NodeNumber) {
         self.buffered.insert((from, to), Vec::new());
     }
 
@@ -391,7 +391,7 @@ impl Net {
         }
     }
 
-    fn receive(&mut self, to: Place, via: Via, (bytes, sent_at): (&[u8], UnixMillis)) {
+    fn receive(&mut self, to: NodeNumber, via: Via, (bytes, sent_at): (&[u8], UnixMillis)) {
         // Times travel as what is left of them.
         let (now, sent_at) = (self.now + self.nodes[to].skew, sent_at + self.nodes[to].skew);
         let (mut header, messages) = decode(bytes, sent_at).expect("nodes send frames that can be read");
@@ -416,7 +416,7 @@ impl Net {
     }
 
     /// Consecutive notices take one step, as in the server.
-    fn deliver_notices(&mut self, to: Place, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
+    fn deliver_notices(&mut self, to: NodeNumber, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
         if !notices.is_empty() {
             self.step(to, Input::Notices { sender: &header.sender, notices });
             notices.clear();
@@ -428,7 +428,7 @@ impl Net {
         ClientId(self.next + 1000)
     }
 
-    pub fn step(&mut self, place: Place, input: Input<'_>) {
+    pub fn step(&mut self, place: NodeNumber, input: Input<'_>) {
         // What comes for a process that stands still is taken for lost; the peers ask again.
         if !self.nodes[place].up {
             return;
@@ -453,7 +453,7 @@ impl Net {
         }
     }
 
-    fn perform(&mut self, place: Place, effects: &Effects) {
+    fn perform(&mut self, place: NodeNumber, effects: &Effects) {
         let records = effects.appended().map(|(kind, payload)| (kind, payload.to_vec()));
         self.nodes[place].file.extend(records);
         self.nodes[place].report_writes(self.now);
@@ -509,14 +509,14 @@ impl Net {
                             continue;
                         }
                     }
-                    self.send(place, *to, message);
+                    self.send_message(place, *to, message);
                 }
             }
         }
         assert!(saves <= 1, "one step stores the table once");
     }
 
-    fn open(&mut self, from: Place, link: LinkId, address: SocketAddr) {
+    fn open(&mut self, from: NodeNumber, link: LinkId, address: SocketAddr) {
         let now = self.now;
         self.nodes[from].opened.push((now, address));
         let is_there = |node: &Node| {
@@ -525,7 +525,7 @@ impl Net {
             node.up && ips.contains(&Some(address.ip())) && node.settings.bus_port == address.port()
         };
         let Some(to) = self.nodes.iter().position(is_there) else {
-            let is_killed = |(to, node): (Place, &Node)| {
+            let is_killed = |(to, node): (NodeNumber, &Node)| {
                 node.is_killed && node.ip == address.ip() && !self.cuts.contains(&(from, to))
             };
             let is_refused = self
@@ -555,7 +555,7 @@ impl Net {
         self.schedule(Event::Up { place: from, link });
     }
 
-    fn send(&mut self, sender: Place, to: SendTo, message: Message<'_>) {
+    fn send_message(&mut self, sender: NodeNumber, to: SendTo, message: Message<'_>) {
         let mut header = self.nodes[sender].engine.header();
         let mut writer = FrameWriter::new();
         writer.set_features(match to {
@@ -626,7 +626,7 @@ impl Net {
     /// A frame from nowhere, as an attacker or a strange server sends it. What is answered on its link.
     pub fn inject(
         &mut self,
-        place: Place,
+        place: NodeNumber,
         from: IpAddr,
         header: &Header,
         message: Message<'static>,
@@ -649,7 +649,7 @@ impl Net {
     }
 
     /// Nodes with an append-only file, and all know it.
-    pub fn turn_files_on(&mut self, places: &[Place]) {
+    pub fn enable_aof(&mut self, places: &[NodeNumber]) {
         for place in places {
             self.control(*place, Control::Persist(Persistence::On));
         }
@@ -657,7 +657,7 @@ impl Net {
     }
 
     /// What a node writes gets to its disk no more, or again.
-    pub fn let_disk_hang(&mut self, place: Place, hangs: bool) {
+    pub fn let_disk_hang(&mut self, place: NodeNumber, hangs: bool) {
         self.nodes[place].disk_hangs = hangs;
         if hangs {
             return;
@@ -668,20 +668,20 @@ impl Net {
                 Held::Reply(client, text) => {
                     self.nodes[place].clients.entry(client).or_default().push(text);
                 }
-                Held::Message(to, message) => self.send(place, to, message),
+                Held::Message(to, message) => self.send_message(place, to, message),
             }
         }
     }
 
-    pub fn control(&mut self, place: Place, control: Control) {
+    pub fn control(&mut self, place: NodeNumber, control: Control) {
         self.step(place, Input::Control(control));
     }
 
-    pub fn ask(&mut self, place: Place, request: ClusterRequest) -> Reply {
+    pub fn ask(&mut self, place: NodeNumber, request: ClusterRequest) -> Reply {
         self.request(place, Request::Cluster(request))
     }
 
-    pub fn request(&mut self, place: Place, request: Request<'_>) -> Reply {
+    pub fn request(&mut self, place: NodeNumber, request: Request<'_>) -> Reply {
         let mut effects = Effects::new();
         let input = Input::Request { client: ClientId(1), request };
         let now = self.now + self.nodes[place].skew;
@@ -696,19 +696,19 @@ impl Net {
     }
 
     /// CLUSTER MEET at one node with the address of another.
-    pub fn meet(&mut self, place: Place, other: Place) {
+    pub fn meet(&mut self, place: NodeNumber, other: NodeNumber) {
         let (ip, settings) = (self.nodes[other].ip, &self.nodes[other].settings);
         let request = ClusterRequest::Meet { ip, port: settings.port, bus_port: settings.bus_port };
         assert!(matches!(self.ask(place, request), Reply::Ok));
     }
 
-    pub fn forget(&mut self, place: Place, node: NodeId) {
+    pub fn forget(&mut self, place: NodeNumber, node: NodeId) {
         let reply = self.ask(place, ClusterRequest::Forget { id: node });
         assert!(matches!(reply, Reply::Ok), "{reply:?}");
     }
 
     /// The lines of CLUSTER NODES.
-    pub fn lines(&mut self, place: Place) -> Vec<NodeLine> {
+    pub fn lines(&mut self, place: NodeNumber) -> Vec<NodeLine> {
         match self.ask(place, ClusterRequest::Nodes) {
             Reply::Nodes(conf) => conf.nodes,
             reply => panic!("{reply:?}"),
@@ -716,7 +716,7 @@ impl Net {
     }
 
     /// The other members that a node knows.
-    pub fn members(&mut self, place: Place) -> BTreeSet<NodeId> {
+    pub fn members(&mut self, place: NodeNumber) -> BTreeSet<NodeId> {
         let lines = self.lines(place);
         let is_member =
             |line: &&NodeLine| !line.flags.has(NodeFlags::MYSELF) && !line.flags.has(NodeFlags::HANDSHAKE);
@@ -724,19 +724,19 @@ impl Net {
     }
 
     /// How one node sees another; panics if it does not know it.
-    pub fn line(&mut self, place: Place, node: NodeId) -> NodeLine {
+    pub fn line(&mut self, place: NodeNumber, node: NodeId) -> NodeLine {
         let lines = self.lines(place);
         lines.into_iter().find(|line| line.id == node).expect("it is known")
     }
 
-    pub fn info(&mut self, place: Place) -> ClusterInfo {
+    pub fn info(&mut self, place: NodeNumber) -> ClusterInfo {
         match self.ask(place, ClusterRequest::Info) {
             Reply::ClusterInfo(info) => *info,
             reply => panic!("{reply:?}"),
         }
     }
 
-    pub fn hello(&mut self, place: Place, node: NodeId) -> HelloNode {
+    pub fn hello(&mut self, place: NodeNumber, node: NodeId) -> HelloNode {
         match self.request(place, Request::Hello) {
             Reply::Hello { nodes, .. } => {
                 nodes.into_iter().find(|line| line.id == node).expect("it is known")
@@ -747,7 +747,7 @@ impl Net {
 
     /// Whether all living nodes know exactly each other, with links.
     pub fn agrees(&mut self) -> bool {
-        let living: Vec<Place> = (0..self.nodes.len()).filter(|place| self.nodes[*place].up).collect();
+        let living: Vec<NodeNumber> = (0..self.nodes.len()).filter(|place| self.nodes[*place].up).collect();
         let ids: BTreeSet<NodeId> = living.iter().map(|place| self.nodes[*place].engine.me()).collect();
         living.iter().all(|place| {
             let lines = self.lines(*place);

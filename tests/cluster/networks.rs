@@ -7,9 +7,9 @@ use disque::internals::{Control, Message};
 use disque::types::Millis;
 
 use crate::combined::support::each;
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
-fn cut_both_ways(net: &mut Net, one: Place, other: Place) {
+fn cut_both_ways(net: &mut Net, one: NodeNumber, other: NodeNumber) {
     net.cut(one, other);
     net.cut(other, one);
 }
@@ -29,7 +29,7 @@ fn hello_soon_shows_which_peers_a_node_has_lost() {
 fn a_removed_node_fails_its_waiting_adds_and_shows_that_it_has_no_peers() {
     let mut net = Net::cluster(3);
     (1..3).for_each(|place| net.forget(place, id(1)));
-    let client = net.tell(0, "ADDJOB q x 0");
+    let client = net.send(0, "ADDJOB q x 0");
     assert!(net.await_answer(0, client, Millis(4000)).is_some_and(|answer| answer.starts_with("-NOREPL")));
     assert_eq!([net.hello(0, id(2)).priority, net.hello(0, id(3)).priority], [5, 5]);
 }
@@ -40,7 +40,7 @@ fn a_node_that_is_cut_off_refuses_the_task_of_a_package_at_once() {
     cut_both_ways(&mut net, 0, 1);
     cut_both_ways(&mut net, 0, 2);
     net.run(Millis(3300));
-    assert!(net.say(0, "ADDJOB q x 5000 DEDUP disque-resend:a WINDOW 60").starts_with("-NOREPL Not enough"));
+    assert!(net.call(0, "ADDJOB q x 5000 DEDUP disque-resend:a WINDOW 60").starts_with("-NOREPL Not enough"));
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn a_task_that_is_under_way_when_its_node_is_cut_off_fails_before_its_timeout() 
     let mut net = Net::cluster(3);
     cut_both_ways(&mut net, 0, 1);
     cut_both_ways(&mut net, 0, 2);
-    let task = net.tell(0, "ADDJOB q x 60000 DEDUP disque-resend:a WINDOW 60");
-    let plain = net.tell(0, "ADDJOB q x 60000");
+    let task = net.send(0, "ADDJOB q x 60000 DEDUP disque-resend:a WINDOW 60");
+    let plain = net.send(0, "ADDJOB q x 60000");
     assert!(net.await_answer(0, task, Millis(4200)).is_some_and(|answer| answer.starts_with("-NOREPL")));
     assert_eq!(net.await_answer(0, plain, Millis(1000)), None);
 }
@@ -76,11 +76,11 @@ fn a_worker_that_reaches_both_ends_of_a_broken_link_gets_jobs_at_once() {
     each(0..12, |queue| {
         let mut net = Net::cluster(3);
         cut_both_ways(&mut net, 0, 1);
-        net.tell(1, &format!("GETJOB TIMEOUT 3000 COUNT 10 FROM q{queue}"));
+        net.send(1, &format!("GETJOB TIMEOUT 3000 COUNT 10 FROM q{queue}"));
         net.add_job(0, &format!("ADDJOB q{queue} x 0"));
         net.run(Millis(2500));
         for round in 0..20 {
-            let worker = net.tell(2, &format!("GETJOB COUNT 10 FROM q{queue}"));
+            let worker = net.send(2, &format!("GETJOB COUNT 10 FROM q{queue}"));
             net.run(Millis(200));
             net.add_job(0, &format!("ADDJOB q{queue} x 0"));
             assert!(net.await_answer(2, worker, Millis(100)).is_some(), "round {round}");
@@ -90,7 +90,7 @@ fn a_worker_that_reaches_both_ends_of_a_broken_link_gets_jobs_at_once() {
 }
 
 /// Counts the bytes of bodies that replicas carry to `to`.
-fn count_bodies(net: &mut Net, to: Place) -> Rc<Cell<usize>> {
+fn count_bodies(net: &mut Net, to: NodeNumber) -> Rc<Cell<usize>> {
     let bytes = Rc::new(Cell::new(0));
     let counter = Rc::clone(&bytes);
     net.lose = Some(Box::new(move |_, receiver, message| {
@@ -107,11 +107,11 @@ fn count_bodies(net: &mut Net, to: Place) -> Rc<Cell<usize>> {
 #[test]
 fn a_body_crosses_a_link_once_however_long_its_confirmation_takes() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.nodes[1].syncs_always = true;
     net.let_disk_hang(1, true);
     let bytes = count_bodies(&mut net, 1);
-    let client = net.tell(0, &format!("ADDJOB q {} 0 REPLICATE 3", "x".repeat(50_000)));
+    let client = net.send(0, &format!("ADDJOB q {} 0 REPLICATE 3", "x".repeat(50_000)));
     net.run(Millis(5000));
     net.let_disk_hang(1, false);
     assert!(net.await_answer(0, client, Millis(100)).is_some_and(|answer| answer.starts_with("+D-")));
@@ -132,10 +132,10 @@ fn a_body_that_was_lost_is_sent_again() {
 fn add_for(net: &mut Net, span: Millis) -> usize {
     let (end, mut slow) = (net.now + span, 0);
     while net.now < end {
-        let (began, client) = (net.now, net.tell(0, "ADDJOB q x 5000"));
+        let (began, client) = (net.now, net.send(0, "ADDJOB q x 5000"));
         let job = net.await_answer(0, client, Millis(2000)).expect("two nodes are well");
         slow += usize::from(net.now.since(began) > Millis(20));
-        net.tell(0, &format!("ACKJOB {}", &job[1..]));
+        net.send(0, &format!("ACKJOB {}", &job[1..]));
         net.run(Millis(100));
     }
     slow
@@ -149,7 +149,7 @@ fn a_node_that_is_starved_of_processor_time_slows_only_the_first_requests() {
         let mut slow = Vec::new();
         for _ in 0..12 {
             net.stall(1);
-            net.tell(0, other_request);
+            net.send(0, other_request);
             slow.push(add_for(&mut net, Millis(1500)));
             net.thaw(1);
             add_for(&mut net, Millis(300));
@@ -161,7 +161,7 @@ fn a_node_that_is_starved_of_processor_time_slows_only_the_first_requests() {
 #[test]
 fn a_disk_that_keeps_stalling_slows_one_request_and_is_relied_on_again_once_it_is_well() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.nodes[1].syncs_always = true;
     let mut slow = 0;
     for _ in 0..10 {
@@ -183,7 +183,7 @@ fn a_key_is_looked_up_without_a_node_that_is_down_in_its_crash_loop() {
     net.run(Millis(1500));
     net.kill(1);
     net.run(Millis(10));
-    let client = net.tell(0, "ADDJOB q x 5000 DEDUP k");
+    let client = net.send(0, "ADDJOB q x 5000 DEDUP k");
     assert!(net.await_answer(0, client, Millis(20)).is_some_and(|answer| answer.starts_with("+D-")));
 }
 
@@ -193,7 +193,7 @@ fn ticks_in(net: &mut Net, span: Millis) -> usize {
     let mut ticks = 0;
     for place in 0..net.nodes.len() {
         while let Some(job) = net.take(place, "ticks") {
-            net.say(place, &format!("ACKJOB {job}"));
+            net.call(place, &format!("ACKJOB {job}"));
             ticks += 1;
         }
     }
@@ -204,7 +204,7 @@ fn ticks_in(net: &mut Net, span: Millis) -> usize {
 fn calendar_times_follow_a_step_of_the_wall_clock_and_durations_do_not() {
     for ahead in [300_000, -300_000] {
         let mut net = Net::of(1);
-        net.say(0, "CRON SET tick EVERY 10s QUEUE ticks BODY x");
+        net.call(0, "CRON SET tick EVERY 10s QUEUE ticks BODY x");
         let delayed = net.add_job(0, "ADDJOB q x 0 DELAY 100");
         net.control(0, Control::Calendar { ahead });
         ticks_in(&mut net, Millis(1000));
@@ -213,12 +213,12 @@ fn calendar_times_follow_a_step_of_the_wall_clock_and_durations_do_not() {
         let in_ten_seconds = (net.now.0 as i64 + ahead) / 1000 + 10;
         let job = net.add_job(0, &format!("ADDJOB q x 0 AT {in_ten_seconds}"));
         let paused_until = net.now.0 as i64 + ahead + 10_000;
-        net.say(0, "PAUSE other out FOR 10s");
-        assert!(net.say(0, "QCONF GET other pause").contains(&paused_until.to_string()));
+        net.call(0, "PAUSE other out FOR 10s");
+        assert!(net.call(0, "QCONF GET other pause").contains(&paused_until.to_string()));
         net.run(Millis(8000));
-        assert_eq!([net.states(&job).remove(0), net.say(0, "PAUSE other state")], ["active", "+out"]);
+        assert_eq!([net.states(&job).remove(0), net.call(0, "PAUSE other state")], ["active", "+out"]);
         net.run(Millis(2100));
-        assert_eq!([net.states(&job).remove(0), net.say(0, "PAUSE other state")], ["queued", "+none"]);
+        assert_eq!([net.states(&job).remove(0), net.call(0, "PAUSE other state")], ["queued", "+none"]);
         assert_eq!(net.states(&delayed), ["active"]);
     }
 }
@@ -227,12 +227,12 @@ fn calendar_times_follow_a_step_of_the_wall_clock_and_durations_do_not() {
 fn schedules_tick_after_a_node_has_run_an_hour_ahead() {
     for wrong in 0..3 {
         let mut net = Net::cluster(3);
-        net.say(0, "CRON SET tick EVERY 10s QUEUE ticks BODY x");
+        net.call(0, "CRON SET tick EVERY 10s QUEUE ticks BODY x");
         net.control(wrong, Control::Calendar { ahead: 3_600_000 });
-        net.say(wrong, "QCONF SET q retry 5s");
+        net.call(wrong, "QCONF SET q retry 5s");
         net.run(Millis(70_000));
         net.control(wrong, Control::Calendar { ahead: 0 });
-        net.say(0, "CRON SET later EVERY 10s QUEUE ticks BODY x");
+        net.call(0, "CRON SET later EVERY 10s QUEUE ticks BODY x");
         ticks_in(&mut net, Millis(15_000));
         assert_eq!(ticks_in(&mut net, Millis(60_000)), 12, "node {wrong}");
     }
@@ -254,8 +254,8 @@ fn label(net: &mut Net, zones: usize) {
 
 /// In how many of the `zones` a job has replicas.
 fn zones_of(net: &mut Net, job: &str, zones: usize) -> usize {
-    let places: Vec<Place> = (0..net.nodes.len()).filter(|place| net.nodes[*place].up).collect();
-    let held: Vec<Place> =
+    let places: Vec<NodeNumber> = (0..net.nodes.len()).filter(|place| net.nodes[*place].up).collect();
+    let held: Vec<NodeNumber> =
         places.into_iter().filter(|place| net.show(*place, job, "state").is_some()).collect();
     (0..zones).filter(|zone| held.iter().any(|place| place % zones == *zone)).count()
 }
@@ -273,7 +273,7 @@ fn the_replicas_of_every_kind_of_job_are_spread_over_the_zones() {
             ("ADDJOBS q 1000 BODIES x y".to_owned(), 3..=3),
         ];
         for (add, expected) in kinds {
-            let answer = net.say(number % 9, &add);
+            let answer = net.call(number % 9, &add);
             let job = answer[answer.find("D-").expect(&answer)..][..40].to_owned();
             net.run(Millis(10));
             assert!(expected.contains(&zones_of(&mut net, &job, 3)), "{add}: {:?}", net.states(&job));
@@ -293,7 +293,7 @@ fn jobs_from_before_the_zones_get_a_replica_in_a_second_one_and_keep_it_through_
     assert_eq!(jobs.iter().map(|job| net.holders(job)).max(), Some(3));
     assert!(net.nodes.iter().all(|node| node.engine.monitoring().replica_shortage().jobs == 0));
 
-    net.say(1, "CLUSTER LEAVING yes");
+    net.call(1, "CLUSTER LEAVING yes");
     net.run(Millis(10_000));
     assert_eq!(net.nodes[1].engine.job_count(), 0);
     assert!(jobs.iter().all(|job| zones_of(&mut net, job, 2) == 2));

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use disque::engine::{ClusterRequest, EngineSettings};
 use disque::types::Millis;
 
-use crate::net::{Net, Place, id, ip};
+use crate::net::{Net, NodeNumber, id, ip};
 
 #[test]
 fn a_node_that_comes_back_elsewhere_is_followed_at_once() {
@@ -168,7 +168,7 @@ fn nodes_that_all_have_new_addresses_find_each_other_by_their_seeds() {
 }
 
 /// Kills a node and starts it at another address, with what it had stored.
-fn move_to(net: &mut Net, place: Place, to: IpAddr) -> Place {
+fn move_to(net: &mut Net, place: NodeNumber, to: IpAddr) -> NodeNumber {
     net.kill(place);
     let (settings, disk) = (net.nodes[place].settings.clone(), net.nodes[place].disk.clone());
     let disk = NodesConf::parse(disk.to_string().as_bytes()).expect("what is stored can be read");

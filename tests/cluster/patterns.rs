@@ -12,13 +12,13 @@ fn a_worker_gets_jobs_of_queues_that_only_other_nodes_know() {
     }
     let mut got = Vec::new();
     for _ in 0..2 {
-        let worker = net.tell(2, "GETJOB TIMEOUT 5000 FROM PATTERN news.*");
+        let worker = net.send(2, "GETJOB TIMEOUT 5000 FROM PATTERN news.*");
         got.push(net.await_answer(2, worker, Millis(5000)).expect("an answer"));
     }
     got.sort();
     assert!(got[0].contains("news.a") && got[1].contains("news.b"), "{got:?}");
     // One that waits is found by a job that comes later, and elsewhere.
-    let worker = net.tell(2, "GETJOB FROM PATTERN news.*");
+    let worker = net.send(2, "GETJOB FROM PATTERN news.*");
     net.run(Millis(3000));
     net.add_job(0, "ADDJOB news.new body 1000 REPLICATE 1");
     let answer = net.await_answer(2, worker, Millis(5000)).expect("an answer");
@@ -28,18 +28,18 @@ fn a_worker_gets_jobs_of_queues_that_only_other_nodes_know() {
 #[test]
 fn a_leaving_node_sends_the_worker_away() {
     let mut net = Net::cluster(2);
-    net.say(0, "CLUSTER LEAVING yes");
-    assert!(net.say(0, "GETJOB FROM PATTERN news.*").starts_with("-LEAVING"));
-    assert_eq!(net.say(0, "GETJOB NOHANG FROM PATTERN news.*"), "*-1");
+    net.call(0, "CLUSTER LEAVING yes");
+    assert!(net.call(0, "GETJOB FROM PATTERN news.*").starts_with("-LEAVING"));
+    assert_eq!(net.call(0, "GETJOB NOHANG FROM PATTERN news.*"), "*-1");
 }
 
 #[test]
 fn a_thousand_empty_queues_do_not_hide_a_job_at_another_node() {
     let mut net = Net::of(2);
     let names: String = (0..1000).map(|number| format!(" news.{number}")).collect();
-    net.say(0, &format!("GETJOB TIMEOUT 1 FROM{names}"));
+    net.call(0, &format!("GETJOB TIMEOUT 1 FROM{names}"));
     net.add_job(1, "ADDJOB news.far body 1000 REPLICATE 1");
     net.meet(0, 1);
     net.run(Millis(3000));
-    assert!(net.say(0, "GETJOB TIMEOUT 900 FROM PATTERN news.*").contains("news.far"));
+    assert!(net.call(0, "GETJOB TIMEOUT 900 FROM PATTERN news.*").contains("news.far"));
 }

@@ -2,10 +2,10 @@
 
 use disque::types::{EndReason, Millis, PolicyRow};
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// The values that a node tells others of, as text.
-fn known(net: &Net, place: Place) -> Vec<String> {
+fn known(net: &Net, place: NodeNumber) -> Vec<String> {
     let rows = net.nodes[place].engine.nodes_conf().policies;
     let shown = |row: PolicyRow| {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -16,7 +16,7 @@ fn known(net: &Net, place: Place) -> Vec<String> {
 }
 
 /// Nothing passes between this node and the others.
-fn isolate(net: &mut Net, place: Place) {
+fn isolate(net: &mut Net, place: NodeNumber) {
     for other in (0..net.nodes.len()).filter(|other| *other != place) {
         net.cut_link(place, other);
         net.cut_link(other, place);
@@ -26,29 +26,29 @@ fn isolate(net: &mut Net, place: Place) {
 #[test]
 fn a_change_reaches_all_nodes_at_once_and_is_stored_there() {
     let mut net = Net::cluster(3);
-    assert_eq!(net.say(1, "QCONF SET mail.* pause out"), "+OK");
+    assert_eq!(net.call(1, "QCONF SET mail.* pause out"), "+OK");
     net.run(Millis(5));
     for place in 0..3 {
         assert_eq!(known(&net, place), ["mail.* pause out"]);
-        assert_eq!(net.say(place, "PAUSE mail.x state"), "+out");
+        assert_eq!(net.call(place, "PAUSE mail.x state"), "+out");
     }
     net.run(Millis(1000));
     assert!((0..3).all(|place| net.nodes[place].disk.policies.len() == 1), "it is stored");
     net.kill(2);
     let again = net.restart(2);
-    assert_eq!(net.say(again, "PAUSE mail.x state"), "+out");
+    assert_eq!(net.call(again, "PAUSE mail.x state"), "+out");
 }
 
 #[test]
 fn the_later_value_wins_after_a_partition() {
     let mut net = Net::cluster(3);
-    net.say(0, "QCONF SET q retry 1s");
+    net.call(0, "QCONF SET q retry 1s");
     net.run(Millis(10));
     isolate(&mut net, 0);
-    net.say(0, "QCONF SET q retry 2s");
-    net.say(0, "QCONF SET only.here retry 4s");
+    net.call(0, "QCONF SET q retry 2s");
+    net.call(0, "QCONF SET only.here retry 4s");
     net.run(Millis(1000));
-    net.say(1, "QCONF SET q retry 3s");
+    net.call(1, "QCONF SET q retry 3s");
     net.run(Millis(1000));
     assert_eq!(known(&net, 0), ["only.here retry 4s", "q retry 2s"]);
     assert_eq!(known(&net, 2), ["q retry 3s"]);
@@ -60,16 +60,16 @@ fn the_later_value_wins_after_a_partition() {
 #[test]
 fn a_node_that_was_away_does_not_bring_back_what_was_deleted() {
     let mut net = Net::cluster(3);
-    net.say(0, "QCONF SET q pause in");
+    net.call(0, "QCONF SET q pause in");
     net.run(Millis(2000));
     net.kill(2);
-    assert_eq!(net.say(1, "QCONF DEL q"), ":1");
+    assert_eq!(net.call(1, "QCONF DEL q"), ":1");
     let back = net.restart(2);
-    assert_eq!(net.say(back, "PAUSE q state"), "+in", "it was not told yet");
+    assert_eq!(net.call(back, "PAUSE q state"), "+in", "it was not told yet");
     net.run(Millis(30_000));
     for place in [0, 1, back] {
         assert_eq!(known(&net, place), ["q pause deleted"]);
-        assert_eq!(net.say(place, "PAUSE q state"), "+none");
+        assert_eq!(net.call(place, "PAUSE q state"), "+none");
     }
 }
 
@@ -77,9 +77,9 @@ fn a_node_that_was_away_does_not_bring_back_what_was_deleted() {
 fn a_node_that_joins_learns_all_that_was_set() {
     let mut net = Net::of(2);
     for number in 0..1000 {
-        net.say(0, &format!("QCONF SET q{number} retry 5s"));
+        net.call(0, &format!("QCONF SET q{number} retry 5s"));
     }
-    net.say(1, "QCONF SET other retry 5s");
+    net.call(1, "QCONF SET other retry 5s");
     net.meet(0, 1);
     let same = |net: &mut Net| known(net, 0).len() == 1001 && known(net, 0) == known(net, 1);
     assert!(net.run_until(Millis(30_000), same).is_some());
@@ -90,14 +90,14 @@ fn a_node_that_joins_learns_all_that_was_set() {
 fn pauses_spread_to_and_from_rc1_nodes() {
     let mut net = Net::cluster(3);
     net.turn_rc1(2, true);
-    net.say(0, "QCONF SET q pause in");
+    net.call(0, "QCONF SET q pause in");
     net.run(Millis(10));
-    assert_eq!(net.say(1, "PAUSE q state"), "+in");
-    assert_eq!(net.say(2, "PAUSE q state"), "+in");
+    assert_eq!(net.call(1, "PAUSE q state"), "+in");
+    assert_eq!(net.call(2, "PAUSE q state"), "+in");
     assert_eq!(known(&net, 2), Vec::<String>::new());
-    net.say(2, "PAUSE q out BCAST");
+    net.call(2, "PAUSE q out BCAST");
     net.run(Millis(10));
-    assert_eq!((net.say(0, "PAUSE q state"), net.say(1, "PAUSE q state")), ("+out".into(), "+out".into()));
+    assert_eq!((net.call(0, "PAUSE q state"), net.call(1, "PAUSE q state")), ("+out".into(), "+out".into()));
 }
 
 /// How many jobs that are not over each node knows.
@@ -115,7 +115,7 @@ fn a_purge_reaches_copies_at_once_and_those_of_a_node_that_was_away_when_it_is_b
     net.run(Millis(100));
     assert_eq!(jobs(&net), [21, 21, 21]);
     isolate(&mut net, 2);
-    assert_eq!(net.say(0, "QPURGE q"), "+OK");
+    assert_eq!(net.call(0, "QPURGE q"), "+OK");
     net.run(Millis(100));
     let later = net.add_job(1, "ADDJOB q later 0 REPLICATE 1");
     assert_eq!(jobs(&net), [1, 2, 21]);
@@ -132,9 +132,9 @@ fn a_worker_learns_at_its_node_that_its_job_was_cancelled_at_another() {
     let mut net = Net::cluster(3);
     let id = net.add_job(0, "ADDJOB q b 0 REPLICATE 1");
     assert_eq!(net.take(0, "q").as_ref(), Some(&id));
-    assert_eq!(net.say(2, &format!("CANCEL {id}")), ":0", "node 2 does not know the job");
+    assert_eq!(net.call(2, &format!("CANCEL {id}")), ":0", "node 2 does not know the job");
     net.run(Millis(10));
-    let answer = net.say(0, &format!("WORKING {id}"));
+    let answer = net.call(0, &format!("WORKING {id}"));
     assert!(answer.starts_with("-CANCELLED "), "{answer}");
     assert_eq!(net.jobs(), 0);
 }
@@ -145,16 +145,16 @@ fn a_move_takes_the_jobs_of_all_nodes_and_doubles_none_when_it_is_repeated() {
     for number in 0..60 {
         net.add_job(number % 3, &format!("ADDJOB a {number} 0 REPLICATE 2 RETRY 600"));
     }
-    assert_eq!(net.say(0, "MOVE a b"), "+OK");
+    assert_eq!(net.call(0, "MOVE a b"), "+OK");
     net.run(Millis(40));
-    net.say(0, "MOVE a STOP");
-    assert_eq!(net.say(1, "MOVE a b"), "+OK");
+    net.call(0, "MOVE a STOP");
+    assert_eq!(net.call(1, "MOVE a b"), "+OK");
     net.run(Millis(60_000));
-    assert_eq!(net.say(2, "QLEN a GLOBAL").split(' ').nth(1), Some(":0"));
+    assert_eq!(net.call(2, "QLEN a GLOBAL").split(' ').nth(1), Some(":0"));
     let mut bodies: Vec<String> = Vec::new();
     // Nodes also pass jobs to those who ask in vain.
     for place in (0..3).cycle().take(60) {
-        while let Some(answer) = Some(net.say(place, "GETJOB NOHANG FROM b")).filter(|answer| answer != "*-1")
+        while let Some(answer) = Some(net.call(place, "GETJOB NOHANG FROM b")).filter(|answer| answer != "*-1")
         {
             bodies.push(answer.rsplit(' ').next().unwrap_or_default().to_owned());
         }

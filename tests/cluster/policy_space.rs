@@ -3,7 +3,7 @@
 use disque::bus::Features;
 use disque::types::{Millis, PolicyRow};
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// What 3518359 announces.
 const EARLIER_RELEASE: Features = Features::from_bits(255);
@@ -13,15 +13,15 @@ fn long(number: usize) -> String {
     format!("{number}.{}", "n".repeat(40_000))
 }
 
-fn tombstones(net: &Net, place: Place) -> usize {
+fn tombstones(net: &Net, place: NodeNumber) -> usize {
     net.nodes[place].engine.nodes_conf().policies.iter().filter(|row| row.value.is_none()).count()
 }
 
 /// Sets and deletes a value for new names until one is refused. Returns how many were not.
 fn churn(net: &mut Net, names: std::ops::Range<usize>) -> usize {
     let set_and_delete = |number: &usize| {
-        let is_set = net.say(0, &format!("QCONF SET {} retry 5", long(*number))) == "+OK";
-        assert_eq!(net.say(0, &format!("QCONF DEL {}", long(*number))), format!(":{}", u8::from(is_set)));
+        let is_set = net.call(0, &format!("QCONF SET {} retry 5", long(*number))) == "+OK";
+        assert_eq!(net.call(0, &format!("QCONF DEL {}", long(*number))), format!(":{}", u8::from(is_set)));
         net.run(Millis(2));
         is_set
     };
@@ -35,25 +35,25 @@ fn setting_and_deleting_new_names_never_fills_the_map() {
         assert_eq!(churn(&mut net, 0..120), 120);
         net.run(Millis(20_000));
         assert!((0..nodes).all(|place| tombstones(&net, place) <= 26), "1 MiB of them stays");
-        assert!((0..nodes).all(|place| net.say(place, "QCONF LIST") == "*0"));
+        assert!((0..nodes).all(|place| net.call(place, "QCONF LIST") == "*0"));
     }
 }
 
 #[test]
 fn a_deleted_value_does_not_come_back_from_a_node_that_was_away() {
     let mut net = Net::cluster(3);
-    net.say(0, "QCONF SET old pause all");
+    net.call(0, "QCONF SET old pause all");
     net.run(Millis(2000));
     net.kill(2);
-    assert_eq!(net.say(0, "QCONF DEL old"), ":1");
+    assert_eq!(net.call(0, "QCONF DEL old"), ":1");
     assert_eq!(churn(&mut net, 0..120), 105, "4 MiB of tombstones wait for the node");
     for (command, reply) in
         [("PAUSE q all BCAST", "+all"), ("PAUSE q none BCAST", "+none"), ("QPURGE q", "+OK")]
     {
-        assert_eq!(net.say(0, command), reply);
+        assert_eq!(net.call(0, command), reply);
     }
     let back = net.restart(2);
-    assert_eq!(net.say(back, "PAUSE old state"), "+all");
+    assert_eq!(net.call(back, "PAUSE old state"), "+all");
     let places = [0, 1, back];
     let is_collected = |net: &mut Net| places.iter().all(|place| tombstones(net, *place) <= 26);
     net.run(Millis(3000));
@@ -66,7 +66,7 @@ fn a_deleted_value_does_not_come_back_from_a_node_that_was_away() {
     net.kill(back);
     let back = net.restart(back);
     net.run(Millis(15_000));
-    assert!([0, 1, back].iter().all(|place| net.say(*place, "PAUSE old state") == "+none"));
+    assert!([0, 1, back].iter().all(|place| net.call(*place, "PAUSE old state") == "+none"));
     assert_eq!(churn(&mut net, 200..201), 1);
 }
 
@@ -77,7 +77,7 @@ fn beside_an_earlier_release_tombstones_stay_and_bindings_keep_its_limit() {
     assert_eq!(churn(&mut net, 0..30), 30);
     net.run(Millis(3000));
     assert_eq!(tombstones(&net, 0), 30);
-    let bind = |net: &mut Net, number| net.say(0, &format!("QBIND news {}", &long(number)[..2000]));
+    let bind = |net: &mut Net, number| net.call(0, &format!("QBIND news {}", &long(number)[..2000]));
     assert_eq!((0..30).take_while(|number| bind(&mut net, *number) == "+OK").count(), 8);
     net.add_job(0, "ADDJOB news x 1000 REPLICATE 2");
 }
@@ -86,7 +86,7 @@ fn beside_an_earlier_release_tombstones_stay_and_bindings_keep_its_limit() {
 fn a_pattern_counts_against_the_largest_topic_that_it_matches() {
     let mut net = Net::cluster(1);
     let mut bind =
-        |topic: &str, number| net.say(0, &format!("QBIND {topic} {}", &long(number)[..16_000])) == "+OK";
+        |topic: &str, number| net.call(0, &format!("QBIND {topic} {}", &long(number)[..16_000])) == "+OK";
     assert_eq!((0..100).take_while(|number| bind("news.a", *number)).count(), 65);
     assert_eq!([bind("news.*", 100), bind("news.a", 0), bind("news.b*", 100)], [false, true, true]);
 }
@@ -95,7 +95,7 @@ fn a_pattern_counts_against_the_largest_topic_that_it_matches() {
 fn a_node_that_was_away_gets_a_large_map_before_it_adds_a_job() {
     let mut net = Net::cluster(2);
     net.kill(1);
-    net.say(0, "QCONF SET z pause all");
+    net.call(0, "QCONF SET z pause all");
     net.kill(0);
     let disk = &mut net.nodes[0].disk;
     let pause = disk.policies[0].clone();
@@ -104,7 +104,7 @@ fn a_node_that_was_away_gets_a_large_map_before_it_adds_a_job() {
     );
     let first = net.restart(0);
     let back = net.restart(1);
-    assert!(net.say(back, "ADDJOB z x 0 REPLICATE 1").starts_with("-PAUSED"));
-    let rows = |place: Place| net.nodes[place].engine.nodes_conf().policies;
+    assert!(net.call(back, "ADDJOB z x 0 REPLICATE 1").starts_with("-PAUSED"));
+    let rows = |place: NodeNumber| net.nodes[place].engine.nodes_conf().policies;
     assert!(rows(back) == rows(first));
 }

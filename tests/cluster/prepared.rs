@@ -13,7 +13,7 @@ fn a_prepared_job_outlives_a_night_in_which_its_node_did_not_run() {
     net.skip(Millis(12 * HOUR));
     net.run(Millis(1000));
     assert!(net.take(0, "q.check").is_some());
-    assert_eq!(net.say(0, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ENQUEUE {job}")), ":1");
     assert_eq!(net.show(0, &job, "additional-deliveries").as_deref(), Some("0"));
     assert_eq!(net.take(0, "q"), Some(job));
 }
@@ -32,7 +32,7 @@ fn a_prepared_job_ends_after_fifteen_status_checks() {
 fn a_committed_job_fails_over_after_its_retry_time() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 0 RETRY 5 PREPARED 1h");
-    assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.call(1, &format!("ENQUEUE {job}")), ":1");
     net.run(Millis(10));
     net.kill(1);
     net.run(Millis(7000));
@@ -46,9 +46,9 @@ fn a_rollback_leaves_the_job_of_another_transaction_with_the_same_key() {
         let places = [0, nodes - 1];
         let jobs = places.map(|place| net.add_job(place, "ADDJOB q x 0 PREPARED 1m DEDUP k"));
         let committed = 1 - rolled_back;
-        assert_eq!(net.say(places[rolled_back], &format!("CANCEL {}", jobs[rolled_back])), ":1");
+        assert_eq!(net.call(places[rolled_back], &format!("CANCEL {}", jobs[rolled_back])), ":1");
         net.run(Millis(10));
-        assert_eq!(net.say(places[committed], &format!("ENQUEUE {}", jobs[committed])), ":1");
+        assert_eq!(net.call(places[committed], &format!("ENQUEUE {}", jobs[committed])), ":1");
         assert_eq!(net.take(places[committed], "q").as_ref(), Some(&jobs[committed]));
     }
 }
@@ -58,7 +58,7 @@ fn of_two_committed_transactions_with_the_same_key_the_first_runs() {
     let mut net = Net::cluster(3);
     let jobs = [0, 2].map(|place| net.add_job(place, "ADDJOB q x 0 PREPARED 1m DEDUP k"));
     for job in jobs.iter().rev() {
-        assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+        assert_eq!(net.call(1, &format!("ENQUEUE {job}")), ":1");
     }
     net.run(Millis(100));
     assert_eq!([net.take(1, "q"), net.take(1, "q")], [Some(jobs[1].clone()), None]);
@@ -75,13 +75,13 @@ fn a_commit_takes_its_key_in_the_whole_cluster() {
             let add = format!("ADDJOB q x 0 REPLICATE {replicas} DEDUP {key}");
             let [first, second] = [0, 1].map(|place| net.add_job(place, &format!("{add} PREPARED 1m")));
             let rival = if key % 2 == 0 { format!("ENQUEUE {second}") } else { add };
-            net.tell(1, &rival);
+            net.send(1, &rival);
             net.run(Millis(pause));
-            assert_eq!(net.say(0, &format!("ENQUEUE {first} {first}")), ":1");
+            assert_eq!(net.call(0, &format!("ENQUEUE {first} {first}")), ":1");
             net.run(Millis(200));
         }
         let queued: u64 =
-            (0..5).map(|place| net.say(place, "QLEN q")[1..].parse::<u64>().expect("a number")).sum();
+            (0..5).map(|place| net.call(place, "QLEN q")[1..].parse::<u64>().expect("a number")).sum();
         assert_eq!(queued, 10, "{replicas} replicas, {pause} ms apart");
     }
 }
@@ -92,9 +92,9 @@ fn the_commit_of_a_replacement_spares_a_job_that_runs_at_another_node() {
     let old = net.add_job(0, "ADDJOB q old 1000 DEDUP k");
     let new = net.add_job(1, "ADDJOB q new 1000 DEDUP k REPLACE PREPARED 60");
     assert_eq!(net.take(0, "q").as_ref(), Some(&old));
-    assert_eq!(net.say(2, &format!("ENQUEUE {new}")), ":1");
+    assert_eq!(net.call(2, &format!("ENQUEUE {new}")), ":1");
     net.run(Millis(100));
-    assert_eq!(net.say(0, &format!("WORKING {old}")), ":300");
+    assert_eq!(net.call(0, &format!("WORKING {old}")), ":300");
     assert_eq!(net.holders(&new), 0);
 }
 
@@ -115,7 +115,7 @@ fn a_job_passes_its_key_on_to_a_prepared_successor_whatever_its_window() {
         let first = net.add_job(0, "ADDJOB q one 0 DEDUP k WINDOW 1m");
         let next = net.add_job(0, &format!("ACKJOB {first} THEN ADDJOB q two 0 DEDUP k PREPARED 60"));
         net.run(Millis(100));
-        assert_eq!(net.say(0, &format!("ENQUEUE {next}")), ":1");
+        assert_eq!(net.call(0, &format!("ENQUEUE {next}")), ":1");
         assert_eq!(net.take(0, "q"), Some(next));
     }
 }

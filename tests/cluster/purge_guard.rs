@@ -16,11 +16,11 @@ const HAND_OFFS: [&[&str]; 4] = [
 /// Returns three nodes, of which the first has handed a job off while its disk was hanging.
 fn after_an_unwritten_hand_off(commands: &[&str]) -> Net {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.let_disk_hang(0, true);
     let mut id = String::new();
     for command in commands {
-        id = net.say(0, &command.replace("ID", &id))[1..].to_owned();
+        id = net.call(0, &command.replace("ID", &id))[1..].to_owned();
     }
     net.run(Millis(1100));
     net
@@ -39,15 +39,15 @@ fn a_purge_is_refused_at_every_node_until_the_holder_can_write_again() {
         ];
         for place in [0, 1] {
             for purge in purges {
-                assert!(net.say(place, purge).starts_with("-MISCONF"), "{commands:?}: {purge} at {place}");
+                assert!(net.call(place, purge).starts_with("-MISCONF"), "{commands:?}: {purge} at {place}");
             }
             for other in ["QPURGE a.other", "QPURGE b*", "QPURGE a.from KEYS", "QCONF SET a.from retry 5"] {
-                assert_eq!(net.say(place, other), "+OK", "{commands:?}: {other} at {place}");
+                assert_eq!(net.call(place, other), "+OK", "{commands:?}: {other} at {place}");
             }
         }
         net.set_disk_failing(0, false);
         net.let_disk_hang(0, false);
-        purges.into_iter().for_each(|purge| assert_eq!(net.say(1, purge), "+OK"));
+        purges.into_iter().for_each(|purge| assert_eq!(net.call(1, purge), "+OK"));
     }
 }
 
@@ -55,8 +55,8 @@ fn a_purge_is_refused_at_every_node_until_the_holder_can_write_again() {
 fn a_purge_waits_for_a_slow_disk_but_not_for_ever() {
     for place in [0, 1] {
         let mut net = after_an_unwritten_hand_off(HAND_OFFS[0]);
-        assert!(net.say_within(place, "QPURGE a.from", Millis(11_000)).starts_with("-MISCONF"));
-        let client = net.tell(place, "QPURGE a.from");
+        assert!(net.call_within(place, "QPURGE a.from", Millis(11_000)).starts_with("-MISCONF"));
+        let client = net.send(place, "QPURGE a.from");
         assert_eq!(net.await_answer(place, client, Millis(2000)), None);
         net.let_disk_hang(0, false);
         assert_eq!(net.await_answer(place, client, Millis(20)).as_deref(), Some("+OK"));
@@ -68,30 +68,30 @@ fn hand_offs_that_were_written_before_the_disk_failed_hold_up_no_purge() {
     let mut net = after_an_unwritten_hand_off(HAND_OFFS[1]);
     net.let_disk_hang(0, false);
     (0..3).for_each(|place| net.set_disk_failing(place, true));
-    assert_eq!(net.say(1, "QPURGE a.from"), "+OK");
+    assert_eq!(net.call(1, "QPURGE a.from"), "+OK");
 }
 
 #[test]
 fn a_purge_passes_over_members_that_cannot_answer() {
     let mut net = after_an_unwritten_hand_off(HAND_OFFS[0]);
     net.freeze(0);
-    assert_eq!(net.say_within(1, "QPURGE a.from", Millis(600)), "+OK");
+    assert_eq!(net.call_within(1, "QPURGE a.from", Millis(600)), "+OK");
     net.run(Millis(3000));
-    assert_eq!(net.say_within(1, "QPURGE a.from", Millis(5)), "+OK");
+    assert_eq!(net.call_within(1, "QPURGE a.from", Millis(5)), "+OK");
 
     let mut net = Net::cluster(3);
     net.nodes[0].announces = Some(Features::from_bits(Features::ALL.bits() & !(1 << 15)));
-    net.turn_files_on(&[0, 1, 2]);
-    assert_eq!(net.say(1, "QPURGE q"), "+OK");
+    net.enable_aof(&[0, 1, 2]);
+    assert_eq!(net.call(1, "QPURGE q"), "+OK");
     assert_eq!(net.delivered["ASKUNWRITTEN"], 1, "a node of 0.8.0 is not asked");
 }
 
 #[test]
 fn a_purge_takes_effect_although_its_client_has_gone() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     net.add_job(0, "ADDJOB q x 0");
-    let client = net.tell(1, "QPURGE q");
+    let client = net.send(1, "QPURGE q");
     net.hang_up(1, client);
     net.run(Millis(1000));
     assert_eq!((net.jobs(), net.nodes[1].engine.blocked_count()), (0, 0));
@@ -101,10 +101,10 @@ fn a_purge_takes_effect_although_its_client_has_gone() {
 fn a_job_that_is_added_while_a_purge_waits_stays() {
     for purge in ["QPURGE q", "QPURGE q WHERE a=1", "QCONF SET q purged-until 4000000000000"] {
         let mut net = Net::cluster(3);
-        net.turn_files_on(&[0, 1, 2]);
+        net.enable_aof(&[0, 1, 2]);
         let old = net.add_job(0, "ADDJOB q old 0 ATTR a 1");
         net.freeze(2);
-        let client = net.tell(1, purge);
+        let client = net.send(1, purge);
         net.run(Millis(100));
         let new = [0, 1].map(|place| net.add_job(place, "ADDJOB q new 0 REPLICATE 1 ATTR a 1"));
         assert_eq!(net.await_answer(1, client, Millis(600)).as_deref(), Some("+OK"));

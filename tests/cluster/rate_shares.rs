@@ -9,22 +9,22 @@ use disque::types::{Millis, UnixMillis};
 
 use crate::budget::sized;
 use crate::combined::support::each;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
-const SICK: Place = 2;
+const SICK: NodeNumber = 2;
 const STEP: Millis = Millis(100);
 
 /// A queue with a backlog and as many waiting workers, all at one node.
 struct Backlog {
-    place: Place,
+    place: NodeNumber,
     workers: Vec<ClientId>,
     deliveries: Vec<UnixMillis>,
 }
 
 impl Backlog {
-    fn new(net: &mut Net, place: Place, queue: &str, jobs: usize) -> Backlog {
-        net.must(place, &format!("ADDJOBS {queue} 1000 REPLICATE 1 BODIES{}", " x".repeat(jobs)));
-        let workers = (0..jobs).map(|_| net.tell(place, &format!("GETJOB FROM {queue}"))).collect();
+    fn new(net: &mut Net, place: NodeNumber, queue: &str, jobs: usize) -> Backlog {
+        net.call_ok(place, &format!("ADDJOBS {queue} 1000 REPLICATE 1 BODIES{}", " x".repeat(jobs)));
+        let workers = (0..jobs).map(|_| net.send(place, &format!("GETJOB FROM {queue}"))).collect();
         Backlog { place, workers, deliveries: Vec::new() }
     }
 
@@ -39,7 +39,7 @@ fn cluster(rate: &str) -> Net {
         net.control(place, Control::Persist(Persistence::On));
         net.nodes[place].is_audited = false;
     }
-    net.must(0, &format!("QCONF SET q* rate {rate}"));
+    net.call_ok(0, &format!("QCONF SET q* rate {rate}"));
     net.run(Millis(3000));
     net
 }

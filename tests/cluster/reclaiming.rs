@@ -21,7 +21,7 @@ fn small(nodes: usize) -> Net {
 
 /// Sends a command that must not be refused.
 fn run(net: &mut Net, line: &str) -> String {
-    let client = net.tell(0, line);
+    let client = net.send(0, line);
     let answer =
         net.await_answer(0, client, Millis(5000)).unwrap_or_else(|| panic!("no answer to {line:.80}"));
     assert!(!answer.starts_with('-'), "{line:.80}: {answer}");
@@ -182,8 +182,8 @@ fn pending_jobs_the_state_of_chords_and_the_keys_of_users_are_never_given_up() {
     }
     assert_eq!(pending.map(|job| net.show(0, &job, "state")), [(); 3].map(|_| Some("queued".to_owned())));
     assert_eq!(net.add_job(1, "ADDJOB t.q x 1000 DEDUP order-1 WINDOW 3600"), keyed);
-    assert!(net.say(1, "SHOW KEY celery.results celery-task-meta-599").contains(&text(8000)));
-    assert_eq!(net.say(1, "SHOW KEY celery.results celery-task-meta-0"), "$-1");
+    assert!(net.call(1, "SHOW KEY celery.results celery-task-meta-599").contains(&text(8000)));
+    assert_eq!(net.call(1, "SHOW KEY celery.results celery-task-meta-0"), "$-1");
 }
 
 fn stored_purges(net: &Net, place: usize) -> usize {
@@ -209,7 +209,7 @@ fn a_purge_goes_after_an_hour() {
 #[test]
 fn a_purge_stays_for_a_member_that_is_down_and_its_jobs_stay_gone_through_later_restarts() {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[0, 1, 2]);
+    net.enable_aof(&[0, 1, 2]);
     let job = net.add_job(2, "ADDJOB q x 1000");
     net.run(Millis(1000));
     net.kill(2);
@@ -259,7 +259,7 @@ fn a_generated_key_is_searched_for_only_if_it_may_have_been_sent_before() {
     let job = net.add_job(0, add);
     assert_eq!(asked(&net), 0);
     for place in 0..5 {
-        let answer = net.say(place, &format!("{add} WITHSTATE"));
+        let answer = net.call(place, &format!("{add} WITHSTATE"));
         assert!(answer.contains(&job) && answer.contains("known"), "{answer}");
     }
     assert!(asked(&net) > 0);
@@ -292,7 +292,7 @@ fn keys_that_fill_a_cluster_can_be_released_without_losing_a_job() {
     for number in 1.. {
         let Some(job) = answer.strip_prefix('+') else { break };
         run(&mut net, &format!("ACKJOB {job}"));
-        answer = net.say(0, &add(number));
+        answer = net.call(0, &add(number));
     }
     assert!(answer.starts_with("-NOREPL"), "{answer}");
     run(&mut net, "QPURGE t.* KEYS");

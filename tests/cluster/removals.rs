@@ -4,14 +4,14 @@ use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::combined::support::{each, pairs};
-use crate::net::{Net, Place, id, ip};
+use crate::net::{Net, NodeNumber, id, ip};
 
 /// Makes the first six addresses a node's seeds.
-fn set_seeds(net: &mut Net, place: Place) {
+fn set_seeds(net: &mut Net, place: NodeNumber) {
     net.control(place, Control::Seeds((1..=6).map(|number| (ip(number), 7711).into()).collect()));
 }
 
-fn join(net: &mut Net, number: usize) -> Place {
+fn join(net: &mut Net, number: usize) -> NodeNumber {
     let place = net.add_node(number, net.nodes[0].settings.clone());
     set_seeds(net, place);
     net.run(Millis(5000));
@@ -21,7 +21,7 @@ fn join(net: &mut Net, number: usize) -> Place {
 /// Loses the third node with so many jobs, starts a fourth, removes the third, and finishes the jobs.
 fn replace_third_node(jobs: usize) -> Net {
     let mut net = Net::cluster(3);
-    net.turn_files_on(&[2]);
+    net.enable_aof(&[2]);
     (0..jobs).for_each(|_| _ = net.add_job(2, "ADDJOB q x 0 REPLICATE 3"));
     net.kill(2);
     join(&mut net, 4);
@@ -46,7 +46,7 @@ fn a_removed_node_stays_out_when_the_members_that_removed_it_are_replaced() {
                 join(&mut net, 5 + replaced);
             }
         }
-        let worker = net.tell(removed, "GETJOB FROM q");
+        let worker = net.send(removed, "GETJOB FROM q");
         assert_eq!(net.await_answer(removed, worker, Millis(100_000)), None);
         assert!(net.nodes[removed].engine.monitoring().is_removed());
         for place in net.living() {

@@ -7,7 +7,7 @@ use disque::engine::Persistence;
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 #[test]
 fn when_a_holder_fails_its_copies_are_made_elsewhere() {
@@ -95,14 +95,14 @@ fn holders_that_rc1_does_not_know_make_themselves_known_to_it() {
     for job in &jobs {
         let known = net.show(0, job, "nodes-delivered").expect("it added the job");
         assert_eq!(known, net.holders(job).to_string(), "{:?}", net.states(job));
-        assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+        assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     }
     net.run(Millis(300_000));
     assert_eq!(jobs.iter().map(|job| net.holders(job)).sum::<usize>(), 0);
 }
 
 /// A node is killed and comes back at once with nothing, as if its file had been damaged all over, and says so if `tells`.
-fn lose_everything(net: &mut Net, place: Place, tells: bool) -> Place {
+fn lose_everything(net: &mut Net, place: NodeNumber, tells: bool) -> NodeNumber {
     net.kill(place);
     let place = net.restart(place);
     if tells {
@@ -140,7 +140,7 @@ fn a_node_that_has_lost_an_acknowledgement_is_told_again() {
     // Node 2 does not answer, so that the others remember; node 1 has confirmed.
     net.cut(2, 0);
     net.cut(2, 1);
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     net.run(Millis(1_000));
     net.kill(1);
     let again = net.restart(1);
@@ -183,7 +183,7 @@ fn lostjobs_is_answered_once_the_link_is_up() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     let again = lose_everything(&mut net, 0, false);
     let copies = |net: &mut Net| net.show(again, &job, "state").is_some();
-    net.say(again, &format!("DELJOB {job}"));
+    net.call(again, &format!("DELJOB {job}"));
     net.cut_link(1, again);
     net.control(again, Control::RecordsLost);
     net.run(Millis(100));

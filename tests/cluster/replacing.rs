@@ -6,7 +6,7 @@ use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::combined::support::{each, pairs};
-use crate::net::{Net, Place, id, ip};
+use crate::net::{Net, NodeNumber, id, ip};
 
 const JOBS: usize = 10;
 
@@ -28,7 +28,7 @@ fn cluster_with_jobs(nodes: usize) -> Net {
 }
 
 /// Replaces a node by an empty one with a new ID, which meets the others at once. Returns the new node.
-fn replace(net: &mut Net, place: Place, address: Address) -> Place {
+fn replace(net: &mut Net, place: NodeNumber, address: Address) -> NodeNumber {
     let number = 100 + net.nodes.len();
     let ip = match address {
         Address::Same => {
@@ -141,7 +141,7 @@ fn a_removed_node_that_boots_again_delivers_no_replicated_job() {
         let old = net.restart_from_file(0);
         let seeds = net.living().into_iter().map(|place| (net.nodes[place].ip, 7711).into()).collect();
         net.control(old, Control::Seeds(seeds));
-        let worker = net.tell(old, "GETJOB FROM q");
+        let worker = net.send(old, "GETJOB FROM q");
         assert_eq!(net.await_answer(old, worker, Millis(400_000)), None);
         assert_eq!(net.bodies("single"), ["x"], "no other node has this one");
         assert!(net.info(old).refused);
@@ -153,13 +153,13 @@ fn a_running_node_that_is_removed_leaves_its_replicated_jobs_to_the_others() {
     let mut net = cluster_with_jobs(3);
     (1..3).for_each(|place| net.forget(place, id(1)));
     net.run(Millis(10_000));
-    assert_eq!(net.say(0, "QLEN q"), ":0");
+    assert_eq!(net.call(0, "QLEN q"), ":0");
     assert_eq!(net.bodies("q").len(), JOBS);
 
     // An operator who wants them delivered here too makes it a cluster of its own.
     [id(2), id(3)].into_iter().for_each(|node| net.forget(0, node));
     net.run(Millis(1000));
-    assert_eq!(net.say(0, "QLEN q"), format!(":{JOBS}"));
+    assert_eq!(net.call(0, "QLEN q"), format!(":{JOBS}"));
 }
 
 /// Stops the first node, lets the others finish its jobs, and then stops them too.
@@ -176,7 +176,7 @@ fn stop_one_by_one() -> Net {
 fn the_node_that_stopped_first_and_starts_first_repeats_no_finished_job() {
     let mut net = stop_one_by_one();
     let first = net.restart_from_file(0);
-    let worker = net.tell(first, "GETJOB FROM q");
+    let worker = net.send(first, "GETJOB FROM q");
     net.run(Millis(50_000));
     (1..3).for_each(|place| _ = net.restart_from_file(place));
     assert_eq!(net.await_answer(first, worker, Millis(60_000)), None);
@@ -190,7 +190,7 @@ fn a_restarted_node_whose_peers_stay_down_delivers_its_jobs_after_the_hold() {
     net.run(Millis(59_000));
     assert_eq!(net.bodies("q").len(), 0);
     net.run(Millis(3000));
-    assert_eq!(net.say(first, "QLEN q"), format!(":{JOBS}"));
+    assert_eq!(net.call(first, "QLEN q"), format!(":{JOBS}"));
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_job_that_expires_while_its_node_is_down_is_counted() {
     net.add_job(0, "ADDJOB q early 0 TTL 1");
     net.add_job(0, "ADDJOB q lost 0 TTL 10");
     let done = net.add_job(0, "ADDJOB q done 0 TTL 10");
-    net.must(0, &format!("ACKJOB {done}"));
+    net.call_ok(0, &format!("ACKJOB {done}"));
     net.run(Millis(2000));
     net.kill(0);
     net.skip(Millis(20_000));
@@ -216,7 +216,7 @@ fn empty_nodes_wait_for_a_stopped_member_only_if_it_may_have_an_aof() {
         let mut net = Net::cluster(nodes);
         (0..nodes).for_each(|place| net.stop(place));
         let back = Vec::from_iter((1..nodes).map(|place| net.restart(place)));
-        net.turn_files_on(if has_aof { &back } else { &[] });
+        net.enable_aof(if has_aof { &back } else { &[] });
         for place in back {
             assert_eq!(net.nodes[place].engine.monitoring().is_bootstrapping(), has_aof, "{nodes} nodes");
         }

@@ -10,7 +10,7 @@ use crate::net::Net;
 #[test]
 fn a_producer_is_answered_when_the_copies_are_confirmed_and_not_before() {
     let mut net = Net::cluster(3);
-    let client = net.tell(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
+    let client = net.send(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
     assert_eq!(net.answer(0, client), None, "nothing is confirmed yet");
     let begin = net.now;
     let answer = net.await_answer(0, client, Millis(1000)).expect("the copies are confirmed");
@@ -48,7 +48,7 @@ fn a_silent_node_is_replaced_by_another_after_50_ms() {
 fn a_node_that_had_no_room_is_asked_again() {
     let mut net = Net::cluster(2);
     net.set_short_of_memory(1, true);
-    let client = net.tell(0, "ADDJOB q hello 5000 REPLICATE 2");
+    let client = net.send(0, "ADDJOB q hello 5000 REPLICATE 2");
     assert_eq!(net.await_answer(0, client, Millis(2000)), None);
     net.set_short_of_memory(1, false);
     assert!(net.await_answer(0, client, Millis(1000)).is_some_and(|answer| answer.starts_with("+D-")));
@@ -58,7 +58,7 @@ fn a_node_that_had_no_room_is_asked_again() {
 fn a_node_whose_disk_fails_takes_no_copies_until_it_is_back() {
     let mut net = Net::cluster(2);
     net.control(1, Control::DiskFailing(true));
-    let client = net.tell(0, "ADDJOB q hello 5000 REPLICATE 2");
+    let client = net.send(0, "ADDJOB q hello 5000 REPLICATE 2");
     assert_eq!(net.await_answer(0, client, Millis(2000)), None);
     net.control(1, Control::DiskFailing(false));
     assert!(net.await_answer(0, client, Millis(1000)).is_some_and(|answer| answer.starts_with("+D-")));
@@ -68,7 +68,7 @@ fn a_node_whose_disk_fails_takes_no_copies_until_it_is_back() {
 fn a_replication_timeout_gives_norepl_and_leaves_no_replica() {
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
-    let client = net.tell(0, "ADDJOB q hello 500 REPLICATE 3");
+    let client = net.send(0, "ADDJOB q hello 500 REPLICATE 3");
     let begin = net.now;
     let answer = net.await_answer(0, client, Millis(2000)).expect("it is told");
     assert_eq!(answer, "-NOREPL Timeout reached before replicating to the requested number of nodes");
@@ -81,7 +81,7 @@ fn a_replication_timeout_gives_norepl_and_leaves_no_replica() {
 fn an_unconfirmed_job_is_dropped_if_its_producer_disconnects() {
     let mut net = Net::cluster(3);
     net.set_short_of_memory(2, true);
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 3");
     net.run(Millis(100));
     assert_eq!(net.jobs(), 2);
     net.hang_up(0, client);
@@ -93,7 +93,7 @@ fn an_unconfirmed_job_is_dropped_if_its_producer_disconnects() {
 fn a_job_that_expires_during_replication_is_refused() {
     let mut net = Net::cluster(2);
     net.set_short_of_memory(1, true);
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 2 TTL 1");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 2 TTL 1");
     let answer = net.await_answer(0, client, Millis(3000)).expect("it is told");
     assert_eq!(answer, "-NOREPL job removed (expired?) before the requested replication level was achieved");
     net.run(Millis(10));
@@ -103,14 +103,14 @@ fn a_job_that_expires_during_replication_is_refused() {
 #[test]
 fn more_copies_than_reachable_nodes_are_refused_at_once() {
     let mut net = Net::cluster(2);
-    let answer = net.say(0, "ADDJOB q hello 0 REPLICATE 3");
+    let answer = net.call(0, "ADDJOB q hello 0 REPLICATE 3");
     assert_eq!(answer, "-NOREPL Not enough reachable nodes for the requested replication level");
 }
 
 #[test]
 fn asynchronous_copies_exist_a_moment_after_the_answer() {
     let mut net = Net::cluster(3);
-    let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3 ASYNC");
+    let client = net.send(0, "ADDJOB q hello 0 REPLICATE 3 ASYNC");
     let answer = net.answer(0, client).expect("it is answered at once");
     net.run(Millis(10));
     let job = job_in(answer.trim_start_matches('+')).expect("an ID");
@@ -146,7 +146,7 @@ fn a_delayed_job_is_queued_once_and_by_its_first_node() {
 #[test]
 fn a_node_that_leaves_places_jobs_elsewhere_and_keeps_none() {
     let mut net = Net::cluster(3);
-    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    assert_eq!(net.call(0, "CLUSTER LEAVING yes"), "+OK");
     net.run(Millis(100));
     for line in ["ADDJOB q hello 1000 REPLICATE 2 RETRY 60", "ADDJOB q hello 0 REPLICATE 2 RETRY 60 ASYNC"] {
         let job = net.add_job(0, line);
@@ -156,7 +156,7 @@ fn a_node_that_leaves_places_jobs_elsewhere_and_keeps_none() {
         assert_eq!(states.iter().filter(|state| *state == "queued").count(), 1, "{states:?}");
         assert_eq!(states.iter().filter(|state| *state == "active").count(), 1, "{states:?}");
     }
-    let answer = net.say(0, "ADDJOB q hello 0 REPLICATE 3");
+    let answer = net.call(0, "ADDJOB q hello 0 REPLICATE 3");
     assert!(answer.ends_with("for the following reason: I'm leaving the cluster"), "{answer}");
 }
 
@@ -166,7 +166,7 @@ fn an_at_most_once_job_that_is_placed_elsewhere_is_delivered() {
     for rc1 in [false, true] {
         let mut net = Net::cluster(3);
         (1..3).for_each(|place| net.turn_rc1(place, rc1));
-        net.say(0, "CLUSTER LEAVING yes");
+        net.call(0, "CLUSTER LEAVING yes");
         net.run(Millis(1000));
         for line in ["ADDJOB q hello 1000 REPLICATE 1 RETRY 0", "ADDJOB q hello 0 REPLICATE 1 RETRY 0 ASYNC"]
         {
@@ -186,10 +186,10 @@ fn an_at_most_once_job_placed_elsewhere_keeps_its_delay() {
     for rc1 in [false, true] {
         let mut net = Net::cluster(2);
         net.turn_rc1(1, rc1);
-        net.say(0, "CLUSTER LEAVING yes");
+        net.call(0, "CLUSTER LEAVING yes");
         net.run(Millis(1_000));
         net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0 DELAY 5");
-        let client = net.tell(1, "GETJOB FROM q");
+        let client = net.send(1, "GETJOB FROM q");
         net.run(Millis(4_900));
         assert_eq!(net.answer(1, client), None, "RC1 {rc1}");
         net.await_answer(1, client, Millis(40_000)).expect("its delay is over");
@@ -199,13 +199,13 @@ fn an_at_most_once_job_placed_elsewhere_keeps_its_delay() {
 #[test]
 fn a_paused_queue_takes_no_copies() {
     let mut net = Net::cluster(2);
-    assert_eq!(net.say(1, "PAUSE q in"), "+in");
-    let client = net.tell(0, "ADDJOB q hello 300 REPLICATE 2");
+    assert_eq!(net.call(1, "PAUSE q in"), "+in");
+    let client = net.send(0, "ADDJOB q hello 300 REPLICATE 2");
     assert!(net.await_answer(0, client, Millis(1000)).is_some_and(|answer| answer.starts_with("-NOREPL")));
-    assert_eq!(net.say(1, "PAUSE q none bcast"), "+none");
-    assert_eq!(net.say(1, "PAUSE q in bcast"), "+in");
+    assert_eq!(net.call(1, "PAUSE q none bcast"), "+none");
+    assert_eq!(net.call(1, "PAUSE q in bcast"), "+in");
     net.run(Millis(10));
-    assert_eq!(net.say(0, "ADDJOB q hello 300 REPLICATE 2"), "-PAUSED Queue paused in input, try later");
+    assert_eq!(net.call(0, "ADDJOB q hello 300 REPLICATE 2"), "-PAUSED Queue paused in input, try later");
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn an_ack_removes_a_replica_that_had_to_be_resent() {
     }));
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 60");
     net.lose = None;
-    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(0, &format!("ACKJOB {job}")), ":1");
     net.run(Millis(100));
     assert_eq!(net.jobs(), 0);
 }
@@ -243,15 +243,15 @@ fn nodes_that_leave_one_after_the_other_and_come_back_lose_no_job() {
     let waiting = net.add_job(0, "ADDJOB q waits 1000 REPLICATE 2 RETRY 300");
     let failed = net.add_job(0, "ADDJOB busy works 1000 REPLICATE 2 RETRY 300");
     assert_eq!(net.take(0, "busy"), Some(failed.clone()));
-    assert_eq!(net.say(0, &format!("NACK {failed} DELAY 1h")), ":1");
+    assert_eq!(net.call(0, &format!("NACK {failed} DELAY 1h")), ":1");
     for leaver in [0, 1, 0] {
-        net.say(leaver, "CLUSTER LEAVING yes");
+        net.call(leaver, "CLUSTER LEAVING yes");
         net.run(Millis(2_000));
         for job in [&waiting, &failed] {
             assert_eq!(net.show(leaver, job, "state"), None, "node {leaver} has given it away");
             assert!(net.show(1 - leaver, job, "state").is_some(), "the other one keeps it");
         }
-        net.say(leaver, "CLUSTER LEAVING no");
+        net.call(leaver, "CLUSTER LEAVING no");
         net.run(Millis(2_000));
     }
 }
@@ -266,10 +266,10 @@ fn replication_gets_one_rc1_tick_however_short_the_timeout() {
         "ADDJOBS q 1 REPLICATE 3 BODIES x y",
     ] {
         let mut net = Net::cluster(3);
-        let answer = net.say(0, command);
+        let answer = net.call(0, command);
         assert!(answer.contains("D-"), "{command}: {answer}");
         net.freeze(2);
-        let producer = net.tell(0, &command.replace(" q ", " other "));
+        let producer = net.send(0, &command.replace(" q ", " other "));
         assert_eq!(net.await_answer(0, producer, Millis(99)), None, "{command}");
         let answer = net.await_answer(0, producer, Millis(5000)).expect("an answer");
         assert!(answer.starts_with("-NOREPL"), "{command}: {answer}");

@@ -3,17 +3,17 @@
 use disque::internals::{Control, Message};
 use disque::types::Millis;
 
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
 const ADD: &str = "ADDJOB q body 1000 DEDUP k WINDOW 2m";
 
-fn reply(net: &mut Net, place: Place, line: &str) -> String {
-    let client = net.tell(place, line);
+fn reply(net: &mut Net, place: NodeNumber, line: &str) -> String {
+    let client = net.send(place, line);
     net.await_answer(place, client, Millis(3000)).expect("a reply")
 }
 
 #[track_caller]
-fn assert_norepl(net: &mut Net, place: Place, line: &str) {
+fn assert_norepl(net: &mut Net, place: NodeNumber, line: &str) {
     let answer = reply(net, place, line);
     assert!(answer.starts_with("-NOREPL"), "{line}: {answer}");
 }
@@ -33,7 +33,7 @@ fn heal_and_run_jobs(net: &mut Net) -> Vec<String> {
     let mut jobs = Vec::new();
     for place in 0..net.nodes.len() {
         while let Some(job) = net.take(place, "q") {
-            net.say(place, &format!("ACKJOB {job}"));
+            net.call(place, &format!("ACKJOB {job}"));
             jobs.push(job);
         }
     }
@@ -50,7 +50,7 @@ fn a_job_that_is_under_way_at_a_cut_is_not_doubled() {
         let mut net = refused_at_a_cut(&add);
         let job = reply(&mut net, 1, &add.replace("1000", "2500"));
         net.run(Millis(cut));
-        assert_eq!(net.say(0, "QLEN q"), ":0", "{add}");
+        assert_eq!(net.call(0, "QLEN q"), ":0", "{add}");
         assert_eq!(heal_and_run_jobs(&mut net), [&job[1..]], "{add}, {cut}");
     }
 }
@@ -59,7 +59,7 @@ fn a_job_that_is_under_way_at_a_cut_is_not_doubled() {
 fn a_job_is_not_doubled_if_the_resent_one_has_finished() {
     let mut net = refused_at_a_cut(ADD);
     let job = reply(&mut net, 1, ADD);
-    net.say(1, &format!("ACKJOB {}", &job[1..]));
+    net.call(1, &format!("ACKJOB {}", &job[1..]));
     assert_eq!(heal_and_run_jobs(&mut net), [""; 0]);
     assert_eq!(reply(&mut net, 0, ADD), job);
 }
@@ -71,7 +71,7 @@ fn jobs_whose_node_stalls_before_it_sends_their_replicas_are_not_doubled() {
         let add = |key| format!("ADDJOB q body {timeout} DEDUP disque-resend:{key} WINDOW 60");
         let mut net = Net::cluster(3);
         net.cut_off(0);
-        let clients = [0, 1, 2].map(|key| net.tell(0, &add(key)));
+        let clients = [0, 1, 2].map(|key| net.send(0, &add(key)));
         net.stall(0);
         net.heal();
         net.run(Millis(4000));
@@ -126,7 +126,7 @@ fn a_job_that_its_peers_refused_holds_up_its_group_only_until_they_recover() {
         net.run(Millis(outage));
         (1..3).for_each(|peer| net.set_disk_failing(peer, false));
         net.add_job(0, "ADDJOB q later 1000 GROUP g");
-        let worker = net.tell(0, "GETJOB FROM q");
+        let worker = net.send(0, "GETJOB FROM q");
         assert!(net.await_answer(0, worker, Millis(1500)).is_some(), "{outage}");
     }
 }
@@ -158,7 +158,7 @@ fn a_confirmed_job_survives_when_its_creator_withdraws_it() {
 fn two_jobs_without_replicas_do_not_withdraw_each_other() {
     let mut net = Net::cluster(2);
     net.cut_off(0);
-    let clients = [0, 1].map(|place| (place, net.tell(place, "ADDJOB q body 0 DEDUP k")));
+    let clients = [0, 1].map(|place| (place, net.send(place, "ADDJOB q body 0 DEDUP k")));
     net.run(Millis(1000));
     let jobs = heal_and_run_jobs(&mut net);
     for (place, client) in clients {
@@ -171,8 +171,8 @@ fn a_key_can_be_reused_although_the_peers_have_missed_the_end_of_its_job() {
     let mut net = Net::cluster(3);
     let first = net.add_job(0, "ADDJOB q one 1000 DEDUP k");
     net.lose = Some(Box::new(|_, _, message| matches!(message, Message::End { .. })));
-    net.say(0, &format!("ACKJOB {first}"));
-    let client = net.tell(0, "ADDJOB q two 1000 DEDUP k REPLICATE 3");
+    net.call(0, &format!("ACKJOB {first}"));
+    let client = net.send(0, "ADDJOB q two 1000 DEDUP k REPLICATE 3");
     let second = net.await_answer(0, client, Millis(20)).expect("a reply");
     assert_eq!(net.states(&first), ["acked", "active", "active"]);
     assert_eq!(net.states(&second[1..]), ["queued", "active", "active"]);
@@ -181,7 +181,7 @@ fn a_key_can_be_reused_although_the_peers_have_missed_the_end_of_its_job() {
 #[test]
 fn a_job_without_replicas_can_be_cancelled_or_replaced_and_expires() {
     let mut net = refused_at_a_cut(ADD);
-    assert_eq!(net.say(0, "CANCEL KEY q k"), ":1");
+    assert_eq!(net.call(0, "CANCEL KEY q k"), ":1");
     assert_eq!(heal_and_run_jobs(&mut net), [""; 0]);
 
     let mut net = refused_at_a_cut(ADD);

@@ -15,7 +15,7 @@ use disque::types::Millis;
 use crate::budget::tries;
 use crate::clients::job_in;
 use crate::combined::support::{cluster, each};
-use crate::net::{Net, Place, id, ip};
+use crate::net::{Net, NodeNumber, id, ip};
 use crate::rng::Rng;
 
 const POLL_INTERVAL: Millis = Millis(50);
@@ -72,11 +72,11 @@ struct Rollout {
     rng: Rng,
     settings: EngineSettings,
     /// The nodes that the operator runs.
-    nodes: Vec<Place>,
+    nodes: Vec<NodeNumber>,
     /// The removed nodes that are down, and those that have booted again.
-    removed: Vec<Place>,
-    returned: Vec<Place>,
-    producers: Vec<(Place, ClientId)>,
+    removed: Vec<NodeNumber>,
+    returned: Vec<NodeNumber>,
+    producers: Vec<(NodeNumber, ClientId)>,
     confirmed: BTreeSet<String>,
 }
 
@@ -95,7 +95,7 @@ impl Rollout {
     }
 
     /// Gives a node an AOF, and all addresses that were ever in use as its seeds.
-    fn configure(&mut self, place: Place) {
+    fn configure(&mut self, place: NodeNumber) {
         let addresses: BTreeSet<IpAddr> = self.net.nodes.iter().map(|node| node.ip).collect();
         self.net.nodes[place].is_audited = false;
         self.net.control(place, Control::Persist(Persistence::On));
@@ -105,10 +105,10 @@ impl Rollout {
     /// Adds a job that must survive and one that need not, and sometimes leases a job for an hour.
     fn use_cluster(&mut self) {
         let (place, options) = (self.rng.pick(&self.nodes), self.rng.pick(&JOB_OPTIONS));
-        self.producers.push((place, self.net.tell(place, &format!("ADDJOB q x 1000 RETRY 3600{options}"))));
-        self.net.tell(place, "ADDJOB q x 0 RETRY 5 TTL 10 ASYNC");
+        self.producers.push((place, self.net.send(place, &format!("ADDJOB q x 1000 RETRY 3600{options}"))));
+        self.net.send(place, "ADDJOB q x 0 RETRY 5 TTL 10 ASYNC");
         if self.rng.permille(500) {
-            self.net.tell(self.rng.pick(&self.nodes), "GETJOB TIMEOUT 500 FROM q");
+            self.net.send(self.rng.pick(&self.nodes), "GETJOB TIMEOUT 500 FROM q");
         }
     }
 
@@ -126,7 +126,7 @@ impl Rollout {
 
     fn replace(&mut self, slot: usize, how: Replacement, gate: Gate) {
         let (old, number) = (self.nodes[slot], 100 + self.net.nodes.len());
-        let ways: &[fn(&mut Net, Place)] = &[Net::stop, Net::kill, Net::freeze];
+        let ways: &[fn(&mut Net, NodeNumber)] = &[Net::stop, Net::kill, Net::freeze];
         self.rng.pick(&ways[..if how == Replacement::NewAddress { 3 } else { 2 }])(&mut self.net, old);
         let pause = Millis(self.rng.spread(5, 5000));
         self.pass(pause);
@@ -145,15 +145,15 @@ impl Rollout {
         }
     }
 
-    fn remove(&mut self, old: Place) {
+    fn remove(&mut self, old: NodeNumber) {
         let forget = format!("CLUSTER FORGET {}", self.net.nodes[old].engine.me());
-        self.nodes.iter().for_each(|place| _ = self.net.tell(*place, &forget));
+        self.nodes.iter().for_each(|place| _ = self.net.send(*place, &forget));
         self.removed.push(old);
     }
 
     /// Removes the replaced node that the new one says it waits for. Returns false if there is none.
     fn remove_as_advised(&mut self, slot: usize) -> bool {
-        let me = |place: &Place| self.net.nodes[*place].engine.me();
+        let me = |place: &NodeNumber| self.net.nodes[*place].engine.me();
         let reason =
             self.net.nodes[self.nodes[slot]].engine.monitoring().bootstrap_obstacle().unwrap_or_default();
         let old = (0..self.net.nodes.len())
@@ -162,7 +162,7 @@ impl Rollout {
         old.map(|old| self.remove(old)).is_some()
     }
 
-    fn restart_with_aof(&mut self, old: Place) -> Place {
+    fn restart_with_aof(&mut self, old: NodeNumber) -> NodeNumber {
         let file = self.net.nodes[old].file.clone();
         let new = self.net.restart_from_file(old);
         self.net.nodes[new].file = file;
@@ -204,7 +204,7 @@ impl Rollout {
         }
     }
 
-    fn is_ready(&self, place: Place) -> bool {
+    fn is_ready(&self, place: NodeNumber) -> bool {
         let (node, engine) = (&self.net.nodes[place], &self.net.nodes[place].engine);
         node.up && !engine.is_alone() && !engine.is_starting() && !engine.monitoring().is_bootstrapping()
     }
@@ -213,7 +213,7 @@ impl Rollout {
         let Gate::Wait = gate else { return self.is_ready(self.nodes[slot]) };
         let running = Vec::from_iter(self.nodes.iter().copied().filter(|place| self.net.nodes[*place].up));
         let ids = Vec::from_iter(running.iter().map(|place| self.net.nodes[*place].engine.me()));
-        let is_content = |place: &Place| {
+        let is_content = |place: &NodeNumber| {
             let monitoring = self.net.nodes[*place].engine.monitoring();
             self.is_ready(*place)
                 && monitoring.replica_shortage() == Default::default()
@@ -238,9 +238,9 @@ impl Rollout {
 
     /// Returns the answer of each of the operator's nodes to a command that takes no time, even if the node is stalled.
     fn ask_all(&mut self, command: &str) -> Vec<String> {
-        let ask = |place: &Place| {
+        let ask = |place: &NodeNumber| {
             let was_up = std::mem::replace(&mut self.net.nodes[*place].up, true);
-            let answer = self.net.say_in_transaction(*place, command);
+            let answer = self.net.call_in_transaction(*place, command);
             self.net.nodes[*place].up = was_up;
             answer
         };
@@ -270,7 +270,7 @@ impl Rollout {
         for old in &self.returned {
             let id = self.net.nodes[*old].engine.me();
             assert!(self.nodes.iter().all(|place| !self.net.members(*place).contains(&id)), "{id} is back");
-            assert_eq!(self.net.say(*old, "QLEN q"), ":0", "{id} delivers jobs");
+            assert_eq!(self.net.call(*old, "QLEN q"), ":0", "{id} delivers jobs");
         }
     }
 }

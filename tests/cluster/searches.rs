@@ -3,13 +3,13 @@
 use disque::bus::Features;
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// Adds a job at a node, dead-letters it there, and returns the ID that its worker saw.
-fn fail(net: &mut Net, place: Place, body_and_options: &str, reason: &str) -> String {
+fn fail(net: &mut Net, place: NodeNumber, body_and_options: &str, reason: &str) -> String {
     net.add_job(place, &format!("ADDJOB q {body_and_options}"));
     let id = net.take(place, "q").expect("it was added there");
-    assert_eq!(net.say(place, &format!("NACK {id} DEAD REASON {reason}")), ":1");
+    assert_eq!(net.call(place, &format!("NACK {id} DEAD REASON {reason}")), ":1");
     net.run(Millis(20));
     id
 }
@@ -20,9 +20,9 @@ fn an_error_selects_the_jobs_that_failed_alike_on_all_nodes() {
     for (place, reason) in [(0, "Timeout:17"), (1, "Timeout:4"), (2, "Timeout:17:retry"), (2, "Refused")] {
         fail(&mut net, place, "Timeout:17 0", reason);
     }
-    assert_eq!(net.say(0, "ENQUEUE IN q STATE dead ERROR Timeout:99"), ":2");
-    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR Refuse"), ":0");
-    assert_eq!(net.say(0, "CANCEL IN q STATE dead"), ":2");
+    assert_eq!(net.call(0, "ENQUEUE IN q STATE dead ERROR Timeout:99"), ":2");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead ERROR Refuse"), ":0");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead"), ":2");
 }
 
 #[test]
@@ -31,9 +31,9 @@ fn a_number_in_an_example_stands_for_any_number_unless_it_is_named_as_a_code() {
     for reason in ["order=404", "order=503", "order=500", "order=17", "status=503", "status=401"] {
         fail(&mut net, 1, "x 0", reason);
     }
-    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR order=503 FIND order=503"), ":1");
-    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR order=404"), ":3");
-    assert_eq!(net.say(0, "CANCEL IN q STATE dead ERROR status=503"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead ERROR order=503 FIND order=503"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead ERROR order=404"), ":3");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead ERROR status=503"), ":1");
 }
 
 #[test]
@@ -44,23 +44,23 @@ fn contains_and_where_read_the_whole_body_and_find_only_its_start() {
         let body = format!(r#"{{"pad":"{padding}","name":"{name}","total":{total}}}"#);
         net.add_job(place, &format!("ADDJOB q {body} 0 DELAY 1h ATTR region eu"));
     }
-    assert_eq!(net.say(0, "CANCEL IN q STATE delayed FIND Meier"), ":0");
-    assert_eq!(net.say(0, "CANCEL IN q STATE delayed WHERE region=us"), ":0");
-    assert_eq!(net.say(0, "CANCEL IN q STATE delayed CONTAINS MÜLLER WHERE BODY(total)>100"), ":1");
-    assert_eq!(net.say(0, "CANCEL IN q STATE delayed CONTAINS meier"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN q STATE delayed FIND Meier"), ":0");
+    assert_eq!(net.call(0, "CANCEL IN q STATE delayed WHERE region=us"), ":0");
+    assert_eq!(net.call(0, "CANCEL IN q STATE delayed CONTAINS MÜLLER WHERE BODY(total)>100"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN q STATE delayed CONTAINS meier"), ":1");
 }
 
 #[test]
 fn the_id_in_a_workers_log_selects_the_dead_letter_also_after_a_redrive() {
     let mut net = Net::cluster(3);
     let id = fail(&mut net, 1, "x 0", "no");
-    assert_eq!(net.say(0, &format!("ENQUEUE IN q STATE dead FIND {id}")), ":1");
+    assert_eq!(net.call(0, &format!("ENQUEUE IN q STATE dead FIND {id}")), ":1");
     net.run(Millis(50));
     let again = net.take(1, "q").expect("it was redriven");
-    net.say(1, &format!("NACK {again} DEAD"));
+    net.call(1, &format!("NACK {again} DEAD"));
     net.run(Millis(50));
-    assert_eq!(net.say(0, &format!("CANCEL IN other STATE dead FIND {id}")), ":0");
-    assert_eq!(net.say(0, &format!("CANCEL IN q STATE dead FIND {id}")), ":1");
+    assert_eq!(net.call(0, &format!("CANCEL IN other STATE dead FIND {id}")), ":0");
+    assert_eq!(net.call(0, &format!("CANCEL IN q STATE dead FIND {id}")), ":1");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn the_new_conditions_are_refused_while_an_older_node_is_a_member() {
     net.turn_old(2, Features::from_bits(Features::OURS.bits() & !CRITERIA));
     net.run(Millis(3000));
     assert!(
-        net.say(0, "CANCEL IN q STATE dead ERROR no").starts_with("-ERR A node of the cluster is too old")
+        net.call(0, "CANCEL IN q STATE dead ERROR no").starts_with("-ERR A node of the cluster is too old")
     );
-    assert_eq!(net.say(0, "CANCEL IN q STATE dead FIND no"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead FIND no"), ":1");
 }

@@ -108,9 +108,9 @@ fn add(net: &mut Net, rng: &mut Rng, job: &Job, number: usize) {
         "retrying" => "DELAY 1h",
         _ => return,
     };
-    assert!(net.say(place, "GETJOB FROM orders").contains(&id));
+    assert!(net.call(place, "GETJOB FROM orders").contains(&id));
     let reason = job.error.map(|error| format!(" REASON {error}")).unwrap_or_default();
-    assert_eq!(net.say(place, &format!("NACK {id} {fate}{reason}")), ":1");
+    assert_eq!(net.call(place, &format!("NACK {id} {fate}{reason}")), ":1");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_search_selects_what_a_naive_filter_selects() {
             let is_selected =
                 |job: &mut Job| job.state == state && conditions.iter().all(|one| one.holds(job));
             let expected = jobs.extract_if(.., is_selected).count();
-            assert_eq!(net.say(rng.below(3) as usize, &line), format!(":{expected}"), "seed {seed}: {line}");
+            assert_eq!(net.call(rng.below(3) as usize, &line), format!(":{expected}"), "seed {seed}: {line}");
             selected += expected;
         }
     }
@@ -142,7 +142,7 @@ fn move_takes_no_filter_for_its_destination() {
     let mut net = Net::of(1);
     net.add_job(0, "ADDJOB q x 0");
     for command in ["MOVE q \"user = 7\"", "MOVE q CONTAINS", "MOVE q FIND"] {
-        assert!(net.try_to_tell(0, command).is_err(), "{command}");
+        assert!(net.try_send(0, command).is_err(), "{command}");
     }
-    assert_eq!(net.say(0, "QLEN q"), ":1");
+    assert_eq!(net.call(0, "QLEN q"), ":1");
 }

@@ -4,25 +4,25 @@ use disque::bus::Features;
 use disque::internals::{Control, Demotion, FailoverDetector, SentinelView};
 use disque::types::{Millis, NodeId};
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 const STEP: Millis = Millis(100);
 
-fn view(net: &Net, place: Place) -> SentinelView {
+fn view(net: &Net, place: NodeNumber) -> SentinelView {
     SentinelView::of(&net.nodes[place].engine)
 }
 
-fn me(net: &Net, place: Place) -> NodeId {
+fn me(net: &Net, place: NodeNumber) -> NodeId {
     net.nodes[place].engine.me()
 }
 
 /// The master that a node names, if any.
-fn answer(net: &Net, place: Place) -> Option<NodeId> {
+fn answer(net: &Net, place: NodeNumber) -> Option<NodeId> {
     Some(view(net, place)).filter(|view| !view.is_cut_off).map(|view| view.master.id)
 }
 
 /// A cluster, and its nodes in the order in which they become the master.
-fn cluster<const SIZE: usize>() -> (Net, [Place; SIZE]) {
+fn cluster<const SIZE: usize>() -> (Net, [NodeNumber; SIZE]) {
     let mut net = Net::cluster(SIZE);
     net.run(Millis(2000));
     let ranked = view(&net, 0).available;
@@ -32,10 +32,10 @@ fn cluster<const SIZE: usize>() -> (Net, [Place; SIZE]) {
     (net, places)
 }
 
-struct Subscriber(Place, FailoverDetector);
+struct Subscriber(NodeNumber, FailoverDetector);
 
 impl Subscriber {
-    fn at(net: &Net, place: Place) -> Subscriber {
+    fn at(net: &Net, place: NodeNumber) -> Subscriber {
         Subscriber(place, FailoverDetector::new(&view(net, place)))
     }
 
@@ -60,7 +60,7 @@ fn a_calm_cluster_agrees_and_never_switches() {
 
 #[test]
 fn the_loss_of_the_master_is_published_once_and_in_time() {
-    let drain: fn(&mut Net, Place) = |net, place| _ = net.say(place, "CLUSTER LEAVING yes");
+    let drain: fn(&mut Net, NodeNumber) = |net, place| _ = net.call(place, "CLUSTER LEAVING yes");
     for (fault, millis) in
         [(drain, 100), (Net::stop, 100), (Net::kill, 100), (Net::freeze, 3300), (Net::cut_off, 3300)]
     {
@@ -108,7 +108,7 @@ fn the_survivor_of_exited_nodes_and_half_of_a_cluster_name_a_master() {
     assert_eq!(answer_after(&mut net, second, 3300), Some(me(&net, second)));
 }
 
-fn answer_after(net: &mut Net, place: Place, millis: u64) -> Option<NodeId> {
+fn answer_after(net: &mut Net, place: NodeNumber, millis: u64) -> Option<NodeId> {
     net.run(Millis(millis));
     answer(net, place)
 }
@@ -161,11 +161,11 @@ fn a_node_at_its_memory_limit_switches_once_in_ten_seconds() {
 }
 
 /// Lets time pass. Returns after how many milliseconds a node disconnects its clients, each time that it does.
-fn dismissals(net: &mut Net, place: Place, demotion: &mut Demotion, millis: u64) -> Vec<u64> {
+fn dismissals(net: &mut Net, place: NodeNumber, demotion: &mut Demotion, millis: u64) -> Vec<u64> {
     let due = (1..=millis / STEP.0).filter(|_| {
         net.run(STEP);
         let is_due = demotion.update(&view(net, place), net.now);
-        let is_named_by = |other: Place| other != place && answer(net, other) == Some(me(net, place));
+        let is_named_by = |other: NodeNumber| other != place && answer(net, other) == Some(me(net, place));
         assert!(!is_due || !(0..net.nodes.len()).any(is_named_by), "the clients would be sent back");
         is_due
     });
@@ -174,8 +174,8 @@ fn dismissals(net: &mut Net, place: Place, demotion: &mut Demotion, millis: u64)
 
 #[test]
 fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_five_seconds() {
-    let faults: [fn(&mut Net, [Place; 3]); 5] = [
-        |net, [master, ..]| _ = net.say(master, "CLUSTER LEAVING yes"),
+    let faults: [fn(&mut Net, [NodeNumber; 3]); 5] = [
+        |net, [master, ..]| _ = net.call(master, "CLUSTER LEAVING yes"),
         |net, [master, others @ ..]| others.into_iter().for_each(|other| net.forget(other, me(net, master))),
         |net, [master, ..]| net.cut_off(master),
         |net, [master, others @ ..]| others.into_iter().for_each(|other| net.cut(other, master)),
@@ -200,7 +200,7 @@ fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_f
 
 #[test]
 fn no_client_is_disconnected_from_a_node_that_can_still_serve_it_best() {
-    let faults: [fn(&mut Net, [Place; 3]); 4] = [
+    let faults: [fn(&mut Net, [NodeNumber; 3]); 4] = [
         |net, [_, second, _]| net.cut_off(second),
         |net, [master, second, _]| net.cut(master, second),
         |net, [master, ..]| net.set_short_of_memory(master, true),
@@ -225,7 +225,7 @@ fn a_restarted_node_learns_that_sentinel_mode_is_in_use() {
         net.run(Millis(2000));
         place
     });
-    net.say(master, "CLUSTER LEAVING yes");
+    net.call(master, "CLUSTER LEAVING yes");
     let mut demotion = Demotion::default();
     assert!((0..10).any(|_| {
         net.run(STEP);

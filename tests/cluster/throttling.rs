@@ -4,7 +4,7 @@ use disque::types::Millis;
 
 use crate::budget::sample;
 use crate::combined::support::{each, pairs};
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
 const RUN_TIME: u64 = 30;
 
@@ -14,7 +14,7 @@ fn add_jobs(
     net: &mut Net,
     seconds: u64,
     pause: u64,
-    is_stalled: impl Fn(Place, u64) -> bool,
+    is_stalled: impl Fn(NodeNumber, u64) -> bool,
 ) -> Vec<(u64, usize)> {
     net.nodes.iter_mut().for_each(|node| node.is_audited = false);
     let (mut adds, mut producer, mut sent_at) = (Vec::new(), None, 0);
@@ -27,7 +27,7 @@ fn add_jobs(
             }
         }
         if time == sent_at {
-            producer = Some(net.tell(0, "ADDJOB q x 0"));
+            producer = Some(net.send(0, "ADDJOB q x 0"));
         }
         if let Some(answer) = producer.and_then(|client| net.answer(0, client)) {
             adds.push((time - sent_at, net.holders(answer.strip_prefix('+').expect("a job"))));
@@ -64,13 +64,13 @@ fn a_throttled_peer_is_avoided_within_seconds_and_used_again_when_it_recovers() 
 fn an_add_waits_for_a_stalled_peer_only_once_although_a_lookup_timed_out_first() {
     let mut net = Net::cluster(3);
     net.stall(2);
-    net.tell(0, "ADDJOB q x 0 DEDUP a");
+    net.send(0, "ADDJOB q x 0 DEDUP a");
     net.add_job(0, "ADDJOB q x 0");
     net.run(Millis(700));
     net.thaw(2);
     net.run(Millis(1300));
     net.stall(2);
-    let producer = net.tell(0, "ADDJOB q x 0");
+    let producer = net.send(0, "ADDJOB q x 0");
     assert!(net.await_answer(0, producer, Millis(50)).is_some());
 }
 
@@ -110,7 +110,7 @@ fn a_peer_that_stalls_now_and_then_keeps_getting_replicas() {
 fn durations(net: &mut Net, line: &str) -> Vec<u64> {
     let timed = |_| {
         let began = net.now;
-        let answer = net.say_within(0, line, Millis(2000));
+        let answer = net.call_within(0, line, Millis(2000));
         assert!(!answer.starts_with('-'), "{answer}");
         net.now.since(began).0
     };
@@ -122,7 +122,7 @@ fn only_the_first_add_waits_for_a_stalled_peer_and_only_briefly() {
     let lines = ["ADDJOB q x 0", "ADDJOBS q 0 BODIES a b c", "ADDJOB topic x 0"];
     each(pairs(&[3, 5], &lines), |(nodes, line)| {
         let mut net = Net::cluster(nodes);
-        net.must(0, "QBIND topic q");
+        net.call_ok(0, "QBIND topic q");
         net.run(Millis(1000));
         let calm = durations(&mut net, line)[0];
         net.stall(2);
@@ -149,12 +149,12 @@ fn a_job_gets_its_third_replica_from_a_spare_node_while_a_peer_is_overdue() {
 fn a_job_that_demands_three_replicas_waits_for_an_overdue_peer() {
     each([("REPLICATE 3", 2), ("SYNC", 2), ("", 3)], |(option, minimum)| {
         let mut net = Net::cluster(3);
-        net.turn_files_on(&[0, 1, 2]);
+        net.enable_aof(&[0, 1, 2]);
         net.run(Millis(2000));
         net.stall(2);
-        net.say_within(0, "ADDJOB q x 0", Millis(100));
+        net.call_within(0, "ADDJOB q x 0", Millis(100));
         net.set_default_replicate_min(0, minimum);
-        let producer = net.tell(0, format!("ADDJOB q x 0 {option}").trim());
+        let producer = net.send(0, format!("ADDJOB q x 0 {option}").trim());
         assert_eq!(net.await_answer(0, producer, Millis(400)), None);
         net.thaw(2);
         assert!(net.await_answer(0, producer, Millis(100)).is_some_and(|answer| answer.starts_with("+D-")));
@@ -166,9 +166,9 @@ fn a_peer_that_stalls_halfway_through_a_pipeline_is_not_waited_for() {
     let mut net = Net::cluster(3);
     net.distant = Some((2, Millis(10)));
     net.run(Millis(3000));
-    net.tell(0, "ADDJOB q first 0");
+    net.send(0, "ADDJOB q first 0");
     net.run(Millis(8));
-    let producer = net.tell(0, "ADDJOB q second 0");
+    let producer = net.send(0, "ADDJOB q second 0");
     // The other peer has confirmed both jobs by the time at which this one confirms the first.
     net.run(Millis(6));
     net.stall(2);

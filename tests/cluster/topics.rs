@@ -9,7 +9,7 @@ use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::combined::support::{each, pairs};
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 const QUEUES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -17,20 +17,20 @@ const QUEUES: [&str; 5] = ["a", "b", "c", "d", "e"];
 fn with_topic(nodes: usize) -> Net {
     let mut net = Net::cluster(nodes);
     for queue in QUEUES {
-        assert_eq!(net.say(0, &format!("QBIND news {queue}")), "+OK");
+        assert_eq!(net.call(0, &format!("QBIND news {queue}")), "+OK");
     }
     net.run(Millis(2000));
     net
 }
 
 /// Takes and acknowledges what is in all queues, for so long; how many jobs each queue had, and how many of them were different.
-fn work(net: &mut Net, place: Place, span: Millis) -> Vec<(usize, usize)> {
+fn work(net: &mut Net, place: NodeNumber, span: Millis) -> Vec<(usize, usize)> {
     let end = net.now + span;
     let mut taken = vec![Vec::new(); QUEUES.len()];
     while net.now < end {
         for (queue, taken) in QUEUES.iter().zip(&mut taken) {
             if let Some(job) = net.take(place, queue) {
-                net.say(place, &format!("ACKJOB {job}"));
+                net.call(place, &format!("ACKJOB {job}"));
                 taken.push(job);
             }
         }
@@ -53,7 +53,7 @@ fn each_bound_queue_gets_each_job_once_and_the_body_travels_once_to_each_node() 
         (20, 0),
         "two copies of each parent, and nothing else"
     );
-    let job = net.say(0, "QPEEK a 1");
+    let job = net.call(0, "QPEEK a 1");
     let job = crate::clients::job_in(&job).expect("a job");
     assert_eq!(net.holders(&job), 3);
     assert_eq!(work(&mut net, 1, Millis(5000)), [(10, 10); 5]);
@@ -102,13 +102,13 @@ fn a_prepared_job_is_committed_or_cancelled_at_any_holder() {
     let job = net.add_job(0, "ADDJOB q pay 1000 REPLICATE 3 RETRY 1 PREPARED 60s");
     net.run(Millis(10_000));
     assert_eq!(net.take(1, "q"), None);
-    assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.call(1, &format!("ENQUEUE {job}")), ":1");
     net.run(Millis(10));
     assert_eq!(net.show(0, &job, "prepared"), None, "the others know");
     assert_eq!(net.take(2, "q"), Some(job.clone()));
-    assert_eq!(net.say(2, &format!("ACKJOB {job}")), ":1");
+    assert_eq!(net.call(2, &format!("ACKJOB {job}")), ":1");
     let job = net.add_job(0, "ADDJOB q pay 1000 REPLICATE 3 PREPARED 60s");
-    assert_eq!(net.say(2, &format!("CANCEL {job}")), ":1");
+    assert_eq!(net.call(2, &format!("CANCEL {job}")), ":1");
     net.run(Millis(200_000));
     assert_eq!(net.jobs(), 0);
 }
@@ -125,13 +125,13 @@ fn status_checks_are_not_duplicated_even_if_the_owner_dies() {
         for _ in 0..60 {
             net.run(Millis(1000));
             if let Some(check) = net.take(1, "q.check") {
-                net.say(1, &format!("ACKJOB {check}"));
+                net.call(1, &format!("ACKJOB {check}"));
                 checks.push(check);
             }
         }
         let different: BTreeSet<_> = checks.iter().collect();
         assert_eq!((checks.len(), different.len()), (2, 2), "after 10 and 30 s, killed: {kill}");
-        assert_eq!(net.say(2, &format!("ENQUEUE {job}")), ":1");
+        assert_eq!(net.call(2, &format!("ENQUEUE {job}")), ":1");
         assert_eq!(net.take(1, "q"), Some(job));
     }
 }
@@ -139,8 +139,8 @@ fn status_checks_are_not_duplicated_even_if_the_owner_dies() {
 #[test]
 fn a_bound_queue_stays_while_a_worker_asks_any_node_or_a_node_is_away() {
     let mut net = Net::cluster(3);
-    net.say(0, "QCONF SET screen.* idle-delete 1m");
-    net.say(0, "QBIND news screen.1");
+    net.call(0, "QCONF SET screen.* idle-delete 1m");
+    net.call(0, "QBIND news screen.1");
     for _ in 0..5 {
         net.run(Millis(50_000));
         assert_eq!(net.take(2, "screen.1"), None);
@@ -148,10 +148,10 @@ fn a_bound_queue_stays_while_a_worker_asks_any_node_or_a_node_is_away() {
     net.add_job(1, "ADDJOB news hello 1000");
     net.freeze(2);
     net.run(Millis(300_000));
-    assert!(net.say(0, "QBINDINGS").contains("screen.1"));
+    assert!(net.call(0, "QBINDINGS").contains("screen.1"));
     net.thaw(2);
     net.run(Millis(180_000));
-    assert_eq!([0, 1, 2].map(|place| net.say(place, "QBINDINGS")), ["*0"; 3]);
+    assert_eq!([0, 1, 2].map(|place| net.call(place, "QBINDINGS")), ["*0"; 3]);
     assert_eq!(net.jobs(), 0);
 }
 
@@ -160,10 +160,10 @@ fn a_prepared_job_is_committed_at_a_node_without_a_copy_and_not_by_working() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 2 RETRY 1 PREPARED 1h");
     let other = net.states(&job).iter().position(|state| state == "-").expect("one node has no copy");
-    net.say(0, &format!("WORKING {job}"));
+    net.call(0, &format!("WORKING {job}"));
     net.run(Millis(10_000));
     assert_eq!(net.take(other, "q"), None);
-    net.say(other, &format!("ENQUEUE {job}"));
+    net.call(other, &format!("ENQUEUE {job}"));
     net.run(Millis(100));
     assert_eq!(net.take(other, "q"), Some(job));
     assert_eq!(net.take(other, "q"), None);
@@ -173,16 +173,16 @@ fn a_prepared_job_is_committed_at_a_node_without_a_copy_and_not_by_working() {
 fn twenty_queues_get_each_message_once_at_whichever_moment_its_node_is_killed() {
     for lives in 0..6 {
         let mut net = Net::cluster(3);
-        (0..20).for_each(|queue| drop(net.say(0, &format!("QBIND news q{queue}"))));
+        (0..20).for_each(|queue| drop(net.call(0, &format!("QBIND news q{queue}"))));
         net.add_job(0, "ADDJOB news before 1000 RETRY 5");
-        let client = net.tell(0, "ADDJOB news during 1000 RETRY 5");
+        let client = net.send(0, "ADDJOB news during 1000 RETRY 5");
         net.run(Millis(lives));
         let is_confirmed = net.answer(0, client).is_some();
         net.kill(0);
         net.add_job(1, "ADDJOB news after 1000 RETRY 5");
         net.run(Millis(30_000));
         let mut length =
-            |place, queue| net.say(place, &format!("QLEN q{queue}"))[1..].parse::<u32>().expect("a number");
+            |place, queue| net.call(place, &format!("QLEN q{queue}"))[1..].parse::<u32>().expect("a number");
         let jobs: Vec<u32> = (0..20).map(|queue| length(1, queue) + length(2, queue)).collect();
         assert!(jobs == [3; 20] || (!is_confirmed && jobs == [2; 20]), "killed after {lives} ms: {jobs:?}");
     }
@@ -191,7 +191,7 @@ fn twenty_queues_get_each_message_once_at_whichever_moment_its_node_is_killed() 
 /// A cluster of three with two jobs of 100 kB in each of 50 bound queues, and a fourth node that has joined since.
 fn large_fan_out() -> Net {
     let mut net = Net::cluster(3);
-    (0..50).for_each(|queue| _ = net.say(0, &format!("QBIND topic q{queue}")));
+    (0..50).for_each(|queue| _ = net.call(0, &format!("QBIND topic q{queue}")));
     net.run(Millis(1000));
     for letter in ["a", "b"] {
         net.add_job(0, &format!("ADDJOB topic {} 0 REPLICATE 3", letter.repeat(100_000)));
@@ -218,7 +218,7 @@ fn assert_fourth_node_serves_all_alone(net: &mut Net) {
     (0..3).for_each(|place| net.kill(place));
     net.run(Millis(400_000));
     for queue in 0..50 {
-        let jobs = net.say(3, &format!("GETJOB NOHANG COUNT 2 FROM q{queue}"));
+        let jobs = net.call(3, &format!("GETJOB NOHANG COUNT 2 FROM q{queue}"));
         assert!(["a", "b"].iter().all(|letter| jobs.contains(&letter.repeat(100_000))), "q{queue}");
     }
 }
@@ -229,7 +229,7 @@ fn a_drain_and_a_repair_send_each_body_of_a_topic_once() {
         let mut net = large_fan_out();
         let bodies = count_bodies(&mut net, 0);
         if is_drain {
-            net.say(0, "CLUSTER LEAVING yes");
+            net.call(0, "CLUSTER LEAVING yes");
         } else {
             net.kill(0);
         }
@@ -245,7 +245,7 @@ fn a_drain_and_a_repair_send_each_body_of_a_topic_once() {
 fn a_replica_that_names_a_job_which_has_not_arrived_is_sent_again_at_once() {
     let mut net = large_fan_out();
     count_bodies(&mut net, 3);
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(900), |net| net.nodes[3].engine.job_count() >= 97).expect("no retry is awaited");
     net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
     assert!(net.delivered["NEEDBODY"] > 0);
@@ -258,7 +258,7 @@ fn a_node_of_an_earlier_version_gets_whole_replicas() {
     net.turn_old(3, Features::from_bits(Features::OURS.bits() & !(1 << 23)));
     net.run(Millis(5000));
     let bodies = count_bodies(&mut net, 0);
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
     assert_eq!(bodies.get(), 100);
     assert_fourth_node_serves_all_alone(&mut net);
@@ -267,16 +267,16 @@ fn a_node_of_an_earlier_version_gets_whole_replicas() {
 /// Three nodes, of which the last has missed that the only binding of `news` was removed, and gets no digests.
 fn with_missed_unbind(topic: &str) -> Net {
     let mut net = Net::cluster(3);
-    net.must(0, &format!("QBIND {topic} a"));
+    net.call_ok(0, &format!("QBIND {topic} a"));
     net.run(Millis(2000));
     net.lose = Some(Box::new(|from, to, message| match message {
         Message::Policies { .. } => (from, to) == (1, 2),
         Message::PolicyDigests { .. } => from == 2 || to == 2,
         _ => false,
     }));
-    net.must(1, &format!("QUNBIND {topic} a"));
+    net.call_ok(1, &format!("QUNBIND {topic} a"));
     net.run(Millis(100));
-    assert_ne!(net.say(2, "QBINDINGS"), net.say(0, "QBINDINGS"));
+    assert_ne!(net.call(2, "QBINDINGS"), net.call(0, "QBINDINGS"));
     net
 }
 
@@ -285,7 +285,7 @@ fn a_holder_that_missed_an_unbind_does_not_fan_out_a_job_that_it_takes_over() {
     let commands = ["ADDJOB news x 1000 REPLICATE 3", "ADDJOBS news 1000 REPLICATE 3 BODIES x y"];
     each(pairs(&["news", "new*"], &commands), |(topic, command)| {
         let mut net = with_missed_unbind(topic);
-        net.must(0, command);
+        net.call_ok(0, command);
         net.kill(0);
         net.kill(1);
         net.run(Millis(10_000));

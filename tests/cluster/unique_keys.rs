@@ -6,11 +6,11 @@ use disque::bus::Features;
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 const ADD: &str = "ADDJOB q body 2000 REPLICATE 2 RETRY 60 DEDUP";
 
-fn nodes_with(net: &mut Net, job: &str) -> Vec<Place> {
+fn nodes_with(net: &mut Net, job: &str) -> Vec<NodeNumber> {
     (0..net.nodes.len())
         .filter(|place| net.nodes[*place].up && net.show(*place, job, "state").is_some())
         .collect()
@@ -25,7 +25,7 @@ fn a_key_gives_the_same_job_at_every_node() {
             assert_eq!(net.add_job(place, &format!("{ADD} {key}")), job, "node {place}");
         }
         assert_eq!(nodes_with(&mut net, &job).len(), 2);
-        let shown = net.say((key + 2) % 5, &format!("SHOW KEY q {key}"));
+        let shown = net.call((key + 2) % 5, &format!("SHOW KEY q {key}"));
         assert!(shown.contains(&job) && shown.contains("$4 body $4 body"), "{shown}");
     }
 }
@@ -38,8 +38,8 @@ fn nodes_that_add_the_same_key_at_the_same_time_make_one_job() {
         let mut clients = Vec::new();
         for place in 0..5 {
             net.run(Millis(key % 4 * (place as u64 % 2)));
-            clients.push((place, net.tell(place, &format!("{ADD} {key}"))));
-            clients.push((place, net.tell(place, &format!("{ADD} {key}"))));
+            clients.push((place, net.send(place, &format!("{ADD} {key}"))));
+            clients.push((place, net.send(place, &format!("{ADD} {key}"))));
         }
         let answers: BTreeSet<_> = clients
             .into_iter()
@@ -49,7 +49,7 @@ fn nodes_that_add_the_same_key_at_the_same_time_make_one_job() {
     }
     net.run(Millis(3000));
     let queued: usize =
-        (0..5).map(|place| net.say(place, "QLEN q")[1..].parse::<usize>().expect("a number")).sum();
+        (0..5).map(|place| net.call(place, "QLEN q")[1..].parse::<usize>().expect("a number")).sum();
     assert_eq!(queued, 50);
 }
 
@@ -58,7 +58,7 @@ fn a_key_is_known_while_nodes_are_killed_and_join() {
     let mut net = Net::cluster(3);
     let jobs: Vec<String> = (0..20).map(|key| net.add_job(0, &format!("{ADD} {key}"))).collect();
     net.kill(0);
-    let check = |net: &mut Net, place: Place| {
+    let check = |net: &mut Net, place: NodeNumber| {
         for (key, job) in jobs.iter().enumerate() {
             assert_eq!(net.add_job(place, &format!("{ADD} {key}")), *job, "node {place}, key {key}");
         }
@@ -79,7 +79,7 @@ fn the_end_of_a_job_sets_its_key_free_at_every_node_but_not_within_its_window() 
     let mut net = Net::cluster(3);
     let (plain, held) = (net.add_job(0, &format!("{ADD} a")), net.add_job(0, &format!("{ADD} b WINDOW 1h")));
     for place in 0..3 {
-        net.say(place, &format!("ACKJOB {plain} {held}"));
+        net.call(place, &format!("ACKJOB {plain} {held}"));
     }
     net.run(Millis(100));
     let again = net.add_job(1, &format!("{ADD} a"));
@@ -101,7 +101,7 @@ fn each_side_of_a_partition_runs_its_own_job() {
     net.run(Millis(40_000));
     let jobs = [0, 1].map(|place| net.add_job(place, "ADDJOB q body 2000 REPLICATE 1 RETRY 60 DEDUP k"));
     assert_eq!(net.take(0, "q").as_ref(), Some(&jobs[0]));
-    net.say(0, &format!("ACKJOB {}", jobs[0]));
+    net.call(0, &format!("ACKJOB {}", jobs[0]));
     net.heal();
     net.run(Millis(10_000));
     assert_eq!(net.take(1, "q").as_ref(), Some(&jobs[1]));
@@ -113,9 +113,9 @@ fn a_job_does_not_get_the_id_of_one_that_ended_at_a_stalled_node() {
     let mut net = Net::cluster(3);
     let first = net.add_job(0, "ADDJOB q 1 2000 DEDUP k REPLICATE 1");
     net.take(0, "q");
-    net.say(0, &format!("ACKJOB {first}"));
+    net.call(0, &format!("ACKJOB {first}"));
     net.freeze(0);
-    let client = net.tell(2, "ADDJOB q 2 2000 DEDUP k REPLICATE 2");
+    let client = net.send(2, "ADDJOB q 2 2000 DEDUP k REPLICATE 2");
     let reply = net.await_answer(2, client, Millis(1500)).expect("a reply");
     net.thaw(0);
     net.run(Millis(5000));
@@ -133,9 +133,9 @@ fn replacing_and_cancelling_by_key_work_at_nodes_without_the_job() {
     assert_ne!(first, second);
     assert!(nodes_with(&mut net, &first).is_empty());
     let place = (0..3).find(|place| !nodes_with(&mut net, &second).contains(place)).expect("a third node");
-    assert_eq!(net.say(place, "CANCEL KEY q k"), ":1");
+    assert_eq!(net.call(place, "CANCEL KEY q k"), ":1");
     net.run(Millis(3000));
-    assert_eq!(net.say(0, "SHOW KEY q k"), "$-1");
+    assert_eq!(net.call(0, "SHOW KEY q k"), "$-1");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_chain_repeated_at_another_node_adds_one_successor() {
         assert_eq!(net.add_job(place, &chain), second, "node {place}");
     }
     assert_eq!(net.take(1, "next"), Some(second.clone()));
-    net.say(1, &format!("ACKJOB {second}"));
+    net.call(1, &format!("ACKJOB {second}"));
     net.run(Millis(10_000));
     for place in 0..3 {
         assert_eq!(net.add_job(place, &chain), second, "node {place}, after the end");
@@ -165,7 +165,7 @@ fn a_chain_that_was_refused_can_be_repeated() {
     let first = net.add_job(0, "ADDJOB q one 1000 REPLICATE 1 RETRY 60");
     let chain = format!("ACKJOB {first} THEN ADDJOB next two 300 REPLICATE 3 RETRY 60");
     net.cut(0, 2);
-    let client = net.tell(0, &chain);
+    let client = net.send(0, &chain);
     let answer = net.await_answer(0, client, Millis(2000)).expect("an answer");
     assert!(answer.starts_with("-NOREPL"), "{answer}");
     net.heal();
@@ -183,7 +183,7 @@ fn nodes_that_know_no_keys_get_no_copies() {
         let job = net.add_job(0, &format!("{ADD} {key}"));
         assert_eq!(nodes_with(&mut net, &job), [0, 2]);
     }
-    let answer = net.say(0, "ADDJOB q body 500 REPLICATE 3 DEDUP more");
+    let answer = net.call(0, "ADDJOB q body 500 REPLICATE 3 DEDUP more");
     assert!(answer.starts_with("-NOREPL"), "{answer}");
 }
 
@@ -199,13 +199,13 @@ fn cancelling_by_key_says_that_the_job_may_be_on_a_node_that_is_down() {
     let mut net = Net::cluster(3);
     net.add_job(0, "ADDJOB q x 0 DEDUP lone REPLICATE 1");
     net.add_job(0, "ADDJOB q x 0 DEDUP replicated");
-    assert_eq!(net.say(1, "CANCEL KEY q none"), ":0");
+    assert_eq!(net.call(1, "CANCEL KEY q none"), ":0");
     net.kill(0);
     assert_eq!(
-        net.say(1, "CANCEL KEY q lone"),
+        net.call(1, "CANCEL KEY q lone"),
         "-PARTIAL 0 jobs handled, but 1 node did not answer; repeat the command later"
     );
-    assert_eq!(net.say(1, "CANCEL KEY q replicated"), ":1");
+    assert_eq!(net.call(1, "CANCEL KEY q replicated"), ":1");
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn a_repeated_chain_with_a_key_neither_adds_nor_replaces_a_job() {
         let chain = format!("ACKJOB {first} THEN {add}");
         let second = net.add_job(0, &chain);
         assert_eq!(net.add_job(1, &chain), second);
-        net.say(0, &format!("ACKJOB {second}"));
+        net.call(0, &format!("ACKJOB {second}"));
         net.run(Millis::from_secs(300));
         assert_eq!(net.add_job(1, &chain), second);
         let newer = net.add_job(0, &add);
@@ -237,7 +237,7 @@ fn a_chain_that_found_its_key_taken_adds_nothing_when_it_is_repeated() {
     for place in 0..3 {
         assert_eq!(net.add_job(place, &chain), other);
     }
-    net.say(0, &format!("ACKJOB {other}"));
+    net.call(0, &format!("ACKJOB {other}"));
     net.run(Millis(100));
     let newer = net.add_job(0, "ADDJOB next newer 0 DEDUP k");
     assert_eq!(net.add_job(1, &chain), other);
@@ -248,7 +248,7 @@ fn a_chain_that_found_its_key_taken_adds_nothing_when_it_is_repeated() {
 fn a_node_that_stalls_during_a_search_asks_again() {
     const ADD: &str = "ADDJOB q body 5000 DEDUP";
     let mut net = Net::cluster(3);
-    let [resent, patient] = ["resent", "patient"].map(|key| net.tell(0, &format!("{ADD} {key}")));
+    let [resent, patient] = ["resent", "patient"].map(|key| net.send(0, &format!("{ADD} {key}")));
     net.stall(0);
     net.run(Millis(4000));
     let job = net.add_job(1, &format!("{ADD} resent"));

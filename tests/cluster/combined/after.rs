@@ -15,7 +15,7 @@ pub(super) fn after(members: &[String]) -> String {
 }
 
 fn is_queued(net: &mut Net, queue: &str) -> bool {
-    net.living().into_iter().any(|place| net.say(place, &format!("QLEN {queue}")) != ":0")
+    net.living().into_iter().any(|place| net.call(place, &format!("QLEN {queue}")) != ":0")
 }
 
 /// Asserts that the queue gets a job within the time.
@@ -32,7 +32,7 @@ fn assert_waits(net: &mut Net, queue: &str, span: Millis) {
 
 /// Adds jobs with one replica at a node, and returns their IDs.
 fn add_many(net: &mut Net, place: usize, count: usize) -> Vec<String> {
-    values(&net.must(place, &format!("ADDJOBS members 1000 REPLICATE 1 BODIES{}", " x".repeat(count))))
+    values(&net.call_ok(place, &format!("ADDJOBS members 1000 REPLICATE 1 BODIES{}", " x".repeat(count))))
 }
 
 #[test]
@@ -46,12 +46,12 @@ fn a_diamond_runs_in_order_and_each_job_is_queued_within_100_ms() {
         let sides = [add(1, "left", std::slice::from_ref(&top)), add(2, "right", std::slice::from_ref(&top))];
         add(0, "bottom", &sides);
         assert_waits(&mut net, "left", Millis(30_000));
-        net.must(0, &format!("ACKJOB {top}"));
+        net.call_ok(0, &format!("ACKJOB {top}"));
         await_queued(&mut net, "left", Millis(100));
         await_queued(&mut net, "right", Millis(100));
-        net.must(2, &format!("ACKJOB {}", sides[1]));
+        net.call_ok(2, &format!("ACKJOB {}", sides[1]));
         assert_waits(&mut net, "bottom", Millis(100_000));
-        net.must(1, &format!("ACKJOB {}", sides[0]));
+        net.call_ok(1, &format!("ACKJOB {}", sides[0]));
         await_queued(&mut net, "bottom", Millis(100));
     });
 }
@@ -64,7 +64,7 @@ fn every_end_of_a_member_on_another_node_releases_the_job() {
         let member = net.add_job(1, "ADDJOB m x 1000 REPLICATE 1");
         net.add_job(0, &format!("ADDJOB q x 1000 REPLICATE 1 AFTER 1 {member}"));
         assert_waits(&mut net, "q", Millis(1000));
-        net.must(1, &end.replace('$', &member));
+        net.call_ok(1, &end.replace('$', &member));
         await_queued(&mut net, "q", Millis(100));
     });
 }
@@ -83,7 +83,7 @@ fn deleting_one_replica_of_a_member_does_not_release_the_job() {
     let mut net = cluster(3);
     let member = net.add_job(1, "ADDJOB m x 1000 KEEP 1h");
     net.add_job(0, &format!("ADDJOB q x 1000 AFTER 1 {member}"));
-    net.must(0, &format!("DELJOB {member}"));
+    net.call_ok(0, &format!("DELJOB {member}"));
     assert_waits(&mut net, "q", Millis(20_000));
 }
 
@@ -96,8 +96,8 @@ fn a_silent_holder_makes_the_job_wait_until_it_is_declared_failed() {
         net.run(Millis(100));
         silence(&mut net, 2);
         net.run(Millis(2500));
-        assert_eq!(net.say(0, "QLEN q"), ":0");
-        assert!(net.run_until(Millis(20_000), |net| net.say(0, "QLEN q") == ":1").is_some());
+        assert_eq!(net.call(0, "QLEN q"), ":0");
+        assert!(net.run_until(Millis(20_000), |net| net.call(0, "QLEN q") == ":1").is_some());
     });
 }
 
@@ -108,7 +108,7 @@ fn a_node_in_the_minority_keeps_waiting() {
     net.add_job(0, &format!("ADDJOB q x 1000 REPLICATE 1 AFTER 1 {member}"));
     [(0, 1), (1, 0), (0, 2), (2, 0)].into_iter().for_each(|(from, to)| net.cut(from, to));
     assert_waits(&mut net, "q", Millis(60_000));
-    net.must(2, &format!("ACKJOB {member}"));
+    net.call_ok(2, &format!("ACKJOB {member}"));
     net.heal();
     await_queued(&mut net, "q", Millis(20_000));
 }
@@ -120,7 +120,7 @@ fn a_new_owner_goes_on_waiting() {
         |net| _ = net.reboot(0),
         |net| (0..3).for_each(|place| _ = net.reboot(place)),
         |net| {
-            net.must(0, "CLUSTER LEAVING yes");
+            net.call_ok(0, "CLUSTER LEAVING yes");
             net.stop_when_drained(0);
         },
     ];
@@ -128,12 +128,12 @@ fn a_new_owner_goes_on_waiting() {
         let mut net = cluster(3);
         let members = [0, 1].map(|_| net.add_job(0, "ADDJOB m x 1000"));
         net.add_job(0, &format!("ADDJOB q x 1000 {}", after(&members)));
-        net.must(0, &format!("ACKJOB {}", members[0]));
+        net.call_ok(0, &format!("ACKJOB {}", members[0]));
         change(&mut net);
         assert_waits(&mut net, "q", Millis(30_000));
         let place = net.living()[0];
         assert_eq!(net.field_of(place, "QSTAT q GLOBAL", "delayed").as_deref(), Some("1"));
-        net.must(place, &format!("ACKJOB {}", members[1]));
+        net.call_ok(place, &format!("ACKJOB {}", members[1]));
         await_queued(&mut net, "q", Millis(100));
     });
 }
@@ -143,10 +143,10 @@ fn a_member_that_a_drain_moves_is_followed() {
     let mut net = cluster(3);
     let member = net.add_job(2, "ADDJOB m x 1000 REPLICATE 1");
     net.add_job(0, &format!("ADDJOB q x 1000 REPLICATE 1 AFTER 1 {member}"));
-    net.must(2, "CLUSTER LEAVING yes");
+    net.call_ok(2, "CLUSTER LEAVING yes");
     assert_waits(&mut net, "q", Millis(30_000));
     assert_eq!(net.nodes[2].engine.job_count(), 0);
-    net.must(0, &format!("ACKJOB {member}"));
+    net.call_ok(0, &format!("ACKJOB {member}"));
     await_queued(&mut net, "q", Millis(100));
 }
 
@@ -155,7 +155,7 @@ fn a_released_job_does_not_wait_again_at_a_new_owner() {
     let mut net = cluster(3);
     let member = net.add_job(0, "ADDJOB m x 1000");
     let job = net.add_job(0, &format!("ADDJOB q x 1000 AFTER 1 {member}"));
-    assert_eq!(net.must(1, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.call_ok(1, &format!("ENQUEUE {job}")), ":1");
     net.run(Millis(100));
     net.kill(1);
     await_queued(&mut net, "q", Millis(5000));
@@ -173,14 +173,14 @@ fn a_job_that_expires_while_it_waits_becomes_one_dead_letter() {
 #[test]
 fn the_wait_counts_neither_as_age_nor_towards_the_working_limit() {
     let mut net = cluster(3);
-    net.must(0, "QCONF SET q working-limit 1m");
+    net.call_ok(0, "QCONF SET q working-limit 1m");
     let member = net.add_job(0, "ADDJOB m x 1000");
     let job = net.add_job(0, &format!("ADDJOB q x 1000 AFTER 1 {member}"));
     net.skip_seconds(HOUR);
-    net.must(0, &format!("ACKJOB {member}"));
+    net.call_ok(0, &format!("ACKJOB {member}"));
     await_queued(&mut net, "q", Millis(100));
     net.fetch(1, "FROM q");
-    net.must(1, &format!("WORKING {job}"));
+    net.call_ok(1, &format!("WORKING {job}"));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn after_is_refused_while_a_node_is_too_old() {
     let mut net = cluster(3);
     net.turn_old(2, Features::from_bits(Features::OURS.bits() & !DEPENDENCIES));
     net.run(Millis(10_000));
-    let reply = net.say(0, &format!("ADDJOB q x 1000 AFTER 1 {FOREIGN}"));
+    let reply = net.call(0, &format!("ADDJOB q x 1000 AFTER 1 {FOREIGN}"));
     assert_error(&reply, "ERR");
     assert!(reply.contains("too old for AFTER"), "{reply}");
 }
@@ -200,9 +200,9 @@ fn one_job_waits_for_thousands_on_another_node() {
         let mut members = add_many(&mut net, 1, 3000);
         net.add_job(0, &format!("ADDJOB q x 1000 {}", after(&members)));
         let last = members.remove(if first_ends_last { 0 } else { 2999 });
-        net.must(1, &format!("ACKJOB {}", members.join(" ")));
+        net.call_ok(1, &format!("ACKJOB {}", members.join(" ")));
         assert_waits(&mut net, "q", Millis(1000));
-        net.must(1, &format!("ACKJOB {last}"));
+        net.call_ok(1, &format!("ACKJOB {last}"));
         await_queued(&mut net, "q", Millis(100));
     });
 }
@@ -212,14 +212,14 @@ fn thousands_of_dependents_cause_the_traffic_of_one() {
     let traffic = [1, 3000].map(|count| {
         let mut net = cluster(3);
         let member = net.add_job(1, "ADDJOB m x 1000 REPLICATE 1");
-        net.must(0, &format!("ADDJOBS q 1000 REPLICATE 1 AFTER 1 {member} BODIES{}", " x".repeat(count)));
+        net.call_ok(0, &format!("ADDJOBS q 1000 REPLICATE 1 AFTER 1 {member} BODIES{}", " x".repeat(count)));
         net.run(Millis(1000));
         let before = net.traffic().1;
         assert_waits(&mut net, "q", Millis(20_000));
         let bytes = net.traffic().1 - before;
-        net.must(1, &format!("ACKJOB {member}"));
+        net.call_ok(1, &format!("ACKJOB {member}"));
         net.run(Millis(100));
-        assert_eq!(net.say(0, "QLEN q"), format!(":{count}"));
+        assert_eq!(net.call(0, "QLEN q"), format!(":{count}"));
         bytes
     });
     assert!(traffic[1] < traffic[0] * 5 / 4, "{traffic:?}");
@@ -230,10 +230,10 @@ fn a_bulk_cancel_starts_no_job_that_it_removes_and_releases_the_others() {
     each([1, 3], |nodes| {
         let mut net = cluster(nodes);
         let bodies = " x".repeat(250);
-        let member = values(&net.must(0, &format!("ADDJOBS q 1000 DELAY 600 BODIES{bodies}"))).remove(0);
-        net.must(nodes - 1, &format!("ADDJOBS q 1000 AFTER 1 {member} BODIES{bodies}"));
+        let member = values(&net.call_ok(0, &format!("ADDJOBS q 1000 DELAY 600 BODIES{bodies}"))).remove(0);
+        net.call_ok(nodes - 1, &format!("ADDJOBS q 1000 AFTER 1 {member} BODIES{bodies}"));
         net.add_job(0, &format!("ADDJOB other x 1000 AFTER 1 {member}"));
-        assert_eq!(net.must(0, "CANCEL IN q STATE delayed"), ":500");
+        assert_eq!(net.call_ok(0, "CANCEL IN q STATE delayed"), ":500");
         await_queued(&mut net, "other", Millis(100));
     });
 }
@@ -244,10 +244,10 @@ fn a_removal_that_arrives_after_the_end_of_the_member_does_not_start_the_job() {
         let mut net = cluster(3);
         let member = net.add_job(1, &format!("ADDJOB q x 1000 REPLICATE {replicas} DELAY 600"));
         let job = net.add_job(2, &format!("ADDJOB q x 1000 REPLICATE {replicas} AFTER 1 {member}"));
-        let worker = net.tell(2, "GETJOB FROM q");
+        let worker = net.send(2, "GETJOB FROM q");
         net.run(Millis(100));
         net.slow_link = Some((0, 2));
-        net.must(0, &command.replace('$', &format!("{member} {job}")));
+        net.call_ok(0, &command.replace('$', &format!("{member} {job}")));
         assert_eq!(net.await_answer(2, worker, Millis(5000)), None);
         assert_eq!(net.nodes[2].engine.job_count(), 0);
     });
@@ -259,7 +259,7 @@ fn a_cancelled_member_releases_the_job_although_the_only_other_node_is_down() {
     let member = net.add_job(0, "ADDJOB m x 1000");
     net.add_job(0, &format!("ADDJOB q x 1000 AFTER 1 {member}"));
     net.kill(1);
-    net.must(0, &format!("CANCEL {member}"));
+    net.call_ok(0, &format!("CANCEL {member}"));
     await_queued(&mut net, "q", Millis(3100));
 }
 
@@ -285,7 +285,7 @@ fn a_released_job_that_expires_becomes_a_dead_letter_unless_it_has_had_its_only_
     let member = net.add_job(0, "ADDJOB m x 1000");
     net.add_job(1, &format!("ADDJOB once x 1000 TTL 3 RETRY 0 REPLICATE 1 AFTER 1 {member}"));
     net.add_job(1, &format!("ADDJOB q late 1000 TTL 3 AFTER 1 {member}"));
-    net.must(0, &format!("ACKJOB {member}"));
+    net.call_ok(0, &format!("ACKJOB {member}"));
     net.fetch(1, "FROM once");
     (0..3).for_each(|place| _ = net.reboot(place));
     assert_waits(&mut net, "once.dead", Millis(10_000));
@@ -300,11 +300,11 @@ fn a_job_that_expired_while_it_waited_waits_again_after_a_redrive() {
         let member = net.add_job(0, "ADDJOB m x 1000");
         net.add_job(1, &format!("ADDJOB q late 1000 TTL 2 AFTER 1 {member}"));
         net.run(Millis(5000));
-        net.must(1, redrive);
+        net.call_ok(1, redrive);
         assert_waits(&mut net, "q", Millis(2000));
         net.kill(1);
         assert_waits(&mut net, "q", Millis(10_000));
-        net.must(0, &format!("ACKJOB {member}"));
+        net.call_ok(0, &format!("ACKJOB {member}"));
         await_queued(&mut net, "q", Millis(100));
     });
 }
@@ -316,10 +316,10 @@ fn move_redrives_a_member_on_another_node_before_the_job_that_waits_for_it() {
         let member = net.add_job(1, &format!("ADDJOB q member 1000 REPLICATE {replicas}"));
         let job = net.add_job(0, &format!("ADDJOB q job 1000 REPLICATE {replicas} AFTER 1 {member}"));
         for (owner, id) in [(1, member), (0, job)] {
-            net.must(owner, &format!("NACK {id} DEAD"));
+            net.call_ok(owner, &format!("NACK {id} DEAD"));
             net.run(Millis(100));
         }
-        net.must(place, "MOVE q.dead RATE 10");
+        net.call_ok(place, "MOVE q.dead RATE 10");
         net.run(Millis(2000));
         assert_eq!(net.only_job("q").body, "member");
         assert_eq!(net.work_for(2, "q", "ACKJOB %").len(), 2);
@@ -329,10 +329,10 @@ fn move_redrives_a_member_on_another_node_before_the_job_that_waits_for_it() {
 #[test]
 fn redriven_jobs_that_wait_again_do_not_make_their_queue_overflow() {
     let mut net = cluster(3);
-    let jobs = values(&net.must(0, &format!("ADDJOBS q 1000 AFTER 1 {FOREIGN} BODIES a b c d e")));
-    net.must(0, &format!("NACK {} DEAD", jobs.join(" ")));
-    net.must(0, "QCONF SET q max-length 2 overflow drop-oldest");
-    net.must(0, "MOVE q.dead q");
+    let jobs = values(&net.call_ok(0, &format!("ADDJOBS q 1000 AFTER 1 {FOREIGN} BODIES a b c d e")));
+    net.call_ok(0, &format!("NACK {} DEAD", jobs.join(" ")));
+    net.call_ok(0, "QCONF SET q max-length 2 overflow drop-oldest");
+    net.call_ok(0, "MOVE q.dead q");
     assert_eq!(net.work_for(2, "q", "ACKJOB %").len(), 5);
 }
 
@@ -345,10 +345,10 @@ fn running_at_most_once_jobs_are_evicted_unless_they_are_awaited() {
         let add = format!("ADDJOB m {} 1000 RETRY 0 REPLICATE 1", "x".repeat(4 << 20));
         let [first, last, other] = [(); 3].map(|()| net.add_job(0, &add));
         net.add_job(place, &format!("ADDJOB q x 1000 AFTER 1501{} {last}", format!(" {first}").repeat(1500)));
-        net.must(0, "GETJOB COUNT 3 FROM m");
+        net.call_ok(0, "GETJOB COUNT 3 FROM m");
         net.control(0, Control::ShellMemory(percent << 20));
         assert_waits(&mut net, "q", Millis(1000));
-        assert_eq!([other, first, last].map(|id| net.must(0, &format!("ACKJOB {id}"))), [":0", ":1", ":1"]);
+        assert_eq!([other, first, last].map(|id| net.call_ok(0, &format!("ACKJOB {id}"))), [":0", ":1", ":1"]);
         await_queued(&mut net, "q", Millis(100));
     });
 }
@@ -361,9 +361,9 @@ fn a_running_at_most_once_job_is_not_evicted_while_a_client_waits_for_it() {
         net.control(0, Control::Settings(net.nodes[0].settings.clone()));
         let add = format!("ADDJOB m {} 1000 RETRY 0 REPLICATE 1", "x".repeat(4 << 20));
         let [awaited, given_up, other] = [(); 3].map(|()| net.add_job(0, &add));
-        let waiter = net.tell(place, &format!("WAITJOB {awaited}"));
-        let impatient = net.tell(0, &format!("WAITJOB {given_up}"));
-        net.must(0, "GETJOB COUNT 3 FROM m");
+        let waiter = net.send(place, &format!("WAITJOB {awaited}"));
+        let impatient = net.send(0, &format!("WAITJOB {given_up}"));
+        net.call_ok(0, "GETJOB COUNT 3 FROM m");
         net.run(Millis(1000));
         net.control(0, Control::ShellMemory(80 << 20));
         net.run(Millis(1000));
@@ -371,8 +371,8 @@ fn a_running_at_most_once_job_is_not_evicted_while_a_client_waits_for_it() {
         net.hang_up(0, impatient);
         net.control(0, Control::ShellMemory(81 << 20));
         net.run(Millis(1000));
-        assert_eq!(net.must(0, &format!("ACKJOB {given_up}")), ":0");
-        assert_eq!(net.must(0, &format!("ACKJOB {awaited} RESULT done")), ":1");
+        assert_eq!(net.call_ok(0, &format!("ACKJOB {given_up}")), ":0");
+        assert_eq!(net.call_ok(0, &format!("ACKJOB {awaited} RESULT done")), ":1");
         assert!(net.await_answer(place, waiter, Millis(1000)).is_some_and(|answer| answer.contains("done")));
     });
 }

@@ -9,7 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::after::after;
 use super::support::{DAY, cluster, each};
 use crate::budget::tries;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 const QUEUES: [&str; 2] = ["a", "b"];
 /// All actions of one run take less time than this, apart from the skips.
@@ -74,13 +74,13 @@ impl Run {
         self.rng.next_u32() as usize % bound
     }
 
-    fn any_node(&mut self) -> Place {
+    fn any_node(&mut self) -> NodeNumber {
         self.below(self.net.nodes.len())
     }
 
-    fn send(&mut self, place: Place, line: &str) -> String {
+    fn send(&mut self, place: NodeNumber, line: &str) -> String {
         println!("{place}> {line}");
-        self.net.must(place, line)
+        self.net.call_ok(place, line)
     }
 
     fn steps_where(&self, is_wanted: impl Fn(&Step) -> bool) -> Vec<usize> {
@@ -88,7 +88,7 @@ impl Run {
     }
 
     /// Returns a node that has the job, and when the job expires.
-    fn locate(&mut self, id: &str) -> (Place, UnixMillis) {
+    fn locate(&mut self, id: &str) -> (NodeNumber, UnixMillis) {
         let ttl_at = |place| Some((place, self.net.field_of(place, &format!("SHOW {id}"), "ttl")?));
         let (place, ttl) = (0..).find_map(ttl_at).expect("a node has the job");
         (place, self.net.now + Millis::from_secs(ttl.parse().expect("seconds")))

@@ -3,18 +3,18 @@
 use disque::types::Millis;
 
 use super::support::{Job, assert_error, cluster, each, pairs, values};
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// The entries that a node has, each as `attempt cause reason`.
-fn history(net: &mut Net, place: Place, id: &str) -> Vec<String> {
-    let shown = values(&net.say(place, &format!("SHOW {id} HISTORY")));
+fn history(net: &mut Net, place: NodeNumber, id: &str) -> Vec<String> {
+    let shown = values(&net.call(place, &format!("SHOW {id} HISTORY")));
     let start = shown.iter().position(|value| value == "history").expect("the node knows the job");
     shown[start + 1..].chunks(8).map(|entry| format!("{} {} {}", entry[1], entry[5], entry[7])).collect()
 }
 
-fn fail(net: &mut Net, place: Place, queue: &str, options: &str) -> Job {
+fn fail(net: &mut Net, place: NodeNumber, queue: &str, options: &str) -> Job {
     let job = net.fetch(place, &format!("FROM {queue}"));
-    net.must(place, &format!("NACK {} DELAY 0 {options}", job.id));
+    net.call_ok(place, &format!("NACK {} DELAY 0 {options}", job.id));
     job
 }
 
@@ -61,7 +61,7 @@ fn a_failure_keeps_its_time_through_a_restart_a_kill_and_a_drain() {
             "restart" => (0..3).for_each(|place| _ = net.reboot(place)),
             "kill" => net.kill(0),
             _ => {
-                net.must(0, "CLUSTER LEAVING yes");
+                net.call_ok(0, "CLUSTER LEAVING yes");
                 net.stop_when_drained(0);
             }
         }
@@ -76,7 +76,7 @@ fn a_failure_keeps_its_time_through_a_restart_a_kill_and_a_drain() {
 #[test]
 fn a_dead_letter_inherits_the_history_and_a_redrive_clears_it() {
     let mut net = cluster(3);
-    net.must(0, "ADDJOB q b 0 RETRY 1 MAXDELIVERIES 2");
+    net.call_ok(0, "ADDJOB q b 0 RETRY 1 MAXDELIVERIES 2");
     fail(&mut net, 1, "q", "REASON first");
     net.fetch(2, "FROM q");
     net.run(Millis(1500));
@@ -84,7 +84,7 @@ fn a_dead_letter_inherits_the_history_and_a_redrive_clears_it() {
     for place in 0..3 {
         assert_eq!(history(&mut net, place, &letter.id), ["1 nack first", "2 timeout nil", "3 nack again"]);
     }
-    net.must(0, "MOVE q.dead");
+    net.call_ok(0, "MOVE q.dead");
     net.run(Millis(1000));
     let job = net.only_job("q");
     assert_eq!(history(&mut net, job.place, &job.id), [""; 0]);
@@ -98,8 +98,8 @@ fn a_renewal_after_a_nack_does_not_lease_the_job_again() {
             let mut net = cluster(3);
             net.add_job(0, &format!("ADDJOB q b 0 {job}"));
             let Job { id, token, .. } = net.fetch(0, "FROM q");
-            net.must(0, &format!("NACK {id} TOKEN {token} {nack}"));
-            assert_error(&net.say(0, &format!("WORKING {id} TOKEN {token}")), "STALE");
+            net.call_ok(0, &format!("NACK {id} TOKEN {token} {nack}"));
+            assert_error(&net.call(0, &format!("WORKING {id} TOKEN {token}")), "STALE");
             net.run(Millis(1500));
             assert_eq!(net.fetch(0, "FROM q").id, id);
         },

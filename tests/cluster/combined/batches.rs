@@ -17,7 +17,7 @@ fn a_holder_that_has_begun_to_deliver_a_refused_batch_delivers_all_of_it() {
     each(pairs(&["", " SYNC"], &[0, 7000]), |(options, partition)| {
         let mut net = cluster(3);
         net.set_short_of_memory(2, true);
-        let producer = net.tell(0, &batch(200, options, 2));
+        let producer = net.send(0, &batch(200, options, 2));
         net.run(Millis(100));
         net.cut_link(0, 1);
         net.cut_link(2, 1);
@@ -37,7 +37,7 @@ fn a_holder_with_room_for_a_part_of_a_batch_keeps_all_of_it_or_none() {
     net.nodes[1].settings.maxmemory = 1 << 20;
     net.control(1, Control::Settings(net.nodes[1].settings.clone()));
     net.set_short_of_memory(2, true);
-    net.tell(0, &batch(0, "", 30_000));
+    net.send(0, &batch(0, "", 30_000));
     net.run(Millis(300));
     net.kill(0);
     let kept = net.nodes[1].engine.job_count();
@@ -48,7 +48,7 @@ fn a_holder_with_room_for_a_part_of_a_batch_keeps_all_of_it_or_none() {
 fn a_batch_that_travels_job_by_job_has_the_same_holders_throughout() {
     each([" SYNC", " GROUP g"], |options| {
         let mut net = cluster(6);
-        let ids = values(&net.must(0, &batch(0, options, 2)));
+        let ids = values(&net.call_ok(0, &batch(0, options, 2)));
         assert_eq!(ids.len(), SIZE);
         let mut counts: Vec<usize> = net.nodes.iter().map(|node| node.engine.job_count()).collect();
         counts.sort_unstable();

@@ -31,7 +31,7 @@ const LOSSES: [(Loss, u64); 6] = [
 fn lose_first_node(net: &mut Net, loss: Loss) {
     match loss {
         Loss::Stop => net.stop(0),
-        Loss::Drain => _ = net.say(0, "CLUSTER LEAVING yes"),
+        Loss::Drain => _ = net.call(0, "CLUSTER LEAVING yes"),
         Loss::RestartEmpty => {
             net.kill(0);
             net.restart(0);
@@ -52,7 +52,7 @@ fn waiting_jobs(count: usize) -> (Net, Vec<String>) {
 fn length(net: &mut Net) -> usize {
     net.living()
         .into_iter()
-        .map(|place| net.say(place, "QLEN q")[1..].parse::<usize>().expect("a length"))
+        .map(|place| net.call(place, "QLEN q")[1..].parse::<usize>().expect("a length"))
         .sum()
 }
 
@@ -61,7 +61,7 @@ fn waiting_jobs_fail_over_in_time_and_each_once() {
     each(LOSSES, |(loss, bound)| {
         let (mut net, jobs) = waiting_jobs(30);
         lose_first_node(&mut net, loss);
-        let worker = net.tell(1, "GETJOB FROM q");
+        let worker = net.send(1, "GETJOB FROM q");
         assert!(net.await_answer(1, worker, Millis(bound)).is_some());
         net.run(Millis(2000));
         assert_eq!(length(&mut net), jobs.len() - 1);
@@ -75,9 +75,9 @@ fn a_job_that_has_run_for_two_seconds_keeps_its_lease_and_its_token() {
         let job = net.fetch(0, "FROM q");
         net.run(Millis(2000));
         lose_first_node(&mut net, loss);
-        let worker = net.tell(1, "GETJOB FROM q");
+        let worker = net.send(1, "GETJOB FROM q");
         assert_eq!(net.await_answer(1, worker, Millis(40_000)), None);
-        assert_eq!(net.say(2, &format!("ACKJOB {} TOKEN {}", job.id, job.token)), ":1");
+        assert_eq!(net.call(2, &format!("ACKJOB {} TOKEN {}", job.id, job.token)), ":1");
     });
 }
 
@@ -87,7 +87,7 @@ fn without_fast_takeover_jobs_wait_for_their_retry_time() {
     (0..3).for_each(|place| net.control(place, Control::FastTakeover(false)));
     net.add_job(0, "ADDJOB q x 1000 RETRY 30");
     net.kill(0);
-    let worker = net.tell(1, "GETJOB FROM q");
+    let worker = net.send(1, "GETJOB FROM q");
     assert_eq!(net.await_answer(1, worker, Millis(20_000)), None);
     assert!(net.await_answer(1, worker, Millis(12_000)).is_some());
 }
@@ -100,18 +100,18 @@ fn a_minority_takes_nothing_early() {
         net.cut(other, 2);
     }
     net.run(Millis(60_000));
-    assert_eq!(net.say(2, "QLEN q"), ":0");
+    assert_eq!(net.call(2, "QLEN q"), ":0");
 }
 
 #[test]
 fn jobs_that_go_to_a_frozen_node_are_recalled() {
     for queue in ["a", "b", "c", "d"] {
         let mut net = Net::cluster(3);
-        (0..10).for_each(|_| _ = net.tell(2, &format!("GETJOB FROM {queue}")));
+        (0..10).for_each(|_| _ = net.send(2, &format!("GETJOB FROM {queue}")));
         net.run(Millis(100));
         net.freeze(2);
         (0..10).for_each(|_| _ = net.add_job(0, &format!("ADDJOB {queue} x 1000 REPLICATE 2")));
-        let workers: Vec<_> = (0..10).map(|_| net.tell(1, &format!("GETJOB FROM {queue}"))).collect();
+        let workers: Vec<_> = (0..10).map(|_| net.send(1, &format!("GETJOB FROM {queue}"))).collect();
         net.run(Millis(6000));
         assert_eq!(workers.into_iter().filter_map(|worker| net.answer(1, worker)).count(), 10, "{queue}");
     }
@@ -121,15 +121,15 @@ fn jobs_that_go_to_a_frozen_node_are_recalled() {
 fn a_new_owner_keeps_the_due_time_that_the_last_one_had_set() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q x 1000 RETRY 1 DELAY 1h");
-    net.must(0, &format!("ENQUEUE {job}"));
+    net.call_ok(0, &format!("ENQUEUE {job}"));
     net.kill(0);
-    let worker = net.tell(1, "GETJOB FROM q");
+    let worker = net.send(1, "GETJOB FROM q");
     assert!(net.await_answer(1, worker, Millis(1600)).is_some());
 
     let (mut net, _) = waiting_jobs(1);
     net.fetch(0, "LEASE 2s FROM q");
     net.stop(0);
-    let worker = net.tell(1, "GETJOB FROM q");
+    let worker = net.send(1, "GETJOB FROM q");
     assert_eq!(net.await_answer(1, worker, Millis(1900)), None);
     assert!(net.await_answer(1, worker, Millis(300)).is_some());
 }
@@ -140,7 +140,7 @@ fn waitjob_reports_open_while_the_only_holder_is_down() {
     net.control(0, Control::Persist(Persistence::On));
     let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1");
     net.stop(0);
-    let client = net.tell(1, &format!("WAITJOB TIMEOUT 3000 {job}"));
+    let client = net.send(1, &format!("WAITJOB TIMEOUT 3000 {job}"));
     let answer = net.await_answer(1, client, Millis(4000)).expect("its time is over");
     assert!(values(&answer).contains(&"open".to_owned()), "{answer}");
 }
@@ -151,16 +151,16 @@ fn a_running_at_most_once_job_keeps_its_key_through_a_drain() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, ADD);
     net.fetch(0, "FROM q");
-    net.must(0, "CLUSTER LEAVING yes");
+    net.call_ok(0, "CLUSTER LEAVING yes");
     net.stop_when_drained(0);
-    assert_eq!(job_in(&net.say(1, ADD)[1..]), Some(job));
+    assert_eq!(job_in(&net.call(1, ADD)[1..]), Some(job));
     assert_eq!(net.try_fetch(2, "FROM q"), None);
 }
 
 #[test]
 fn a_schedule_makes_up_the_ticks_of_a_short_outage() {
     let mut net = Net::cluster(1);
-    net.must(0, "CRON SET c EVERY 1s QUEUE q BODY x");
+    net.call_ok(0, "CRON SET c EVERY 1s QUEUE q BODY x");
     net.run(Millis(2000));
     net.skip(Millis(3000));
     net.run(Millis(1000));
@@ -177,7 +177,7 @@ fn the_offers_of_a_frozen_node_do_not_hold_up_its_jobs() {
         net.freeze(0);
         net.run(Millis(20_000));
         for _ in 0..20 {
-            let worker = net.tell(1, &format!("GETJOB FROM {queue}"));
+            let worker = net.send(1, &format!("GETJOB FROM {queue}"));
             assert!(net.await_answer(1, worker, Millis(100)).is_some());
         }
     });
@@ -187,19 +187,19 @@ fn the_offers_of_a_frozen_node_do_not_hold_up_its_jobs() {
 fn a_move_that_misses_a_frozen_node_is_partial() {
     let (mut net, _) = waiting_jobs(10);
     net.freeze(0);
-    net.say(1, "MOVE q to");
+    net.call(1, "MOVE q to");
     net.run(Millis(40_000));
-    let state = net.say(1, "MOVE q STATE");
-    assert!(state.contains("partial") || net.say(1, "QLEN to") == ":10", "{state}");
+    let state = net.call(1, "MOVE q STATE");
+    assert!(state.contains("partial") || net.call(1, "QLEN to") == ":10", "{state}");
 }
 
 #[test]
 fn a_leaving_node_hands_an_async_job_on_at_once() {
     let (mut net, _) = waiting_jobs(0);
-    net.say(0, "CLUSTER LEAVING yes");
+    net.call(0, "CLUSTER LEAVING yes");
     net.run(Millis(500));
     net.add_job(0, "ADDJOB q x 1000 ASYNC");
-    let worker = net.tell(1, "GETJOB FROM q");
+    let worker = net.send(1, "GETJOB FROM q");
     assert!(net.await_answer(1, worker, Millis(100)).is_some());
 }
 
@@ -209,7 +209,7 @@ fn a_soft_group_goes_on_at_the_last_running_node() {
     net.add_job(2, "ADDJOB q x 1000 GROUP g");
     net.stop(0);
     net.kill(1);
-    let worker = net.tell(2, "GETJOB FROM q");
+    let worker = net.send(2, "GETJOB FROM q");
     assert!(net.await_answer(2, worker, Millis(3000)).is_some());
 }
 
@@ -220,7 +220,7 @@ fn a_worker_gets_a_job_soon_after_its_link_to_the_owner_is_back() {
         net.add_job(0, &format!("ADDJOB {queue} x 1000"));
         net.cut(0, 1);
         net.cut(1, 0);
-        let worker = net.tell(1, &format!("GETJOB FROM {queue}"));
+        let worker = net.send(1, &format!("GETJOB FROM {queue}"));
         net.run(Millis(34_000));
         net.heal();
         assert!(net.await_answer(1, worker, Millis(8000)).is_some());

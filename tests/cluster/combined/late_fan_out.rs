@@ -15,8 +15,8 @@ const MOST_JOBS: usize = (4 << 20) / ATTRIBUTE_BYTES;
 
 fn tenant_with_topic(topic: &str) -> Net {
     let mut net = cluster(3);
-    net.must(0, "QCONF SET a.* tenant-max-bytes 1mb");
-    (0..BOUND).for_each(|number| _ = net.must(0, &format!("QBIND {topic} a.s{number}")));
+    net.call_ok(0, "QCONF SET a.* tenant-max-bytes 1mb");
+    (0..BOUND).for_each(|number| _ = net.call_ok(0, &format!("QBIND {topic} a.s{number}")));
     net
 }
 
@@ -34,14 +34,14 @@ fn bound_jobs(net: &mut Net) -> usize {
 fn successors_in_a_tenant_fan_out_as_workers_make_room() {
     each([("a.q.dead", "NACK"), ("a.q.dead", "TTL"), ("a.t", "MOVE")], |(topic, cause)| {
         let mut net = tenant_with_topic(topic);
-        net.must(0, "QCONF SET a.q dead-expired yes");
+        net.call_ok(0, "QCONF SET a.q dead-expired yes");
         let ttl = if cause == "TTL" { 2 } else { 86_400 };
         let jobs = add_jobs(&mut net, &format!("TTL {ttl}"));
         if cause == "NACK" {
-            net.must(0, &format!("NACK {jobs} DEAD"));
+            net.call_ok(0, &format!("NACK {jobs} DEAD"));
         }
         if cause == "MOVE" {
-            net.must(0, "MOVE a.q a.t RATE 10");
+            net.call_ok(0, "MOVE a.q a.t RATE 10");
         }
         net.run(Millis(10_000));
         assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
@@ -49,7 +49,7 @@ fn successors_in_a_tenant_fan_out_as_workers_make_room() {
         for _ in 0..10 {
             for queue in (0..BOUND).map(|number| format!("a.s{number}")) {
                 let jobs = net.waiting(&queue);
-                net.must(0, &jobs.iter().fold("ACKJOB".to_owned(), |line, job| format!("{line} {}", job.id)));
+                net.call_ok(0, &jobs.iter().fold("ACKJOB".to_owned(), |line, job| format!("{line} {}", job.id)));
                 jobs.into_iter().for_each(|job| assert!(done.insert((queue.clone(), job.body))));
             }
             net.run(Millis(4000));
@@ -62,7 +62,7 @@ fn successors_in_a_tenant_fan_out_as_workers_make_room() {
 fn a_dead_letter_that_finds_no_room_is_queued_in_its_topic() {
     let mut net = tenant_with_topic("a.q.dead");
     let jobs = add_jobs(&mut net, "TTL 86400");
-    net.must(0, &format!("NACK {jobs} DEAD"));
+    net.call_ok(0, &format!("NACK {jobs} DEAD"));
     net.skip_seconds(620);
     net.run(Millis(12_000));
     let staying = net.waiting("a.q.dead").len();
@@ -76,7 +76,7 @@ fn a_status_check_waits_for_room_and_its_job_stays() {
     let jobs = add_jobs(&mut net, "PREPARED 2s");
     net.run(Millis(3500));
     assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
-    assert_eq!(net.must(0, &format!("ENQUEUE {jobs}")), format!(":{JOBS}"));
+    assert_eq!(net.call_ok(0, &format!("ENQUEUE {jobs}")), format!(":{JOBS}"));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn schedules_that_fire_together_stay_within_the_quota() {
     let mut net = tenant_with_topic("a.t");
     let value = "v".repeat(ATTRIBUTE_BYTES - 100);
     for number in 0..JOBS {
-        net.must(0, &format!("CRON SET a.{number} EVERY 2s QUEUE a.t BODY x ATTR name {value}"));
+        net.call_ok(0, &format!("CRON SET a.{number} EVERY 2s QUEUE a.t BODY x ATTR name {value}"));
     }
     net.run(Millis(5000));
     assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
@@ -94,7 +94,7 @@ fn schedules_that_fire_together_stay_within_the_quota() {
 fn the_reason_of_a_dead_letter_counts_for_each_bound_queue() {
     let mut net = tenant_with_topic("a.q.dead");
     let jobs = (0..JOBS).map(|_| net.add_job(0, "ADDJOB a.q x 1000")).collect::<Vec<_>>().join(" ");
-    net.must(0, &format!("NACK {jobs} DEAD REASON {}", "r".repeat(ATTRIBUTE_BYTES)));
+    net.call_ok(0, &format!("NACK {jobs} DEAD REASON {}", "r".repeat(ATTRIBUTE_BYTES)));
     net.run(Millis(5000));
     assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
 }

@@ -13,7 +13,7 @@ fn aging_lets_an_old_job_pass_a_new_one_of_higher_priority() {
         arrival.happen();
         let Arrival { net, queue, .. } = &mut arrival;
         net.run(Millis(3000));
-        net.must(0, &format!("ADDJOB {queue} y 0 PRIORITY 1"));
+        net.call_ok(0, &format!("ADDJOB {queue} y 0 PRIORITY 1"));
         assert_eq!([(); 2].map(|()| net.fetch(0, &format!("FROM {queue}")).body), order);
     });
 }
@@ -58,7 +58,7 @@ fn a_strictly_ordered_job_is_held_by_a_majority() {
 fn an_expired_job_is_dead_lettered_if_the_policy_says_so() {
     each(ORIGINS, |origin| {
         let (mut net, job) = admitted(origin, &["QCONF SET % dead-expired yes dead-queue letters"], "");
-        net.say(0, "CRON DEL c");
+        net.call(0, "CRON DEL c");
         let ttl = net.number(&job, "ttl");
         net.skip_seconds(ttl + 2);
         net.run(Millis(3000));
@@ -72,9 +72,9 @@ fn the_working_limit_ends_renewals() {
     each(ORIGINS, |origin| {
         let (mut net, job) = admitted(origin, &["QCONF SET % working-limit 10s"], "");
         net.fetch(job.place, &format!("FROM {}", job.queue));
-        net.must(job.place, &format!("WORKING {}", job.id));
+        net.call_ok(job.place, &format!("WORKING {}", job.id));
         net.run(Millis(10_000));
-        assert_error(&net.say(job.place, &format!("WORKING {}", job.id)), "TOOLATE");
+        assert_error(&net.call(job.place, &format!("WORKING {}", job.id)), "TOOLATE");
     });
 }
 
@@ -82,8 +82,8 @@ fn the_working_limit_ends_renewals() {
 fn an_idle_subscription_is_deleted_with_the_job() {
     each(ORIGINS, |origin| {
         let (mut net, job) = admitted(origin, &[], "");
-        net.must(0, &format!("QBIND other {}", job.queue));
-        net.must(0, &format!("QCONF SET {} idle-delete 3s", job.queue));
+        net.call_ok(0, &format!("QBIND other {}", job.queue));
+        net.call_ok(0, &format!("QCONF SET {} idle-delete 3s", job.queue));
         net.run(Millis(15_000));
         assert_eq!(net.waiting(&job.queue), []);
     });
@@ -94,8 +94,8 @@ fn a_tenants_rate_counts_the_jobs_that_have_no_source() {
     each(ORIGINS, |origin| {
         let mut arrival = Arrival::new(origin, 1, &[], "");
         let queue = arrival.queue;
-        arrival.net.must(0, &format!("QCONF SET {queue}* tenant-rate 1/h"));
-        arrival.net.must(0, &format!("ADDJOB {queue} y 0"));
+        arrival.net.call_ok(0, &format!("QCONF SET {queue}* tenant-rate 1/h"));
+        arrival.net.call_ok(0, &format!("ADDJOB {queue} y 0"));
         let reply = arrival.happen();
         assert_eq!(reply.starts_with('-'), origin.at_limit() == AtLimit::Refused, "{reply}");
         let has_source = !origin.is_direct() && origin != Replay;

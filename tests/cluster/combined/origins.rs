@@ -60,10 +60,10 @@ impl Arrival {
     pub(super) fn new(origin: Origin, nodes: usize, setup: &[&str], options: &str) -> Arrival {
         let mut net = cluster(nodes);
         let queue = if origin == StatusCheck { "src.check" } else { "dst" };
-        setup.iter().for_each(|command| _ = net.must(0, &command.replace('%', queue)));
+        setup.iter().for_each(|command| _ = net.call_ok(0, &command.replace('%', queue)));
         let options = if options.is_empty() { String::new() } else { format!(" {options}") };
         let source = format!("ADDJOB src x 0{options}");
-        let mut run = |commands: &[&str]| commands.iter().for_each(|command| _ = net.must(0, command));
+        let mut run = |commands: &[&str]| commands.iter().for_each(|command| _ = net.call_ok(0, command));
         match origin {
             Client | Batch | Then => {}
             CronRun => run(&[&format!("CRON SET c EVERY 1d QUEUE dst BODY x{options}")]),
@@ -100,7 +100,7 @@ impl Arrival {
 
     /// Lets the job arrive, and returns the reply to its command.
     pub(super) fn happen(&mut self) -> String {
-        let reply = self.command.as_ref().map(|command| self.net.say(0, command));
+        let reply = self.command.as_ref().map(|command| self.net.call(0, command));
         self.net.run(Millis(1500));
         reply.unwrap_or_default()
     }
@@ -154,7 +154,7 @@ impl Limit {
             Limit::TenantJobs => (format!("* tenant-max-jobs {number}"), "FULL"),
             Limit::TenantBytes => (format!("* tenant-max-bytes {number}"), "FULL"),
         };
-        net.must(0, &format!("QCONF SET {queue}{policy}"));
+        net.call_ok(0, &format!("QCONF SET {queue}{policy}"));
         code
     }
 }
@@ -162,7 +162,7 @@ impl Limit {
 fn check_limit(origin: Origin, limit: Limit, nodes: usize) {
     let mut arrival = Arrival::new(origin, nodes, &[], "");
     let queue = arrival.queue;
-    (0..nodes).for_each(|place| _ = arrival.net.must(place, &format!("ADDJOB {queue} y 0 REPLICATE 1")));
+    (0..nodes).for_each(|place| _ = arrival.net.call_ok(place, &format!("ADDJOB {queue} y 0 REPLICATE 1")));
     let code = limit.set(&mut arrival.net, queue, true);
     let reply = arrival.happen();
     let expected = match (origin, limit) {
@@ -279,7 +279,7 @@ fn the_delivery_policies_apply_to_every_origin() {
         let (mut net, job) = admitted(origin, if limit == "pause out" { &setup[1..2] } else { &setup }, "");
         let from = format!("FROM {}", job.queue);
         assert_eq!(net.try_fetch(job.place, &from), None);
-        net.must(0, &format!("QCONF SET {} {lifted}", job.queue));
+        net.call_ok(0, &format!("QCONF SET {} {lifted}", job.queue));
         assert_eq!(net.fetch(job.place, &from).id, job.id);
     });
 }
@@ -291,7 +291,7 @@ fn the_retry_policies_apply_to_every_origin() {
         let (mut net, job) = admitted(origin, &setup, "");
         for attempt in 1..=2 {
             assert_eq!(net.fetch(job.place, &format!("FROM {}", job.queue)).token, attempt);
-            net.must(job.place, &format!("NACK {}", job.id));
+            net.call_ok(job.place, &format!("NACK {}", job.id));
             assert_eq!(net.waiting(&job.queue), []);
             net.run(Millis(1200));
         }
@@ -317,11 +317,11 @@ fn options_apply_to_the_job_and_to_those_derived_jobs_that_inherit_them() {
     ];
     each(pairs(&ORIGINS, &options), |(origin, (option, name, value, heirs))| {
         if (origin, name) == (Batch, "key") {
-            return assert!(cluster(1).try_to_tell(0, "ADDJOBS q 0 DEDUP k BODIES x").is_err());
+            return assert!(cluster(1).try_send(0, "ADDJOBS q 0 DEDUP k BODIES x").is_err());
         }
         let (mut net, job) = admitted(origin, &[], option);
         for place in 0..3 {
-            let shown = values(&net.say(place, &format!("SHOW {}", job.id)));
+            let shown = values(&net.call(place, &format!("SHOW {}", job.id)));
             let has_it = origin.is_direct() || heirs.contains(&origin);
             assert_eq!(
                 shown.windows(2).any(|pair| pair == [name, value]),
@@ -337,7 +337,7 @@ fn the_options_that_hold_a_job_back_or_refuse_it_apply_to_every_direct_origin() 
     let direct: Vec<Origin> = ORIGINS.into_iter().filter(|origin| origin.is_direct()).collect();
     each(pairs(&direct, &["DELAY 3", "PREPARED 3", "MAXLEN 1", "SYNC", "ASYNC"]), |(origin, option)| {
         let mut arrival = Arrival::new(origin, 3, &[], option);
-        (0..3).for_each(|place| _ = arrival.net.must(place, "ADDJOB dst y 0"));
+        (0..3).for_each(|place| _ = arrival.net.call_ok(place, "ADDJOB dst y 0"));
         let reply = arrival.happen();
         assert_eq!(reply.starts_with("-MAXLEN"), option == "MAXLEN 1" && origin != Tick, "{reply}");
         assert_eq!(arrival.arrived(), usize::from(option.ends_with("SYNC")));
@@ -356,9 +356,9 @@ fn an_at_most_once_job_keeps_one_replica_whatever_the_policy_of_its_destination(
             let mut net = cluster(3);
             let id = net.add_job(0, &format!("ADDJOB src x 0 {options}"));
             for command in [policy, "QCONF SET src dead-queue dst", "QBIND t dst"] {
-                net.must(0, command);
+                net.call_ok(0, command);
             }
-            net.must(0, &if origin == FanOut { "MOVE src t".to_owned() } else { format!("NACK {id} DEAD") });
+            net.call_ok(0, &if origin == FanOut { "MOVE src t".to_owned() } else { format!("NACK {id} DEAD") });
             let job = net.only_job("dst");
             (net, job)
         } else {

@@ -15,7 +15,7 @@ use self::Phase::{
     Prepared, Queued, Replicating, Reserved, Standby, Suspended,
 };
 use super::support::{HOUR, cluster, each, pairs, values};
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -59,7 +59,7 @@ struct Case {
     net: Net,
     phase: Phase,
     /// The node at which the job is in the phase.
-    place: Place,
+    place: NodeNumber,
     job: String,
     /// The job that it waits for.
     member: Option<String>,
@@ -73,8 +73,8 @@ fn lose(net: &mut Net, is_lost: fn(&Message<'_>) -> bool) {
     net.lose = Some(Box::new(move |_, _, message| is_lost(message)));
 }
 
-fn jobs_at(net: &mut Net, place: Place) -> Vec<String> {
-    values(&net.say(place, "JSCAN BUSYLOOP QUEUE q")).split_off(1)
+fn jobs_at(net: &mut Net, place: NodeNumber) -> Vec<String> {
+    values(&net.call(place, "JSCAN BUSYLOOP QUEUE q")).split_off(1)
 }
 
 impl Case {
@@ -82,9 +82,9 @@ impl Case {
         let mut net = cluster(3);
         match phase {
             Replicating => lose(&mut net, |message| message.name() == "REPLJOB"),
-            AwaitingFanOut => _ = net.must(0, "QBIND q next"),
+            AwaitingFanOut => _ = net.call_ok(0, "QBIND q next"),
             // The job leaves a dead letter if it expires.
-            AwaitingMembers => _ = net.must(0, "QCONF SET q dead-ttl 1s"),
+            AwaitingMembers => _ = net.call_ok(0, "QCONF SET q dead-ttl 1s"),
             Reserved => {
                 net.set_short_of_memory(0, true);
                 lose(&mut net, |message| matches!(message, Message::Notice { notice: Notice::GotJob, .. }));
@@ -102,7 +102,7 @@ impl Case {
         };
         let is_timed = matches!(phase, Leased | Delayed | BackingOff | AwaitingFanOut);
         let not_before = net.now + Millis(if is_timed { 6000 } else { 0 });
-        let producer = net.tell(0, &format!("ADDJOB q x 0 TTL 1h {options}{after}"));
+        let producer = net.send(0, &format!("ADDJOB q x 0 TTL 1h {options}{after}"));
         net.run(Millis(10));
         let producer = net.answer(0, producer).is_none().then_some(producer);
         assert_eq!(producer.is_some(), matches!(phase, Replicating | Reserved));
@@ -129,7 +129,7 @@ impl Case {
             Replicating | Queued | Standby | Delayed | Prepared | AwaitingFanOut | AwaitingMembers
             | Reserved => &[],
         };
-        commands.iter().for_each(|command| _ = net.must(0, &command.replace('%', &job)));
+        commands.iter().for_each(|command| _ = net.call_ok(0, &command.replace('%', &job)));
         net.run(Millis(if phase == Suspended { 200 } else { 10 }));
         let state = match phase {
             Replicating => "wait-repl",
@@ -150,11 +150,11 @@ impl Case {
         net.lose = None;
         let place = *net.living().last().expect("a node");
         if let Some(member) = self.member.as_ref().filter(|member| net.holders(member) > 0) {
-            net.must(place, &format!("ACKJOB {member}"));
+            net.call_ok(place, &format!("ACKJOB {member}"));
         }
         match self.phase {
-            Suspended => _ = net.must(place, "PAUSE q none bcast"),
-            Prepared => _ = net.must(place, &format!("ENQUEUE {}", self.job)),
+            Suspended => _ = net.call_ok(place, "PAUSE q none bcast"),
+            Prepared => _ = net.call_ok(place, &format!("ENQUEUE {}", self.job)),
             _ => {}
         }
     }
@@ -170,7 +170,7 @@ impl Case {
                         "delivered {:?} early",
                         self.not_before.since(net.now)
                     );
-                    net.must(job.place, &format!("ACKJOB {}", job.id));
+                    net.call_ok(job.place, &format!("ACKJOB {}", job.id));
                     count += 1;
                 }
             }
@@ -247,7 +247,7 @@ fn a_job_in_any_phase_survives_a_restart_of_all_nodes() {
 fn a_job_in_any_phase_survives_a_drain_of_its_node() {
     each(PHASES, |phase| {
         let mut case = Case::new(phase);
-        case.net.must(case.place, "CLUSTER LEAVING yes");
+        case.net.call_ok(case.place, "CLUSTER LEAVING yes");
         case.net.run(Millis(1500));
         case.net.lose = None;
         case.net.stop_when_drained(case.place);
@@ -285,7 +285,7 @@ fn a_job_in_any_phase_survives_when_the_other_holder_is_forgotten() {
 fn a_purge_ends_a_job_in_any_phase() {
     each(PHASES, |phase| {
         let mut case = Case::new(phase);
-        case.net.must(2, "QPURGE q");
+        case.net.call_ok(2, "QPURGE q");
         case.release();
         // The moved job belongs to the other queue already.
         case.expect(if phase == HandingOff { 1..=1 } else { 0..=0 });
@@ -296,7 +296,7 @@ fn a_purge_ends_a_job_in_any_phase() {
 fn a_cancellation_at_any_node_ends_a_job_in_any_phase() {
     each(pairs(&PHASES, &[0, 1, 2]), |(phase, place)| {
         let mut case = Case::new(phase);
-        case.net.must(place, &format!("CANCEL {}", case.job));
+        case.net.call_ok(place, &format!("CANCEL {}", case.job));
         case.release();
         // The moved job has another ID.
         case.expect(if phase == HandingOff { 1..=1 } else { 0..=0 });
@@ -309,7 +309,7 @@ fn a_pause_holds_a_job_in_any_phase_and_loses_none() {
         let mut case = Case::new(phase);
         case.release();
         let set =
-            |net: &mut Net, state| QUEUES.map(|queue| net.must(1, &format!("PAUSE {queue} {state} bcast")));
+            |net: &mut Net, state| QUEUES.map(|queue| net.call_ok(1, &format!("PAUSE {queue} {state} bcast")));
         set(&mut case.net, pause);
         case.net.run(Millis(8000));
         for place in 0..3 {

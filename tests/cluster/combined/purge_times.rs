@@ -3,12 +3,12 @@
 use disque::types::{HybridClock, Millis, PolicyRow, Stamp};
 
 use super::support::{cluster, each};
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 const HOUR: u64 = 3_600_000;
 
 /// Restarts a node with a purge in its node table, as an earlier release or a node with a wrong clock leaves it.
-fn restart_with_purge(net: &mut Net, place: Place, queue: &str, until: u64) -> Place {
+fn restart_with_purge(net: &mut Net, place: NodeNumber, queue: &str, until: u64) -> NodeNumber {
     net.kill(place);
     let stamp = Stamp { clock: HybridClock(net.now.0 << 16), node: net.nodes[place].engine.me() };
     net.nodes[place].disk.policies.push(PolicyRow {
@@ -22,31 +22,31 @@ fn restart_with_purge(net: &mut Net, place: Place, queue: &str, until: u64) -> P
     place
 }
 
-fn assert_purges_and_delivers(net: &mut Net, place: Place, queue: &str) {
+fn assert_purges_and_delivers(net: &mut Net, place: NodeNumber, queue: &str) {
     for _ in 0..3 {
-        net.must(place, &format!("ADDJOB {queue} old 0"));
-        net.must(place, &format!("QPURGE {queue}"));
+        net.call_ok(place, &format!("ADDJOB {queue} old 0"));
+        net.call_ok(place, &format!("QPURGE {queue}"));
         for body in ["1", "2", "3"] {
-            net.must(place, &format!("ADDJOB {queue} {body} 0"));
+            net.call_ok(place, &format!("ADDJOB {queue} {body} 0"));
         }
         assert_eq!(net.bodies(queue), ["1", "2", "3"]);
     }
 }
 
-fn assert_window_ends_in_time(net: &mut Net, place: Place) {
+fn assert_window_ends_in_time(net: &mut Net, place: NodeNumber) {
     let first = net.add_job(place, "ADDJOB other 1 0 DEDUP k WINDOW 1s");
     net.run(Millis(1200));
-    net.must(place, &format!("ACKJOB {first}"));
-    net.must(place, "ADDJOB other 2 0 DEDUP k");
+    net.call_ok(place, &format!("ACKJOB {first}"));
+    net.call_ok(place, "ADDJOB other 2 0 DEDUP k");
     assert_eq!(net.bodies("other"), ["2"]);
 }
 
 #[test]
 fn a_time_in_the_future_counts_as_now() {
     let mut net = cluster(3);
-    net.must(0, "ADDJOB q old 0");
+    net.call_ok(0, "ADDJOB q old 0");
     let now = net.now.0;
-    net.must(0, &format!("QCONF SET q purged-until {}", now + HOUR));
+    net.call_ok(0, &format!("QCONF SET q purged-until {}", now + HOUR));
     assert_eq!(net.field_of(1, "QCONF GET q purged-until", "purged-until"), Some(now.to_string()));
     assert!(net.bodies("q").is_empty());
     assert_window_ends_in_time(&mut net, 1);
@@ -55,7 +55,7 @@ fn a_time_in_the_future_counts_as_now() {
 #[test]
 fn a_time_in_microseconds_is_refused() {
     let mut net = cluster(1);
-    let refusal = net.try_to_tell(0, &format!("QCONF SET q purged-until {}", net.now.0 * 1000));
+    let refusal = net.try_send(0, &format!("QCONF SET q purged-until {}", net.now.0 * 1000));
     assert!(
         refusal.is_err_and(|error| error.starts_with("ERR purged-until must be a Unix time in milliseconds"))
     );
@@ -72,10 +72,10 @@ fn a_stored_time_in_the_future_leaves_every_queue_usable() {
         }
         place = net.reboot(place);
         net.run(Millis(4000));
-        net.must(place, "ADDJOB q 4 0");
+        net.call_ok(place, "ADDJOB q 4 0");
         assert_eq!(net.bodies("q"), ["1", "2", "3", "4"]);
         assert_window_ends_in_time(&mut net, place);
-        net.must(1, "QPURGE *");
+        net.call_ok(1, "QPURGE *");
         assert!(net.bodies("q").is_empty() && net.bodies("p").is_empty());
     });
 }
@@ -85,9 +85,9 @@ fn a_flood_of_commands_on_one_queue_does_not_date_the_jobs_of_others_ahead() {
     each(["QPURGE q", "MOVE q r"], |command| {
         let mut net = cluster(1);
         for _ in 0..2000 {
-            net.tell(0, command);
-            net.tell(0, "MOVE q STOP");
-            net.tell(0, "ADDJOB q x 0 DELAY 1h");
+            net.send(0, command);
+            net.send(0, "MOVE q STOP");
+            net.send(0, "ADDJOB q x 0 DELAY 1h");
         }
         assert_window_ends_in_time(&mut net, 0);
     });
@@ -101,7 +101,7 @@ fn a_queue_that_is_purged_ahead_gets_the_new_jobs_of_its_topic_and_of_a_move() {
     for command in
         ["QBIND t q", "ADDJOB p 1 0", "MOVE p q", "ADDJOBS t 0 BODIES 2 3 4 5", "ADDJOB t 6 0 DELAY 20"]
     {
-        net.must(place, command);
+        net.call_ok(place, command);
     }
     net.run(Millis(21_000));
     assert_eq!(net.bodies("q"), ["1", "2", "3", "4", "5", "6"]);

@@ -14,10 +14,10 @@ const SECONDS: usize = 10;
 fn keys(count: usize, rate: usize, place_of: impl Fn(usize) -> usize) -> Net {
     let mut net = cluster(3);
     net.nodes.iter_mut().for_each(|node| node.is_audited = count < 10);
-    net.must(0, &format!("QCONF SET api.* rate {rate}/s"));
+    net.call_ok(0, &format!("QCONF SET api.* rate {rate}/s"));
     let bodies = " x".repeat((SECONDS + 2) * rate);
     for key in 0..count {
-        net.say(place_of(key), &format!("ADDJOBS api.{key} 1000 REPLICATE 1 BODIES{bodies}"));
+        net.call(place_of(key), &format!("ADDJOBS api.{key} 1000 REPLICATE 1 BODIES{bodies}"));
     }
     net
 }
@@ -27,7 +27,7 @@ fn work(net: &mut Net) -> BTreeMap<String, usize> {
     let (end, mut counts) = (net.now + Millis::from_secs(SECONDS as u64), BTreeMap::new());
     while net.now < end {
         if let Some(job) = net.try_fetch(1, "FROM PATTERN api.*") {
-            net.tell(1, &format!("ACKJOB {}", job.id));
+            net.send(1, &format!("ACKJOB {}", job.id));
             *counts.entry(job.queue).or_default() += 1;
         }
     }
@@ -61,9 +61,9 @@ fn each_of_many_keys_gets_nine_tenths_of_its_rate() {
 fn older_keys_that_wait_for_their_rates_do_not_hide_the_others() {
     let mut net = cluster(3);
     net.nodes.iter_mut().for_each(|node| node.is_audited = false);
-    net.must(0, "QCONF SET api.* rate 1/h");
+    net.call_ok(0, "QCONF SET api.* rate 1/h");
     for key in 0..2100 {
-        net.tell(0, &format!("ADDJOBS api.{key} 1000 REPLICATE 1 BODIES{}", " x".repeat(10)));
+        net.send(0, &format!("ADDJOBS api.{key} 1000 REPLICATE 1 BODIES{}", " x".repeat(10)));
     }
     let (end, mut served) = (net.now + Millis(5000), BTreeSet::new());
     while net.now < end && served.len() < 2100 {
@@ -75,7 +75,7 @@ fn older_keys_that_wait_for_their_rates_do_not_hide_the_others() {
 #[test]
 fn a_paused_key_does_not_slow_the_others() {
     let mut net = keys(4, 5, |key| key % 3);
-    net.must(2, "PAUSE api.0 out bcast FOR 10500ms");
+    net.call_ok(2, "PAUSE api.0 out bcast FOR 10500ms");
     assert_rates(&work(&mut net), 3, 5);
     assert!(work(&mut net)["api.0"] >= 40);
 }

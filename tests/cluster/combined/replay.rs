@@ -8,7 +8,7 @@ use crate::net::Net;
 /// Three nodes, each of which alone retains four jobs.
 fn with_history() -> Net {
     let mut net = cluster(3);
-    net.must(0, "QCONF SET q keep 1h keep-body yes");
+    net.call_ok(0, "QCONF SET q keep 1h keep-body yes");
     (0..12).for_each(|number| _ = net.finish_job(number % 3, "q", &format!("{number} 0 REPLICATE 1")));
     net
 }
@@ -21,7 +21,7 @@ fn state(net: &mut Net) -> [String; 2] {
 fn a_replay_waits_for_a_slow_node() {
     let mut net = with_history();
     net.freeze(2);
-    net.must(0, "REPLAY q INTO again");
+    net.call_ok(0, "REPLAY q INTO again");
     net.run(Millis(1500));
     assert_eq!(state(&mut net)[0], "running");
     let reason = net.field_of(0, "REPLAY q STATE", "waiting");
@@ -38,12 +38,12 @@ fn a_replay_without_a_failed_node_ends_as_partial_and_can_be_completed() {
         let mut net = with_history();
         net.kill(2);
         net.run(Millis(down_for));
-        net.must(0, "REPLAY q INTO again NAME n");
+        net.call_ok(0, "REPLAY q INTO again NAME n");
         net.run(Millis(10_000));
         assert_eq!(state(&mut net), ["partial", "8"]);
         net.restart_from_file(2);
         net.run(Millis(2000));
-        net.must(0, "REPLAY q INTO again NAME n");
+        net.call_ok(0, "REPLAY q INTO again NAME n");
         net.run(Millis(2000));
         assert_eq!(state(&mut net)[0], "ended");
         assert_eq!(net.waiting("again").len(), 12);
@@ -54,10 +54,10 @@ fn a_replay_without_a_failed_node_ends_as_partial_and_can_be_completed() {
 fn qread_returns_no_page_that_lacks_the_jobs_of_a_slow_node() {
     let mut net = with_history();
     net.freeze(2);
-    let client = net.tell(0, "QREAD q");
+    let client = net.send(0, "QREAD q");
     assert_error(&net.await_answer(0, client, Millis(2000)).expect("a reply"), "NOREPL");
     net.thaw(2);
-    assert_eq!(net.say(0, "QREAD q").matches(" D-").count(), 12);
+    assert_eq!(net.call(0, "QREAD q").matches(" D-").count(), 12);
 }
 
 #[test]
@@ -65,14 +65,14 @@ fn a_second_replay_of_a_queue_is_refused_and_the_first_goes_on() {
     let commands = ["REPLAY q", "REPLAY q INTO other NAME first", "REPLAY q INTO again NAME second"];
     each(commands, |second| {
         let mut net = with_history();
-        net.must(0, "PAUSE again in bcast");
-        net.must(0, "REPLAY q INTO again NAME first");
-        assert_error(&net.say(0, second), "ERR");
-        net.must(0, "PAUSE again none bcast");
+        net.call_ok(0, "PAUSE again in bcast");
+        net.call_ok(0, "REPLAY q INTO again NAME first");
+        assert_error(&net.call(0, second), "ERR");
+        net.call_ok(0, "PAUSE again none bcast");
         net.run(Millis(2000));
         assert_eq!(state(&mut net), ["ended", "12"]);
         assert_eq!(["q", "other", "again"].map(|queue| net.bodies(queue).len()), [0, 0, 12]);
-        net.must(0, second);
+        net.call_ok(0, second);
     });
 }
 
@@ -86,7 +86,7 @@ fn assert_ordered(net: &mut Net, queue: &str) {
         for place in net.living() {
             assert_eq!(net.try_fetch(place, &format!("FROM {queue}")), None, "while job {body} runs");
         }
-        net.must(job.place, &format!("ACKJOB {}", job.id));
+        net.call_ok(job.place, &format!("ACKJOB {}", job.id));
     }
 }
 
@@ -94,11 +94,11 @@ fn assert_ordered(net: &mut Net, queue: &str) {
 fn a_delayed_job_keeps_its_place_in_its_group_through_a_topic() {
     each(pairs(&[1, 3], &[1, 2]), |(nodes, delayed)| {
         let mut net = cluster(nodes);
-        net.must(0, "QBIND t a");
-        net.must(0, "QBIND t b");
+        net.call_ok(0, "QBIND t a");
+        net.call_ok(0, "QBIND t b");
         for number in 1..=3 {
             let delay = if number == delayed { " DELAY 1s" } else { "" };
-            net.must(number % nodes, &format!("ADDJOB t {number} 0 GROUP g{delay}"));
+            net.call_ok(number % nodes, &format!("ADDJOB t {number} 0 GROUP g{delay}"));
         }
         assert_ordered(&mut net, "a");
         assert_ordered(&mut net, "b");
@@ -117,17 +117,17 @@ fn replayed_moved_and_redriven_jobs_keep_their_group_and_order() {
     ];
     each(pairs(&ways, &[1, 3]), |((worker, command), nodes)| {
         let mut net = cluster(nodes);
-        net.must(0, "QCONF SET q keep 1h keep-body yes");
-        net.must(0, "QBIND t out");
+        net.call_ok(0, "QCONF SET q keep 1h keep-body yes");
+        net.call_ok(0, "QBIND t out");
         for number in 1..=3 {
             let place = number % nodes;
-            net.must(place, &format!("ADDJOB q {number} 0 GROUP g ATTR r eu"));
+            net.call_ok(place, &format!("ADDJOB q {number} 0 GROUP g ATTR r eu"));
             if let Some(worker) = worker {
                 let job = net.fetch(place, "FROM q");
-                net.must(job.place, &worker.replace('%', &job.id));
+                net.call_ok(job.place, &worker.replace('%', &job.id));
             }
         }
-        net.must(0, command);
+        net.call_ok(0, command);
         assert_ordered(&mut net, "out");
     });
 }

@@ -10,11 +10,11 @@ use disque::types::Millis;
 use super::support::{cluster, each, pairs};
 use crate::budget::sample;
 use crate::clients::job_in;
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 /// The node that owns the source job, and the holder that may be sick.
-const OWNER: Place = 0;
-const THIRD: Place = 2;
+const OWNER: NodeNumber = 0;
+const THIRD: NodeNumber = 2;
 
 /// The TTL of every job here. It is longer than all waiting in a case, except for [`Event::TtlEnds`].
 const TTL_SECONDS: u64 = 600;
@@ -83,16 +83,16 @@ impl Case {
     fn new(((operation, destination), third): Setting) -> Case {
         let mut net = cluster(3);
         let ttl = TTL_SECONDS;
-        net.must(OWNER, &format!("QCONF SET q ttl {ttl}s dead-ttl {ttl}s retry 5s"));
+        net.call_ok(OWNER, &format!("QCONF SET q ttl {ttl}s dead-ttl {ttl}s retry 5s"));
         let mut source = match operation {
             Operation::Expire => {
-                net.must(OWNER, "QCONF SET q dead-expired yes");
+                net.call_ok(OWNER, "QCONF SET q dead-expired yes");
                 net.add_job(OWNER, "ADDJOB q x 0 TTL 3")
             }
             _ => net.add_job(OWNER, "ADDJOB q x 0"),
         };
         if operation == Operation::Redrive {
-            net.must(OWNER, &format!("NACK {source} DEAD"));
+            net.call_ok(OWNER, &format!("NACK {source} DEAD"));
             source = net.only_job("q.dead").id;
         }
         let successor_queue = match operation {
@@ -103,7 +103,7 @@ impl Case {
         let worker_queue = match destination {
             Destination::Queue => successor_queue,
             Destination::Topic => {
-                net.must(OWNER, &format!("QBIND {successor_queue} bound"));
+                net.call_ok(OWNER, &format!("QBIND {successor_queue} bound"));
                 "bound"
             }
         };
@@ -123,10 +123,10 @@ impl Case {
             Third::Full => net.set_short_of_memory(THIRD, is_sick),
             Third::Paused => {
                 let state = if is_sick { "in" } else { "none" };
-                net.must(THIRD, &format!("PAUSE {} {state}", self.successor_queue));
+                net.call_ok(THIRD, &format!("PAUSE {} {state}", self.successor_queue));
             }
             Third::Leaving => {
-                net.must(THIRD, if is_sick { "CLUSTER LEAVING yes" } else { "CLUSTER LEAVING no" });
+                net.call_ok(THIRD, if is_sick { "CLUSTER LEAVING yes" } else { "CLUSTER LEAVING no" });
             }
             Third::Restarting if is_sick => net.kill(THIRD),
             Third::Restarting => restart(net, THIRD),
@@ -136,9 +136,9 @@ impl Case {
     /// Starts the operation at the owner, and lets no time pass afterwards.
     fn begin(&mut self) {
         match self.operation {
-            Operation::Reject => _ = self.net.tell(OWNER, &format!("NACK {} DEAD", self.source)),
-            Operation::Move => _ = self.net.tell(OWNER, "MOVE q other"),
-            Operation::Redrive => _ = self.net.tell(OWNER, "MOVE q.dead"),
+            Operation::Reject => _ = self.net.send(OWNER, &format!("NACK {} DEAD", self.source)),
+            Operation::Move => _ = self.net.send(OWNER, "MOVE q other"),
+            Operation::Redrive => _ = self.net.send(OWNER, "MOVE q.dead"),
             Operation::Expire => {
                 let id = disque::types::JobId::parse(self.source.as_bytes()).expect("an ID");
                 let is_gone = |net: &mut Net| net.nodes[OWNER].engine.job(&id).is_none();
@@ -177,18 +177,18 @@ impl Case {
             }
             // A replica that was in transit during the first TTL lasts for a second one.
             Event::TtlEnds => (0..2).for_each(|_| net.skip_seconds(TTL_SECONDS + 2)),
-            Event::Cancel => _ = net.tell(1, &format!("CANCEL {}", self.source)),
+            Event::Cancel => _ = net.send(1, &format!("CANCEL {}", self.source)),
         }
     }
 }
 
-fn restart(net: &mut Net, place: Place) {
+fn restart(net: &mut Net, place: NodeNumber) {
     let place = net.restart_from_file(place);
     net.control(place, Control::Persist(disque::engine::Persistence::On));
 }
 
 /// How many unfinished jobs a node holds. Each of them has the body.
-fn open_jobs(net: &Net, place: Place) -> u64 {
+fn open_jobs(net: &Net, place: NodeNumber) -> u64 {
     let counts = net.nodes[place].engine.job_counts();
     counts.iter().sum::<u64>() - counts[JobState::Acked as usize]
 }
@@ -201,10 +201,10 @@ fn nodes_with_body(net: &Net) -> usize {
 fn a_successor_reaches_a_worker_at_once_whatever_the_third_holder_does() {
     each(sample(settings()), |setting| {
         let mut case = Case::new(setting);
-        let worker = case.net.tell(OWNER, &format!("GETJOB FROM {}", case.worker_queue));
+        let worker = case.net.send(OWNER, &format!("GETJOB FROM {}", case.worker_queue));
         case.begin();
         let job = case.net.await_answer(OWNER, worker, Millis(20)).and_then(|answer| job_in(&answer));
-        case.net.must(OWNER, &format!("ACKJOB {}", job.expect("a delivery")));
+        case.net.call_ok(OWNER, &format!("ACKJOB {}", job.expect("a delivery")));
         case.set_third_sick(false);
         let took = case.net.run_until(Millis(60_000), |net| net.jobs() == 0);
         assert!(took.is_some(), "the source is released once its successor is done");
@@ -282,17 +282,17 @@ fn a_redrive_beside_a_sick_node_delivers_every_dead_letter_within_a_short_ttl() 
     let commands = ["MOVE q.dead", "ENQUEUE IN q STATE dead"];
     each(pairs(&commands, &[Third::Frozen, Third::Full]), |(command, third)| {
         let mut net = cluster(3);
-        net.must(OWNER, "QCONF SET q ttl 10s");
+        net.call_ok(OWNER, "QCONF SET q ttl 10s");
         for _ in 0..20 {
             let job = net.add_job(OWNER, "ADDJOB q x 0");
-            net.must(OWNER, &format!("NACK {job} DEAD"));
+            net.call_ok(OWNER, &format!("NACK {job} DEAD"));
         }
         if third == Third::Frozen {
             net.freeze(THIRD);
         } else {
             net.set_short_of_memory(THIRD, true);
         }
-        net.tell(OWNER, command);
+        net.send(OWNER, command);
         assert_eq!(net.work_for(2, "q", "ACKJOB %").len(), 20);
     });
 }
@@ -302,13 +302,13 @@ fn a_move_of_more_jobs_than_its_window_finishes_beside_a_full_node() {
     let mut net = cluster(3);
     net.nodes.iter_mut().for_each(|node| node.is_audited = false);
     for _ in 0..1500 {
-        net.tell(OWNER, "ADDJOB q x 0");
+        net.send(OWNER, "ADDJOB q x 0");
     }
     net.run(Millis(100));
     net.set_short_of_memory(THIRD, true);
-    net.must(OWNER, "MOVE q other");
+    net.call_ok(OWNER, "MOVE q other");
     net.run(Millis(10_000));
-    assert_eq!(net.say(OWNER, "QLEN other"), ":1500");
+    assert_eq!(net.call(OWNER, "QLEN other"), ":1500");
     assert_eq!(net.field_of(OWNER, "MOVE q STATE", "state").as_deref(), Some("ended"));
     assert_eq!(open_jobs(&net, THIRD), 1500, "the full node keeps the sources");
 }

@@ -7,7 +7,7 @@ use disque::engine::{EngineSettings, Persistence};
 use disque::internals::Control;
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{Net, NodeNumber};
 
 pub const HOUR: u64 = 3600;
 pub const DAY: u64 = 24 * HOUR;
@@ -72,7 +72,7 @@ pub fn assert_error(reply: &str, code: &str) {
 /// A job that waits at a node, or that a worker got there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    pub place: Place,
+    pub place: NodeNumber,
     pub queue: String,
     pub id: String,
     pub body: String,
@@ -81,22 +81,22 @@ pub struct Job {
 }
 
 impl Net {
-    pub fn living(&self) -> Vec<Place> {
+    pub fn living(&self) -> Vec<NodeNumber> {
         (0..self.nodes.len()).filter(|place| self.nodes[*place].up).collect()
     }
 
     /// Sends a command that must succeed, and gives the other nodes time to learn of it.
     #[track_caller]
-    pub fn must(&mut self, place: Place, line: &str) -> String {
-        let reply = self.say(place, line);
+    pub fn call_ok(&mut self, place: NodeNumber, line: &str) -> String {
+        let reply = self.call(place, line);
         assert!(!reply.starts_with('-'), "{line}: {reply}");
         self.run(Millis(20));
         reply
     }
 
     /// A field of the reply to a command.
-    pub fn field_of(&mut self, place: Place, line: &str, name: &str) -> Option<String> {
-        field(&self.say(place, line), name)
+    pub fn field_of(&mut self, place: NodeNumber, line: &str, name: &str) -> Option<String> {
+        field(&self.call(place, line), name)
     }
 
     /// A numeric field of SHOW.
@@ -109,7 +109,7 @@ impl Net {
     pub fn waiting(&mut self, queue: &str) -> Vec<Job> {
         let mut jobs = Vec::new();
         for place in self.living() {
-            let rows = values(&self.say(place, &format!("QPEEK {queue} 1000")));
+            let rows = values(&self.call(place, &format!("QPEEK {queue} 1000")));
             jobs.extend(rows.chunks(3).map(|row| job_of(place, row, 0)));
         }
         jobs
@@ -128,13 +128,13 @@ impl Net {
     }
 
     /// GETJOB with these arguments, which waits for up to 300 ms.
-    pub fn try_fetch(&mut self, place: Place, arguments: &str) -> Option<Job> {
-        let row = values(&self.say(place, &format!("GETJOB TIMEOUT 300 WITHTOKEN {arguments}")));
+    pub fn try_fetch(&mut self, place: NodeNumber, arguments: &str) -> Option<Job> {
+        let row = values(&self.call(place, &format!("GETJOB TIMEOUT 300 WITHTOKEN {arguments}")));
         row.last().map(|token| job_of(place, &row, token.parse().expect("a token")))
     }
 
     #[track_caller]
-    pub fn fetch(&mut self, place: Place, arguments: &str) -> Job {
+    pub fn fetch(&mut self, place: NodeNumber, arguments: &str) -> Job {
         let Some(job) = self.try_fetch(place, arguments) else { panic!("no job at {place} {arguments}") };
         job
     }
@@ -150,7 +150,7 @@ impl Net {
         let mut jobs = Vec::new();
         for _ in 0..seconds * 4 {
             while let Some(job) = self.fetch_anywhere(queue) {
-                self.must(job.place, &command.replace('%', &job.id));
+                self.call_ok(job.place, &command.replace('%', &job.id));
                 jobs.push(job);
                 assert!(jobs.len() < 100, "the deliveries do not end");
             }
@@ -160,15 +160,15 @@ impl Net {
     }
 
     /// Adds a job with these ADDJOB arguments after the queue, and acknowledges it.
-    pub fn finish_job(&mut self, place: Place, queue: &str, arguments: &str) -> String {
-        self.must(place, &format!("ADDJOB {queue} {arguments}"));
+    pub fn finish_job(&mut self, place: NodeNumber, queue: &str, arguments: &str) -> String {
+        self.call_ok(place, &format!("ADDJOB {queue} {arguments}"));
         let job = self.fetch(place, &format!("FROM {queue}"));
-        self.must(place, &format!("ACKJOB {}", job.id));
+        self.call_ok(place, &format!("ACKJOB {}", job.id));
         job.id
     }
 
     /// Kills a node and starts it from its files. Returns its new place.
-    pub fn reboot(&mut self, place: Place) -> Place {
+    pub fn reboot(&mut self, place: NodeNumber) -> NodeNumber {
         self.kill(place);
         self.run(Millis(100));
         let place = self.restart_from_file(place);
@@ -179,7 +179,7 @@ impl Net {
 
     /// Stops a leaving node as soon as it reports no jobs, as `disque --cluster remove` does.
     #[track_caller]
-    pub fn stop_when_drained(&mut self, place: Place) {
+    pub fn stop_when_drained(&mut self, place: NodeNumber) {
         let took = self.run_until(Millis(60_000), |net| net.nodes[place].engine.job_count() == 0);
         assert!(took.is_some(), "the drain does not end");
         self.run(Millis(5));
@@ -187,7 +187,7 @@ impl Net {
     }
 
     /// Kills a node, and makes the others forget it.
-    pub fn remove(&mut self, place: Place) {
+    pub fn remove(&mut self, place: NodeNumber) {
         self.kill(place);
         let node = self.nodes[place].engine.me();
         self.living().into_iter().for_each(|other| self.forget(other, node));
@@ -201,6 +201,6 @@ impl Net {
     }
 }
 
-fn job_of(place: Place, row: &[String], token: u64) -> Job {
+fn job_of(place: NodeNumber, row: &[String], token: u64) -> Job {
     Job { place, queue: row[0].clone(), id: row[1].clone(), body: row[2].clone(), token }
 }

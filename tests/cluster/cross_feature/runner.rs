@@ -10,7 +10,7 @@ use disque::internals::{Control, Engine, Input, Request};
 use disque::types::{JobId, Millis, UnixMillis};
 
 use super::generator::{QUEUES, is_fault, may_destroy};
-use crate::net::{Net, Place, id};
+use crate::net::{Net, NodeNumber, id};
 
 /// How long workers look for jobs after the last step: some of the default retry times.
 const DRAINING: Millis = Millis(1_500_000);
@@ -21,9 +21,9 @@ const AGES: Millis = Millis(50 * 86_400_000);
 struct Stage {
     net: Net,
     /// Where the latest process of each node is.
-    places: Vec<Place>,
+    places: Vec<NodeNumber>,
     /// Clients that have no answer yet, with their commands and when they sent them.
-    waiting: Vec<(Place, ClientId, String, UnixMillis)>,
+    waiting: Vec<(NodeNumber, ClientId, String, UnixMillis)>,
     taken: Vec<String>,
     named: Vec<String>,
     has_faults: bool,
@@ -42,7 +42,7 @@ pub fn play(script: &str) {
     });
     let (nodes, _) = steps.next().expect("the number of nodes");
     let mut stage = Stage { net: Net::cluster(nodes), places: (0..nodes).collect(), ..Stage::default() };
-    stage.net.turn_files_on(&stage.places);
+    stage.net.enable_aof(&stage.places);
     (stage.has_faults, stage.net.drops_unknown) = (is_fault(script), true);
     steps.for_each(|(node, what)| stage.step(node, what));
     stage.calm_down();
@@ -65,7 +65,7 @@ pub fn play(script: &str) {
         assert!(
             node.engine.job_count() == 0,
             "jobs are left: {}",
-            stage.net.say(place, "JSCAN 0 BUSYLOOP REPLY all")
+            stage.net.call(place, "JSCAN 0 BUSYLOOP REPLY all")
         );
     }
 }
@@ -129,7 +129,7 @@ impl Stage {
     }
 
     /// Sends a command, unless it names a job that does not exist yet, or has options that exclude each other.
-    fn command(&mut self, place: Place, line: &str) {
+    fn command(&mut self, place: NodeNumber, line: &str) {
         let words = line.split(' ').map(|word| {
             let (jobs, back) = match (word.strip_prefix("$taken"), word.strip_prefix("$any")) {
                 (Some(back), _) => (&self.taken, back),
@@ -140,7 +140,7 @@ impl Stage {
         });
         let Some(words) = words.collect::<Option<Vec<&str>>>() else { return };
         let line = words.join(" ");
-        match self.net.try_to_tell(place, &line) {
+        match self.net.try_send(place, &line) {
             Ok(client) => self.waiting.push((place, client, line, self.net.now)),
             Err(error) => log(&self.net, place, &line, &error),
         }
@@ -208,7 +208,7 @@ impl Stage {
         while self.net.now < end && (self.net.jobs() > 0 || !self.waiting.is_empty()) {
             for node in 0..self.places.len() {
                 // `*` leaves out dead letters and status checks. Only the patterns that match a queue of this node are worth a wait.
-                let queues = self.net.say(self.places[node], "QSCAN 0 BUSYLOOP");
+                let queues = self.net.call(self.places[node], "QSCAN 0 BUSYLOOP");
                 let derived = [
                     "a.d",
                     "a.c",
@@ -240,7 +240,7 @@ impl Stage {
     }
 
     fn commit_prepared(&mut self, node: usize) {
-        let jobs = self.net.say(self.places[node], "JSCAN 0 BUSYLOOP STATE active REPLY all");
+        let jobs = self.net.call(self.places[node], "JSCAN 0 BUSYLOOP STATE active REPLY all");
         for job in jobs.split("$2 id ").filter(|job| job.contains(" prepared ")) {
             self.step(node, &format!("ENQUEUE {}", words_with("D-", job)[0]));
         }
@@ -268,7 +268,7 @@ fn words_with(start: &str, text: &str) -> Vec<String> {
         .collect()
 }
 
-fn log(net: &Net, place: Place, line: &str, answer: &str) {
+fn log(net: &Net, place: NodeNumber, line: &str, answer: &str) {
     if std::env::var_os("DISQUE_CROSS_SCRIPT").is_some() {
         println!("{:>8} ms  {place}: {line} -> {answer}", net.now.since(crate::net::START).0);
     }
