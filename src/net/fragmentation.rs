@@ -36,7 +36,13 @@ pub(super) struct Fragmentation {
 
 impl Default for Fragmentation {
     fn default() -> Fragmentation {
-        Fragmentation { at_start: resident_bytes(), least_waste: 0, most_used: 0, next_trim: Instant::now(), counted: 0 }
+        Fragmentation {
+            at_start: resident_bytes(),
+            least_waste: 0,
+            most_used: 0,
+            next_trim: Instant::now(),
+            counted: 0,
+        }
     }
 }
 
@@ -51,7 +57,8 @@ impl Fragmentation {
         let has_grown = waste > self.least_waste + (limit / 8).max(ALLOWED_BYTES);
         let begin = Instant::now();
         self.most_used = self.most_used.max(used);
-        let is_due = (has_grown && waste > limit / 4 || excess(waste, used, limit) > 0) && self.next_trim <= begin;
+        let is_due =
+            (has_grown && waste > limit / 4 || excess(waste, used, limit) > 0) && self.next_trim <= begin;
         if is_due || is_trim_urgent(waste, (used, self.most_used), limit) {
             trim_heap();
             self.next_trim = Instant::now() + MIN_PAUSE.max(50 * begin.elapsed());
@@ -89,7 +96,8 @@ mod tests {
 
     #[test]
     fn the_pause_ends_early_only_if_waste_would_refuse_jobs_and_much_was_freed() {
-        let is_urgent = |waste: u64, most: u64| is_trim_urgent(waste << 20, (200 << 20, most << 20), 1000 << 20);
+        let is_urgent =
+            |waste: u64, most: u64| is_trim_urgent(waste << 20, (200 << 20, most << 20), 1000 << 20);
         assert_eq!([is_urgent(1100, 400), is_urgent(1100, 220), is_urgent(500, 400)], [true, false, false]);
     }
 

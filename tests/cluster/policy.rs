@@ -154,7 +154,8 @@ fn a_move_takes_the_jobs_of_all_nodes_and_doubles_none_when_it_is_repeated() {
     let mut bodies: Vec<String> = Vec::new();
     // Nodes also pass jobs to those who ask in vain.
     for place in (0..3).cycle().take(60) {
-        while let Some(answer) = Some(net.call(place, "GETJOB NOHANG FROM b")).filter(|answer| answer != "*-1")
+        while let Some(answer) =
+            Some(net.call(place, "GETJOB NOHANG FROM b")).filter(|answer| answer != "*-1")
         {
             bodies.push(answer.rsplit(' ').next().unwrap_or_default().to_owned());
         }

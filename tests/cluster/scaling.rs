@@ -7,7 +7,14 @@ use crate::clients::job_in;
 use crate::net::{Net, NodeNumber};
 
 /// Adds jobs with one replica, and returns their IDs.
-fn add(net: &mut Net, place: NodeNumber, queue: &str, count: usize, options: &str, body: &str) -> Vec<String> {
+fn add(
+    net: &mut Net,
+    place: NodeNumber,
+    queue: &str,
+    count: usize,
+    options: &str,
+    body: &str,
+) -> Vec<String> {
     let bodies = format!(" {body}").repeat(count);
     let reply = net.call(place, &format!("ADDJOBS {queue} 0 REPLICATE 1{options} BODIES{bodies}"));
     let ids: Vec<String> = reply.split(' ').filter(|word| word.starts_with("D-")).map(Into::into).collect();
@@ -16,7 +23,12 @@ fn add(net: &mut Net, place: NodeNumber, queue: &str, count: usize, options: &st
 }
 
 /// Lets time pass until the client has its answer. Also returns the largest change of `count` in one turn of the network.
-fn largest_step(net: &mut Net, place: NodeNumber, client: ClientId, count: fn(&Net) -> usize) -> (String, usize) {
+fn largest_step(
+    net: &mut Net,
+    place: NodeNumber,
+    client: ClientId,
+    count: fn(&Net) -> usize,
+) -> (String, usize) {
     let (mut before, mut largest, mut answer) = (count(net), 0, None);
     net.run_until(Millis(10_000), |net| {
         largest = largest.max(before.abs_diff(count(net)));

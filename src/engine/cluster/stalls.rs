@@ -85,7 +85,11 @@ impl Cluster {
     /// Records that a member has confirmed or refused a replica. Returns since when it was behind, if that may have been a
     /// stall.
     #[inline]
-    pub(in crate::engine) fn note_caught_up(&mut self, node: NodeIndex, now: UnixMillis) -> Option<UnixMillis> {
+    pub(in crate::engine) fn note_caught_up(
+        &mut self,
+        node: NodeIndex,
+        now: UnixMillis,
+    ) -> Option<UnixMillis> {
         self.lag.on_trial.remove(node);
         let since = self.table.lag_mut(node).1.stalls.behind_since.take()?;
         self.lag.overdue.remove(node);

@@ -35,7 +35,8 @@ impl Replicator {
         let coordinator = local.coordinator(name);
         // A replica in this node's own zone could be the one that another zone needs.
         let neighbours = local.nodes.zone_of(NodeIndex::MYSELF).without(NodeSet::only(NodeIndex::MYSELF));
-        let unsuitable = local.nodes.unawaited_targets().union(neighbours.intersection(local.nodes.members()));
+        let unsuitable =
+            local.nodes.unawaited_targets().union(neighbours.intersection(local.nodes.members()));
         if unsuitable.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
             return;
         }

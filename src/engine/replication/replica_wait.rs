@@ -368,11 +368,7 @@ fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: N
 /// Returns the nodes for which a job that has its minimum of replicas does not wait. A job with SYNC waits for all nodes.
 #[inline]
 fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
-    if local.store.jobs[index].waits_for_disks() {
-        NodeSet::EMPTY
-    } else {
-        local.nodes.unawaited_targets()
-    }
+    if local.store.jobs[index].waits_for_disks() { NodeSet::EMPTY } else { local.nodes.unawaited_targets() }
 }
 
 /// Sets the timer of a waiting job for `at`, or for when a holder that the job can do without becomes overdue.

@@ -22,11 +22,11 @@ use std::ops;
 
 use foldhash::fast::FixedState;
 
-use super::slab::{self, Slab};
 use super::job::Job;
 use super::job_fields::{JobMut, Marks, NewJob};
 use super::phase::Phase;
 use super::profile::Profiles;
+use super::slab::{self, Slab};
 use crate::engine::runtime::JobIndex;
 use crate::types::extras::Tag;
 use crate::types::{Extras, JobId, KeyMark, UnixMillis};

@@ -190,7 +190,8 @@ impl Outcomes {
 
     /// Bytes of the keys, and of the tree that each queue with retained jobs has.
     fn index_bytes(&self) -> usize {
-        self.rows.key_count() * KEY_ENTRY_BYTES + self.retained.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
+        self.rows.key_count() * KEY_ENTRY_BYTES
+            + self.retained.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
     }
 
     /// The queues with outcomes whose names begin with `prefix`, and the bytes of those outcomes.
@@ -218,7 +219,8 @@ impl Outcomes {
     pub(crate) fn with_key(&self, key: KeyMark, now: UnixMillis) -> Option<JobId> {
         let reserved_until =
             |extras: &Extras<'_>| Some(UnixMillis(extras.number(ENDED_AT)?) + Millis(extras.number(WINDOW)?));
-        let reserving = self.rows.with_key(key).filter(|(_, known)| reserved_until(&known.extras) > Some(now));
+        let reserving =
+            self.rows.with_key(key).filter(|(_, known)| reserved_until(&known.extras) > Some(now));
         reserving.map(|(id, _)| id).min()
     }
 
@@ -463,7 +465,10 @@ impl Store {
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         let spilled = SpilledBody::of(extras);
         if until > self.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
-            self.insert_outcome(id, Outcome { until, extras: extras.to_static() }.without_spent_key(self.now));
+            self.insert_outcome(
+                id,
+                Outcome { until, extras: extras.to_static() }.without_spent_key(self.now),
+            );
         } else {
             spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             self.remove_outcome(&id);

@@ -22,7 +22,10 @@ fn every_job_that_enters_a_topic_fans_out() {
             _ => &["MOVE old t"],
         };
         for command in commands {
-            net.call_ok(if way == "move at another node" { nodes - 1 } else { 0 }, &command.replace('%', &job));
+            net.call_ok(
+                if way == "move at another node" { nodes - 1 } else { 0 },
+                &command.replace('%', &job),
+            );
         }
         net.run(Millis(4000));
         assert_eq!(["old", "t", "a", "b"].map(|queue| net.bodies(queue).len()), [0, 0, 1, 1]);

@@ -348,7 +348,10 @@ fn running_at_most_once_jobs_are_evicted_unless_they_are_awaited() {
         net.call_ok(0, "GETJOB COUNT 3 FROM m");
         net.control(0, Control::ShellMemory(percent << 20));
         assert_waits(&mut net, "q", Millis(1000));
-        assert_eq!([other, first, last].map(|id| net.call_ok(0, &format!("ACKJOB {id}"))), [":0", ":1", ":1"]);
+        assert_eq!(
+            [other, first, last].map(|id| net.call_ok(0, &format!("ACKJOB {id}"))),
+            [":0", ":1", ":1"]
+        );
         await_queued(&mut net, "q", Millis(100));
     });
 }
@@ -367,7 +370,10 @@ fn a_running_at_most_once_job_is_not_evicted_while_a_client_waits_for_it() {
         net.run(Millis(1000));
         net.control(0, Control::ShellMemory(80 << 20));
         net.run(Millis(1000));
-        assert_eq!([&awaited, &given_up, &other].map(|id| net.show(0, id, "body").is_some()), [true, true, false]);
+        assert_eq!(
+            [&awaited, &given_up, &other].map(|id| net.show(0, id, "body").is_some()),
+            [true, true, false]
+        );
         net.hang_up(0, impatient);
         net.control(0, Control::ShellMemory(81 << 20));
         net.run(Millis(1000));

@@ -49,7 +49,10 @@ fn successors_in_a_tenant_fan_out_as_workers_make_room() {
         for _ in 0..10 {
             for queue in (0..BOUND).map(|number| format!("a.s{number}")) {
                 let jobs = net.waiting(&queue);
-                net.call_ok(0, &jobs.iter().fold("ACKJOB".to_owned(), |line, job| format!("{line} {}", job.id)));
+                net.call_ok(
+                    0,
+                    &jobs.iter().fold("ACKJOB".to_owned(), |line, job| format!("{line} {}", job.id)),
+                );
                 jobs.into_iter().for_each(|job| assert!(done.insert((queue.clone(), job.body))));
             }
             net.run(Millis(4000));

@@ -358,7 +358,10 @@ fn an_at_most_once_job_keeps_one_replica_whatever_the_policy_of_its_destination(
             for command in [policy, "QCONF SET src dead-queue dst", "QBIND t dst"] {
                 net.call_ok(0, command);
             }
-            net.call_ok(0, &if origin == FanOut { "MOVE src t".to_owned() } else { format!("NACK {id} DEAD") });
+            net.call_ok(
+                0,
+                &if origin == FanOut { "MOVE src t".to_owned() } else { format!("NACK {id} DEAD") },
+            );
             let job = net.only_job("dst");
             (net, job)
         } else {

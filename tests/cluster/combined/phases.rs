@@ -308,8 +308,9 @@ fn a_pause_holds_a_job_in_any_phase_and_loses_none() {
     each(pairs(&PHASES, &["out", "all"]), |(phase, pause)| {
         let mut case = Case::new(phase);
         case.release();
-        let set =
-            |net: &mut Net, state| QUEUES.map(|queue| net.call_ok(1, &format!("PAUSE {queue} {state} bcast")));
+        let set = |net: &mut Net, state| {
+            QUEUES.map(|queue| net.call_ok(1, &format!("PAUSE {queue} {state} bcast")))
+        };
         set(&mut case.net, pause);
         case.net.run(Millis(8000));
         for place in 0..3 {

@@ -23,7 +23,8 @@ fn the_delay_of_a_topic_job_is_not_the_age_of_its_bound_jobs() {
 fn a_batch_is_charged_for_the_queues_that_its_bodies_reach() {
     let mut net = cluster(1);
     net.call_ok(0, "QCONF SET app:* tenant-max-bytes 10mb");
-    (0..100).for_each(|n| _ = net.call_ok(0, &format!("QBIND app:topic app:{n} WHERE \"BODY(cust) = c{n}\"")));
+    (0..100)
+        .for_each(|n| _ = net.call_ok(0, &format!("QBIND app:topic app:{n} WHERE \"BODY(cust) = c{n}\"")));
     let bodies: String = (0..1000).map(|n| format!(r#" {{"cust":"c{}"}}"#, n % 100)).collect();
     net.call_ok(0, &format!("ADDJOBS app:topic 0 BODIES{bodies}"));
     net.run(Millis(1000));

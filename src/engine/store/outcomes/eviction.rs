@@ -30,7 +30,8 @@ impl Outcomes {
 
     /// The memory of the outcomes that cannot be evicted, without the jobs that they retain. Nearly all reserve a key.
     pub(crate) fn reserving_bytes(&self) -> usize {
-        (self.expiry.bytes_of(Class::Pinned) + self.rows.key_count() * KEY_ENTRY_BYTES).saturating_sub(self.retained_bytes)
+        (self.expiry.bytes_of(Class::Pinned) + self.rows.key_count() * KEY_ENTRY_BYTES)
+            .saturating_sub(self.retained_bytes)
     }
 
     /// Returns the evictable bytes of the outcomes that belong to no tenant, and which of them goes next.
@@ -38,7 +39,12 @@ impl Outcomes {
         let [long, plain] = [Class::LongResult, Class::Plain].map(|class| self.expiry.bytes_of(class));
         let (class, kind) =
             if long > plain { (Class::LongResult, Kind::LongResult) } else { (Class::Plain, Kind::Outcome) };
-        let oldest = self.expiry.firsts_of(class).map(|row| self.rows.at(row)).map(|(id, outcome)| age_of(id, outcome)).min()?;
+        let oldest = self
+            .expiry
+            .firsts_of(class)
+            .map(|row| self.rows.at(row))
+            .map(|(id, outcome)| age_of(id, outcome))
+            .min()?;
         Some(((long + plain) as u64, (kind, oldest)))
     }
 }

@@ -59,7 +59,8 @@ impl Expiry {
         now: UnixMillis,
     ) -> UnixMillis {
         let traits = ExpiryInfo::of(outcome);
-        let (name, due) = traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
+        let (name, due) =
+            traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
         let name = if is_of_tenant { OF_TENANT } else { name };
         self.bytes[name.0 as usize] += outcome.memory_bytes();
         match self.list_mut(name) {
@@ -101,7 +102,8 @@ impl Expiry {
     /// Rows with the same due time stay together, because an outcome that is replaced may get another row.
     pub(super) fn next_rows(&self, from: UnixMillis, count: usize) -> (Vec<Row>, Option<UnixMillis>) {
         let lists = || self.lists.iter().map(|(_, list)| list.range(Entry { due: from, row: Row(0) }..));
-        let mut times: Vec<UnixMillis> = lists().flat_map(|list| list.take(count)).map(|entry| entry.due).collect();
+        let mut times: Vec<UnixMillis> =
+            lists().flat_map(|list| list.take(count)).map(|entry| entry.due).collect();
         times.sort_unstable();
         let last = times.get(count - 1).copied().unwrap_or(UnixMillis::NEVER);
         let entries = lists().flat_map(|list| list.take_while(|entry| { entry.due } <= last));

@@ -88,8 +88,7 @@ impl Store {
             }
         }
         let purging = &mut self.outcomes.purging;
-        purging.cursor =
-            next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(UnixMillis(0)));
+        purging.cursor = next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(UnixMillis(0)));
         released.into_iter().for_each(|id| self.release_key(id));
         purged.into_iter().for_each(|id| self.purge_outcome(id));
         self.outcomes.purging.added = 0;

@@ -131,7 +131,8 @@ impl Rows {
 
     pub(super) fn remove(&mut self, id: &JobId) -> Option<(Row, Outcome)> {
         let (hash, slab) = (hash_of(position_of(id)), &self.slab);
-        let is_it = |entry: &Entry| entry.hash == hash && slab.get(entry.row.0).is_some_and(|row| row.0 == *id);
+        let is_it =
+            |entry: &Entry| entry.hash == hash && slab.get(entry.row.0).is_some_and(|row| row.0 == *id);
         let row = self.by_id.remove(hash, is_it)?.row;
         let (_, outcome) = self.slab.remove(row.0);
         if let Some(key) = mark_of(&outcome.extras) {
@@ -154,7 +155,8 @@ impl Rows {
             // The shard has all positions that share their highest `depth` bits with `from`. The next shard
             // begins after them.
             next = (from | u64::MAX >> depth).checked_add(1);
-            let rows = entries.map(|entry| self.at(entry.row)).map(|(id, outcome)| (position_of(&id), id, outcome));
+            let rows =
+                entries.map(|entry| self.at(entry.row)).map(|(id, outcome)| (position_of(&id), id, outcome));
             let mut rows: Vec<_> = rows.filter(|(place, ..)| *place >= from).collect();
             rows.sort_unstable_by_key(|(place, id, _)| (*place, *id));
             Some(rows)
