@@ -65,7 +65,7 @@ static OPTIONS: [OptionRow<InOptions>; 6] = [
         ArgType::Text,
         "their last error, apart from values",
         |options, value| {
-            options.criteria.error = failure::pattern_of_example(error_text::summary(value));
+            options.criteria.error = failure::pattern(error_text::summary(value));
             // An empty pattern would select all jobs.
             if options.criteria.error.is_empty() { Err(CommandError::BlankError) } else { Ok(()) }
         },

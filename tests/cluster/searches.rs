@@ -37,6 +37,20 @@ fn a_number_in_an_example_stands_for_any_number_unless_it_is_named_as_a_code() {
 }
 
 #[test]
+fn an_example_leaves_the_status_codes_that_are_other_groups() {
+    let mut net = Net::cluster(3);
+    for (place, reason) in [503, 401, 503, 401, 401, 503].into_iter().enumerate() {
+        fail(&mut net, place % 3, "x 0", &format!("answered={reason}"));
+    }
+    for order in 400..420 {
+        fail(&mut net, order % 3, "x 0", &format!("order={order}"));
+    }
+    assert_eq!(net.call(0, "ENQUEUE IN q STATE dead ERROR answered=503"), ":3");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead ERROR order=404"), ":20");
+    assert_eq!(net.call(0, "CANCEL IN q STATE dead ERROR answered=*"), ":3");
+}
+
+#[test]
 fn contains_and_where_read_the_whole_body_and_find_only_its_start() {
     let mut net = Net::cluster(3);
     let padding = "x".repeat(1000);

@@ -8,8 +8,6 @@ use crate::types::failure::{self, FailureGroup};
 const MAX_GROUPS: usize = 200;
 /// Groups are joined once this many differ in the same place. Fewer words may well be different causes.
 const MIN_NAMES: usize = 4;
-/// Once this many possible status codes occur in one place, they are taken for other numbers, such as IDs.
-const MIN_NUMBERS: usize = 16;
 /// How many of its names a joined group lists, so that an operator can see what was joined.
 const NAMES_LISTED: usize = 6;
 
@@ -69,7 +67,7 @@ impl Causes {
         });
         let by_number = failure::status_generalizations(pattern).map(|general| {
             let covered = self.0.keys().filter(|known| failure::covers(&general, known)).count();
-            (covered >= MIN_NUMBERS).then_some((covered, general))
+            (covered >= failure::MIN_NUMBERS).then_some((covered, general))
         });
         by_name.chain(by_number).flatten().max().map(|(_, general)| general)
     }

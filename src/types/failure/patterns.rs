@@ -12,6 +12,9 @@ use std::ops::Range;
 
 use crate::types::error_text;
 
+/// Once this many possible statuses occur in one place, they are taken for other numbers, such as IDs.
+pub(crate) const MIN_NUMBERS: usize = 16;
+
 /// Stands for an unquoted name in a pattern.
 const NAME: &[u8] = b"<name>";
 
@@ -58,10 +61,9 @@ pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     pattern
 }
 
-/// Returns the pattern that the option ERROR selects, with `*` for possible statuses too. Otherwise the example
-/// `order 404 not found` would miss all other orders.
-pub(crate) fn pattern_of_example(line: &[u8]) -> Vec<u8> {
-    let Masker { mut pattern, possible_statuses, .. } = Masker::of(&pattern(line));
+/// Returns a pattern with `*` for all of its possible statuses.
+pub(crate) fn without_statuses(pattern: &[u8]) -> Vec<u8> {
+    let Masker { mut pattern, possible_statuses, .. } = Masker::of(pattern);
     for at in possible_statuses.into_iter().rev() {
         pattern.splice(at..at + STATUS_LEN, *b"*");
     }

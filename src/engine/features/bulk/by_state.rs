@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 
+use super::error_group::GroupSearch;
 use super::moving::{self, MOST_IN_TRANSIT};
 use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::internal::Message;
@@ -93,6 +94,8 @@ struct Operation {
 struct Task {
     order: Order,
     search: Search,
+    /// Runs before `scan`, and replaces the search's error by the pattern of its group.
+    group_search: Option<Box<GroupSearch>>,
     scan: JobScan,
     /// Jobs created after this time are skipped, so that a redriven job that fails again is not redriven again.
     created_until: Ctime,
@@ -107,6 +110,15 @@ struct Task {
 }
 
 impl Task {
+    /// Continues the search for the failure group, and returns whether the group is known.
+    fn find_error_group(&mut self, local: &Local) -> bool {
+        if let Some(pattern) = self.group_search.as_mut().and_then(|group| group.advance(local, &self.search))
+        {
+            (self.search.criteria.error, self.group_search) = (pattern, None);
+        }
+        self.group_search.is_none()
+    }
+
     fn bytes(&self) -> usize {
         size_of::<Task>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.criteria.len()
     }
@@ -235,6 +247,7 @@ impl BulkOperations {
             && local.store.jobs.len() as u64 > local.store.jobs.count_in(Phase::Ended);
         let task = Task {
             order,
+            group_search: GroupSearch::new(&search).map(Box::new),
             search,
             scan: JobScan::START,
             created_until,
@@ -361,7 +374,7 @@ fn run_batch(
 ) {
     task.next_at = local.store.now + PAUSE;
     task.in_transit.retain(|id| handoff::is_in_transit(local, id));
-    if task.in_transit.len() >= MOST_IN_TRANSIT {
+    if task.in_transit.len() >= MOST_IN_TRANSIT || !task.find_error_group(local) {
         return;
     }
     // A text search scans a fixed number of slots, so that its retry after reading bodies scans no further than the

@@ -1,6 +1,7 @@
 //! Operations on many jobs at once.
 
 pub(crate) mod by_state;
+mod error_group;
 pub(crate) mod matches;
 pub(crate) mod moving;
 pub(crate) mod purge;

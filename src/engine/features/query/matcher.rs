@@ -13,7 +13,7 @@ use crate::engine::api::request::states::JobStates;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::derived::dead_letter_source;
-use crate::engine::store::{BodyReads, Job};
+use crate::engine::store::{BodyReads, Job, Phase};
 use crate::types::RetainedJob;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT};
@@ -98,6 +98,17 @@ impl<'a> JobMatcher<'a> {
             && self.admits_origin(dead_letter_source(extras))
             && (self.search.criteria.is_empty() || self.meets_criteria(job, extras));
         is_found.then(|| time_of(job, part, local.store.now))
+    }
+
+    /// Returns the pattern of a job's last failure, if the job is of the search's queue. Another node may be responsible
+    /// for it.
+    pub(crate) fn failure_pattern(&self, local: &Local, job: &Job) -> Option<Vec<u8>> {
+        let extras = local.store.jobs.extras(job);
+        let is_of_queue = self.queue.is_none_or(|queue| queue == job.queue)
+            && self.admits_origin(dead_letter_source(extras));
+        let last = LastFailure::of(extras).filter(|_| is_of_queue && job.phase != Phase::Ended)?;
+        self.charge(BYTES_PER_JOB);
+        Some(failure::pattern(last.line))
     }
 
     /// Returns whether the page has used its budget and must end, so that clients are not delayed.
