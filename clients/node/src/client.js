@@ -20,6 +20,7 @@ const { parseData, withoutMarker } = require('./markers.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
 const { end, fields, isUnknownForm, pairs, schedule } = require('./replies.js');
+const { addForRerun, sharedWords } = require('./rerun.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
@@ -164,9 +165,10 @@ class Disque {
   async add(queue, body, options) {
     options = checked(options, ADD_OPTIONS);
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
+    const rerun = options.rerun ? options : undefined;
     const generated = call?.window ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
-    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: jobOptions(options), key, ...call, deadline: this.#deadline(timeout, call) };
+    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: rerun ? sharedWords(options) : jobOptions(options), key, rerun, ...call, deadline: this.#deadline(timeout, call) };
     const send = (after, attributes) => this.#add({ ...adding, options: [...adding.options, ...after] }, attributeOptions({ attributes }));
     return tracing.tracer.send({ queue, attributes }, (attributes) => this.#after.add({ queue, options, attributes }, send));
   }
@@ -177,18 +179,19 @@ class Disque {
   }
 
   async #add(adding, extras) {
+    const send = adding.rerun ? addForRerun : addJob;
     if (extras.length > 0 && !this.#lacking.has('ATTR')) {
       try {
-        return await addJob(this.#cluster, { ...adding, options: [...adding.options, ...extras] });
+        return await send(this.#cluster, { ...adding, options: [...adding.options, ...extras] });
       } catch (error) {
         if (!isSyntaxError(error)) throw error;
       }
       // If it was this option, the job is added without it; any other mistake is found again.
-      const id = await addJob(this.#cluster, adding);
+      const id = await send(this.#cluster, adding);
       this.#lacking.add('ATTR');
       return id;
     }
-    return addJob(this.#cluster, adding);
+    return send(this.#cluster, adding);
   }
 
   async addMany(queue, bodies, options) {

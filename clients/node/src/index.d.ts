@@ -68,6 +68,8 @@ export interface AddOptions {
   window?: number;
   /** Take the place of the job with this key, if no worker has it. */
   replace?: boolean;
+  /** With a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap. For single jobs only. */
+  rerun?: boolean;
   /** The nodes remember for so long how it ended; see `wait`. */
   keep?: number;
   /** Higher numbers go first: from -32768 to 32767. */

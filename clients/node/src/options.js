@@ -29,7 +29,7 @@ const withCall = (options, call) => Object.defineProperty(options, CALL, { value
 /** The options of every job, also of a task or a schedule. */
 const JOB_OPTIONS =
   `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
-  keep priority group barrier prepared`.split(/\s+/);
+  rerun keep priority group barrier prepared`.split(/\s+/);
 const ADD_OPTIONS = [...JOB_OPTIONS, 'after'];
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 

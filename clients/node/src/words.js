@@ -77,6 +77,7 @@ const backoff = (value) =>
  * @param {import('./index.d.ts').AddOptions} options
  */
 function jobOptions(options) {
+  refuseRerun(options);
   /** @type {Word[]} */
   const words = [];
   /** @type {<T>(name: string, value: T | undefined, format?: (value: T) => Word) => void} */
@@ -102,6 +103,15 @@ function jobOptions(options) {
   if (options.asynchronous) words.push('ASYNC');
   if (options.sync) words.push('SYNC');
   return words;
+}
+
+/**
+ * `rerun` takes several commands, so it is impossible wherever a job is added as part of one.
+ *
+ * @param {{ rerun?: boolean }} options
+ */
+function refuseRerun({ rerun }) {
+  if (rerun) throw new TypeError('rerun is for a single job, and not for batches, successors or schedules');
 }
 
 /** @param {{ attributes?: Record<string, string> }} options */
@@ -147,6 +157,7 @@ module.exports = {
   encodeBody,
   queueName,
   jobOptions,
+  refuseRerun,
   attributeOptions,
   policyField,
   policyName,

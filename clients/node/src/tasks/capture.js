@@ -9,6 +9,7 @@ const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js')
 const { failureText } = require('../failure-text.js');
 const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
+const { rerunKeys } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
 const { decodeBody } = require('./body.js');
@@ -23,6 +24,9 @@ const { unwrap } = require('./runner.js');
  * @property {string[]} memberIds The jobs that it waits for.
  * @property {TaskStatus} status
  * @property {unknown} [result]
+ * @property {string} [key] The key that it has in the server, which differs from its option for a further job of `rerun`.
+ * @property {number} reservedUntil The end of its `window`.
+ * @property {boolean} [isReplaced]
  */
 
 /** @type {Record<string, string>} The reasons that the server would give. */
@@ -52,7 +56,7 @@ class Capture {
   }
 
   get enqueued() {
-    return [...this.#entries.values()].map(({ job }) => job);
+    return [...this.#entries.values()].filter(({ isReplaced }) => !isReplaced).map(({ job }) => job);
   }
 
   /** @param {{ queue: string } | string} task */
@@ -81,18 +85,23 @@ class Capture {
    * @param {Options} options
    */
   async #add(queue, bodies, options) {
-    const holdsKey = (/** @type {Entry} */ entry) =>
-      entry.job.queue === queue && entry.job.options.key === options.key && isUnfinished(entry);
-    const duplicate = options.key == null ? undefined : [...this.#entries.values()].find(holdsKey);
-    if (duplicate && !(options.replace && duplicate.status.state === 'waiting')) return [duplicate.job.id];
-    if (duplicate) this.#entries.delete(duplicate.job.id);
+    const { key, duplicate } = this.#takeKey(queue, options);
+    if (duplicate) return [duplicate.job.id];
+    const reservedUntil = options.window ? Date.now() + Number(options.window) : 0;
     const entries = bodies.map((body) => {
       const id = `D-00000000-${randomBytes(12).toString('hex')}-ffff`;
       const { data, batch } = decodeBody(body);
       const memberIds = batch?.members.map(([, member]) => member) ?? options.after ?? [];
       const job = { id, queue, data, options: Object.fromEntries(Object.entries(options)) };
       /** @type {Entry} */
-      const entry = { job, body, memberIds, status: { state: 'waiting', progress: null, attempt: 0, error: null } };
+      const entry = {
+        job,
+        body,
+        memberIds,
+        key,
+        reservedUntil,
+        status: { state: 'waiting', progress: null, attempt: 0, error: null },
+      };
       this.#entries.set(id, entry);
       return entry;
     });
@@ -100,16 +109,42 @@ class Capture {
     return entries.map(({ job }) => job.id);
   }
 
-  /** A callback whose member is still running is left for the end of that member. @param {Entry[]} entries */
+  /**
+   * Returns the key for a new job, or else the job that keeps it from being added.
+   *
+   * @param {string} queue
+   * @param {Options} options
+   * @returns {{ key?: string, duplicate?: Entry }}
+   */
+  #takeKey(queue, options) {
+    let duplicate;
+    for (const { key: bytes, replace } of options.key == null ? [] : rerunKeys(options)) {
+      const key = String(bytes);
+      duplicate = [...this.#entries.values()].findLast((entry) => entry.job.queue === queue && entry.key === key);
+      if (!duplicate || !(isUnfinished(duplicate) || Date.now() < duplicate.reservedUntil)) return { key };
+      if (replace && duplicate.status.state === 'waiting') {
+        duplicate.status.state = 'cancelled';
+        duplicate.isReplaced = true;
+        return { key };
+      }
+      if (!options.rerun) break;
+    }
+    return { duplicate };
+  }
+
+  /** A job that waits for a running one is left for the end of that. @param {Entry[]} entries */
   async #runEagerly(entries) {
     for (const entry of entries) if (this.#isDue(entry)) await this.#run(entry);
     for (const entry of this.#entries.values())
-      if (entry.memberIds.length > 0 && this.#isDue(entry)) await this.#run(entry);
+      if ((entry.memberIds.length > 0 || entry.job.options.rerun) && this.#isDue(entry)) await this.#run(entry);
   }
 
   /** @param {Entry} entry */
-  #isDue({ status, memberIds }) {
-    return status.state === 'waiting' && !memberIds.some((id) => isUnfinished(this.#entries.get(id)));
+  #isDue({ job, status, memberIds }) {
+    if (status.state !== 'waiting' || memberIds.some((id) => isUnfinished(this.#entries.get(id)))) return false;
+    const runsWithKey = (/** @type {Entry} */ other) =>
+      other.status.state === 'running' && other.job.queue === job.queue && other.job.options.key === job.options.key;
+    return !(job.options.rerun && [...this.#entries.values()].some(runsWithKey));
   }
 
   /** @param {Entry} entry */

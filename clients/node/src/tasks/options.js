@@ -46,7 +46,8 @@ function readOptions(queue, options, others) {
     read[plainName] = value;
   }
   warnOfTraps(queue, options);
-  jobOptions(given(read));
+  // What `rerun` needs may come with the call.
+  jobOptions(given({ ...read, rerun: false }));
   return read;
 }
 

@@ -10,8 +10,9 @@ const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.j
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
 const { warnOnce, withCall } = require('../options.js');
+const { checkRerun } = require('../rerun.js');
 const { Then } = require('../then.js');
-const { queueName, textOrBytes } = require('../words.js');
+const { queueName, refuseRerun, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
 const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
@@ -71,6 +72,7 @@ class Task {
   async enqueue(data, options) {
     const request = this.#call([data], options);
     request.isResent = true;
+    if (request.options.rerun) checkRerun(request.options, request.batch !== undefined);
     const { bodies, options: adding } = await this.#prepare(request);
     if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
     return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
@@ -83,7 +85,9 @@ class Task {
   async enqueueMany(items, options) {
     if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items)))
       throw new TypeError('enqueueMany needs a list of data');
-    const { bodies, options: adding } = await this.#prepare(this.#call([...items], options));
+    const request = this.#call([...items], options);
+    refuseRerun(request.options);
+    const { bodies, options: adding } = await this.#prepare(request);
     /** @type {string[]} */
     const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ??
       this.#disque.addMany(this.queue, bodies, adding));

@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from ._client import _resending, _tracing
+from ._client import _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._defaults import QueuePolicies
@@ -147,7 +147,11 @@ class Core:
             if _resending.label.get() is not None:
                 asks_policy = others.get("retry") is None or ("keep" in options and "keep" not in others)
                 window = _resending.window_for(others, (yield from self.policies.of(queue)) if asks_policy else {})
-            send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None, window=window)
+            send: Callable[[list[Word]], Call[str]]
+            if others.get("rerun"):
+                send, others = partial(_rerun.add, self.command, queue, body, timeout, others), _rerun.shared_options(body, others)
+            else:
+                send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None, window=window)
             with _tracing.tracer.send(queue, attributes) as sending:
                 id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, partial(self._add, send))
         return id

@@ -66,6 +66,8 @@ class Disque:
         `key`: there is only one job with this key in the queue until it is over, or for `window` seconds; adding another one returns
         its ID. `replace`: take its place, if no worker has it. `keep`: the nodes remember for so long how it ended; see `wait`.
 
+        `rerun`, with a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap.
+
         `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
         `barrier`: the job waits until all earlier jobs of its group have ended, even where the queue runs them in parallel.
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 from weakref import WeakKeyDictionary
 
 from . import _markers
-from ._client import _resending
-from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions
+from ._client import _rerun, _resending
+from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions, refuse_rerun
 from ._connection._protocol import Call
 from ._core import Core
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
@@ -141,6 +141,8 @@ class Task(Generic[P, R_co]):
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         """Return the body and the options. A job that gets a generated key needs no other sign that it is typed."""
         body, options = self._body(args, kwargs), self._add_options()
+        if options.get("rerun"):
+            _rerun.check(options, is_callback=self._batch is not None)
         if body.endswith(_markers.TYPED) and _resending.window_for(self.options, {}):
             body = body.removesuffix(_markers.TYPED)
         return body, options
@@ -162,6 +164,8 @@ class Task(Generic[P, R_co]):
             raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
 
     def _bodies(self, calls: Iterable[Arguments]) -> list[str]:
+        if self.options.get("rerun"):
+            refuse_rerun()
         if self.options.get("key") is not None:
             raise ValueError("enqueue_many takes no key, since all its jobs would share it")
         bodies = []

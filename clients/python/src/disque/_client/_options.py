@@ -6,7 +6,7 @@ import functools
 import re
 from collections.abc import Collection, Mapping
 from datetime import datetime, timedelta
-from typing import Any, TypedDict
+from typing import Any, NoReturn, TypedDict
 
 from .._connection._protocol import Word
 
@@ -33,6 +33,7 @@ class AddOptions(TypedDict, total=False):
     key: str | None
     window: Duration | None
     replace: bool
+    rerun: bool
     keep: Duration | None
     priority: int | None
     group: str | None
@@ -63,6 +64,7 @@ def option_words(
     key: str | None = None,
     window: Duration | None = None,
     replace: bool = False,
+    rerun: bool = False,
     keep: Duration | None = None,
     priority: int | None = None,
     group: str | None = None,
@@ -76,6 +78,8 @@ def option_words(
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
     if unknown:
         raise TypeError(f"a job has no option {min(unknown)!r}")
+    if rerun:
+        refuse_rerun()
     words: list[Word] = ["DEDUP", key] if key is not None else []
     words += ["REPLACE"] if replace else []
     words += ["GROUP", group] if group is not None else []
@@ -102,6 +106,11 @@ def option_words(
     for name, text in (attributes or {}).items():
         words += ["ATTR", name, text] if text is not None else []
     return words
+
+
+def refuse_rerun() -> NoReturn:
+    """`rerun` takes several commands, so it is impossible wherever a job is added as part of one."""
+    raise ValueError("rerun is for a single job, and not for batches, successors or schedules")
 
 
 def _after_words(ids: Collection[str]) -> list[Word]:

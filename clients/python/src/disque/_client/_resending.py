@@ -89,7 +89,7 @@ def add(
                 break
         if lost and time.monotonic() - began > window - MARGIN:
             break
-        timeout = _time_left(timeout)
+        timeout = time_left(timeout)
     if lost or refusal is None:
         raise ReplyLost(f"no reply to ADDJOB: {lost}; the job may have been added or not") from refusal
     if _may_be_due_to_key(refusal):
@@ -101,7 +101,7 @@ def _new_key() -> str:
     return PREFIX + base64.urlsafe_b64encode(os.urandom(12)).decode() + (f":{text}" if (text := label.get()) else "")
 
 
-def _time_left(timeout: float) -> float:
+def time_left(timeout: float) -> float:
     """The replication timeout of a resend, with which the server's refusal still arrives before the call ends."""
     deadline = _deadline.current.get()
     left = max(deadline.remaining(), _deadline.LEAST_SILENCE) - _deadline.SLACK if deadline else timeout

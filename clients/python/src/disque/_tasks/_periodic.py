@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, TypedDict, cast
 
 from .._client import _features
-from .._client._options import AddOptions, Duration, option_words, seconds
+from .._client._options import AddOptions, Duration, option_words, refuse_rerun, seconds
 from .._connection._protocol import Call
 from .._core import Core
 from ..records import Missed
@@ -44,6 +44,8 @@ class Periodic:
             raise ValueError("a schedule needs either cron or every")
         if self.options.get("at") is not None:
             raise ValueError("a periodic task cannot have the option at")
+        if self.options.get("rerun"):
+            refuse_rerun()
 
     @property
     def full_name(self) -> str:

@@ -43,7 +43,7 @@ def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
         if clear in options and name in options:
             raise TypeError(f"{clear} and {name} are the same option")
     renamed = {_ALIASES.get(name, name): value for name, value in options.items()}
-    check_options(**renamed)
+    check_options(**{**renamed, "rerun": False})  # What `rerun` needs may come with a later `using`.
     if options.get("timeout") is not None:
         warn(queue, "timeout= does not stop the task. Use time_limit= for that, or else write enqueue_timeout=")
     warn_of_retry(queue, options.get("retry"), "max_attempts")

@@ -1,0 +1,94 @@
+// The option `rerun`. tests/clients/interoperation has the test of versions on three nodes.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import { Then, Worker } from '../src/index.js';
+import { capture } from '../src/testing.js';
+import { infoNumber, single } from './setup.js';
+import { serve } from './workers.js';
+
+const RERUN = { key: 'k', rerun: true };
+
+for (const mode of ['server', 'capture', 'eager capture']) {
+  test(`${mode}: a change during a run causes another after it`, async (t) => {
+    const worker = new Worker(mode === 'server' ? (await single(t)).address : 'unused.invalid');
+    const [seen, handles] = [[], []];
+    const task = worker.task('q', async (version) => {
+      if (version === 1) for (const next of [2, 3]) handles.push(await task.enqueue(next, RERUN));
+      seen.push(version);
+    });
+    const tasks = mode === 'server' ? void serve(t, worker) : capture({ worker, eager: mode !== 'capture' });
+    t.after(() => tasks?.restore());
+    const first = await task.enqueue(1, RERUN);
+    await tasks?.run();
+    await first.result();
+    await handles[1].result();
+    assert.deepEqual([seen, (await handles[0].status()).state], [[1, 3], 'cancelled']);
+  });
+}
+
+test('a burst causes two runs, or one with replace', async (t) => {
+  const { disque } = await single(t);
+  for (const [replace, expected] of [
+    [false, ['1', '4']],
+    [true, ['4']],
+  ]) {
+    for (const body of '1234') await disque.add('q', body, { ...RERUN, replace });
+    const bodies = [];
+    for (let jobs; (jobs = await disque.fetch('q', { count: 10, timeout: 0 })).length > 0; await jobs[0].ack())
+      bodies.push(jobs.map(({ text }) => text).join());
+    assert.deepEqual(bodies, expected);
+  }
+});
+
+test("every job has the options and the caller's group", async (t) => {
+  const { disque } = await single(t);
+  await disque.add('q', '1', RERUN);
+  const id = await disque.add('q', '2', { ...RERUN, group: 'g', delay: 60_000, attributes: { a: 'b' } });
+  const { key, group, delay, attributes } = await disque.show(id);
+  assert.deepEqual([key, group, delay, attributes], ['disque-rerun:1:k', 'g', 60, ['a', 'b']]);
+});
+
+test('the longest key fits the last prefix, and the commands are bounded', async (t) => {
+  const { disque } = await single(t);
+  const key = 'é'.repeat(504);
+  for (let n = 0; n < 99; n++) await disque.add('q', 'x', { key: n ? `disque-rerun:${n}:${key}` : key });
+  await disque.fetch('q', { count: 100 });
+  const add = () => disque.add('q', 'x', { key, rerun: true });
+  assert.equal(await add(), (await disque.fetch('q'))[0].id);
+  await assert.rejects(add(), /100 jobs with its key/);
+});
+
+test('what cannot work is refused before any job is added', async (t) => {
+  const { address, disque } = await single(t);
+  const worker = new Worker(address);
+  t.after(() => worker.disque.close());
+  const task = worker.task('q', () => {}, RERUN);
+  const member = task.handle('D-00000000-000000000000000000000000-0001');
+  for (const [options, message] of [
+    [{ window: 60_000 }, /with window/],
+    [{ prepared: 60_000 }, /with prepared/],
+    [{ barrier: true }, /with barrier/],
+    [{ asynchronous: true }, /with asynchronous/],
+    [{ retry: 0 }, /lease of 0/],
+    [{ key: null }, /needs a key/],
+    [{ key: 'é'.repeat(505) }, /1008 bytes/],
+  ]) {
+    await assert.rejects(disque.add('q', 'x', { ...RERUN, ...options }), { name: 'TypeError', message });
+    await assert.rejects(task.enqueue(null, options), { name: 'TypeError', message });
+  }
+  await assert.rejects(disque.add('q', 'x', { ...RERUN, after: [member.id] }), /with after/);
+  await assert.rejects(task.enqueue(null, { after: [member] }), /with after/);
+  for (const call of [
+    () => task.enqueueMany([null]),
+    () => task.successor(),
+    () => worker.schedule(task, { every: 60_000 }),
+    () => disque.addMany('q', ['x'], { rerun: true }),
+    () => new Then('q', 'x', RERUN),
+    () => disque.setSchedule('s', { every: 60_000, queue: 'q', body: 'x', ...RERUN }),
+  ])
+    await assert.rejects(async () => call(), /for a single job/);
+  assert.equal(await infoNumber(disque, 'registered_jobs'), 0);
+  assert.equal((await task.enqueueMany([1, 2], { key: null, rerun: false })).length, 2);
+});
