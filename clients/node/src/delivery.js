@@ -453,9 +453,10 @@ class Delivery {
       await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });
       await this.#complete(undefined);
     }
-    if (isDead) logDeadLetter(this.#job, failure.reason);
-    if (isDead) this.#ending = 'dead_lettered';
-    else this.#ending = failure.count === false ? 'returned' : 'failed';
+    if (!isDead) return void (this.#ending = failure.count === false ? 'returned' : 'failed');
+    this.#ending = 'dead_lettered';
+    logDeadLetter(this.#job, failure.reason);
+    await this.#task?.afterDeadLetter(this.#job, error);
   }
 }
 

@@ -18,7 +18,7 @@ const DECLARATION = Symbol('declaration');
 const PREPARE = Symbol('prepare');
 /** In the options of `Worker.run`: the link to the supervisor. */
 const SUPERVISOR = Symbol('supervisor');
-/** A method of `Worker` that returns a function to run a job without a server. */
+/** A method of `Worker` that returns the functions to run a task's job without a server. */
 const RUN_HERE = Symbol('runHere');
 
 /**

@@ -81,6 +81,8 @@ class Worker extends EventEmitter {
   #supervisor;
   #failure;
   #callers = new Callers();
+  /** Resolves when `onFinalFailure` has ended for the jobs that the supervisor has dead-lettered. */
+  #lateHooks = Promise.resolve();
   /** Resolves when the latest `run` has ended. */
   #ended = Promise.resolve();
 
@@ -118,11 +120,11 @@ class Worker extends EventEmitter {
   task(name, run, options) {
     const queue = this.#queuePrefix ? this.#queuePrefix + queueName(name) : name;
     const task = new Task(this.disque, queue, options, 'worker');
-    const { timeLimit, concurrency, retryOn, giveUpOn } = given(options);
+    const { timeLimit, concurrency, retryOn, giveUpOn, onFinalFailure } = given(options);
     if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency > 0)) {
       throw new TypeError(`the concurrency of a task must be a positive whole number, not ${concurrency}`);
     }
-    const runner = new TaskRunner(run, { ...task[DECLARATION], retryOn, giveUpOn }, this.#context);
+    const runner = new TaskRunner(run, { ...task[DECLARATION], retryOn, giveUpOn, onFinalFailure }, this.#context);
     this.handle(queue, (job) => runner.handle(job), { timeLimit });
     if (concurrency !== undefined) this.#capacity.limit(queue, concurrency);
     this.#tasks.set(queue, runner);
@@ -156,7 +158,7 @@ class Worker extends EventEmitter {
 
   [RUN_HERE](queue) {
     const task = this.#tasks.get(queue);
-    return task && ((job) => this.#call(() => task.handleInTest(job), job));
+    return task && { run: (job) => this.#call(() => task.handleInTest(job), job), afterDeadLetter: (job, error) => task.afterDeadLetter(job, error) };
   }
 
   stop() {
@@ -187,7 +189,12 @@ class Worker extends EventEmitter {
     let onEnd;
     this.#ended = new Promise((resolve) => (onEnd = resolve));
     this.#supervisor = this.#context.supervisor = supervisor;
-    supervisor?.attach({ wake: () => this.#wake(), hurry: () => hurry.abort(), onLoss: (error, job) => this.#onLoss(error, job) });
+    supervisor?.attach({
+      wake: () => this.#wake(),
+      hurry: () => hurry.abort(),
+      onLoss: (error, job) => this.#onLoss(error, job),
+      onDeadLetter: (error, job) => this.#onDeadLetter(error, job),
+    });
     try {
       if (!(await this.#runStartHooks(hurry.signal))) return;
       this.#startKeeper();
@@ -242,6 +249,7 @@ class Worker extends EventEmitter {
     await atMost(fetching, WAIT + 500);
     endFetch.abort();
     await this.#drain(graceEnd - performance.now(), hurry);
+    await atMost(this.#lateHooks, graceEnd - performance.now(), hurry);
   }
 
   /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
@@ -439,6 +447,11 @@ class Worker extends EventEmitter {
     this.#tasks.get(job.queue)?.unpack(job);
     if (this.listenerCount('error') > 0) this.#tell(error, job);
     this.#showToHooks(error, job);
+  }
+
+  #onDeadLetter(error, job) {
+    const [earlier, hook] = [this.#lateHooks, this.#tasks.get(job.queue)?.afterDeadLetter(job, error)];
+    this.#lateHooks = earlier.then(() => hook);
   }
 
   /** An 'error' event without a listener would end the process. */

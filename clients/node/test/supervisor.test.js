@@ -239,3 +239,18 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
     assert.equal(await app.status, 0);
   });
 });
+
+test('another process calls onFinalFailure for a job that hangs, blocks or crashes', PATIENT, async (t) => {
+  const app = await supervise(
+    t,
+    `const onFinalFailure = (data, error, job) => note('final', job.queue, data, error.name);
+    worker.task('hangs', never, { timeLimit: 50, onFinalFailure });
+    worker.task('blocks', () => { for (;;); }, { timeLimit: 50, onFinalFailure });
+    worker.task('crashes', () => process.exit(1), { onFinalFailure });`,
+  );
+  for (const [at, queue] of ['hangs', 'blocks', 'crashes'].entries()) {
+    await assert.rejects((await app.disque.task(queue).enqueue(at, { maxAttempts: 1 })).result(PATIENT), /dead/);
+    await app.noted('final', at + 1);
+  }
+  assert.deepEqual(app.notes('final'), ['hangs 0 JobAborted', 'blocks 1 JobAborted', 'crashes 2 ProcessDied']);
+});

@@ -18,7 +18,7 @@ const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter, serverLimit } = r
  * @property {boolean} [isInHook] It may have blocked the event loop before its hooks called its handler.
  * @property {boolean} [isLikelyCause] It is to run alone next.
  * @typedef {import('./link.js').HeldJob & Findings} Leftover Its queue is empty if the process has not read it.
- * @typedef {{ queue: string, ending: import('../delivery.js').Ending, loss?: import('./link.js').Loss }} Returned
+ * @typedef {{ queue: string, ending: import('../delivery.js').Ending, orders?: import('./link.js').Order[] }} Returned `orders` are for the hooks of another process.
  */
 
 /**
@@ -45,12 +45,13 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   if (count === 0 || !shown) return undefined;
   const isDead = dead || (isCounted && shown.isLastAttempt);
   if (isDead) logDeadLetter(job, reason);
+  const loss = { row: shown.row, message, isCounted: isCounted || dead, isOverdue: isOverdue || Boolean(isHung) };
+  /** @type {import('./link.js').Order[]} */
+  const orders = [];
   // The hooks have already seen the error of a hung job, a hook that blocks would do so again, and an isolator may end before its job begins.
-  const loss =
-    isHung || job.isInHook || (isIsolator && !isAlone)
-      ? undefined
-      : { row: shown.row, message, isCounted: isCounted || dead, isOverdue };
-  return { queue, loss, ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned' };
+  if (!(isHung || job.isInHook || (isIsolator && !isAlone))) orders.push({ type: 'loss', loss });
+  if (isDead && isTask) orders.push({ type: 'dead-letter', loss });
+  return { queue, orders, ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned' };
 }
 
 /**

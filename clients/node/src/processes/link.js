@@ -30,9 +30,10 @@ const RELEASE_DELAY = 20;
  *   | { type: 'resume' }
  *   | { type: 'isolation', id: string, place: 'isolator' | 'here' | 'nowhere' }
  *   | { type: 'suspect', suspect: Suspect }
- *   | { type: 'loss', loss: Loss }
+ *   | { type: 'loss' | 'dead-letter', loss: Loss }
  * )} Order
  *   After `stop` the jobs have the grace period, and after `retire` as long as they need. `resume` refuses a `worn` report for now.
+ *   `loss` is for the `around` hooks and the `error` listeners, and `dead-letter` for a task's `onFinalFailure`.
  * @typedef {(
  *   | { type: 'ready', connection?: import('../portable.js').Connection, name: string, grace: number, queues: string[] }
  *   | { type: 'scheduled' }
@@ -51,7 +52,8 @@ const RELEASE_DELAY = 20;
  * )} Report
  *   `alone` precedes a job that runs without others. `isolate` asks where a suspect is to run, and the order `isolation` answers it.
  *   `worn` asks for a replacement. The lease keeper's thread sends `blocked`, and `overdue` with the jobs that may be the cause.
- * @typedef {{ wake: () => void, hurry: () => void, onLoss: (error: Error, job: Job) => void }} WorkerControls
+ * @typedef {(error: Error, job: Job) => void} LossListener
+ * @typedef {{ wake: () => void, hurry: () => void, onLoss: LossListener, onDeadLetter: LossListener }} WorkerControls
  */
 
 class SupervisorLink {
@@ -115,9 +117,10 @@ class SupervisorLink {
       case 'suspect':
         this.#suspects.push(order.suspect);
         return this.#onSuspect();
-      case 'loss': {
+      case 'loss':
+      case 'dead-letter': {
         const { row, message, isCounted, isOverdue } = order.loss;
-        return this.#worker?.onLoss(
+        return this.#worker?.[order.type === 'loss' ? 'onLoss' : 'onDeadLetter'](
           isOverdue ? new JobAborted('time-limit') : new ProcessDied(message, isCounted),
           this.#job(row, undefined),
         );

@@ -35,7 +35,7 @@ class Supervisor {
   #inspector = releaseInspector();
   /** @type {import('../portable.js').KnownNode[]} */
   #known = [];
-  /** @type {import('./link.js').Loss[]} */
+  /** @type {import('./link.js').Order[]} */
   #losses = [];
   /** Whether any worker has started. Until then, a process that ends shows a mistake in the application. */
   #hasStarted = false;
@@ -197,10 +197,10 @@ class Supervisor {
   }
 
   /** @param {import('./leftovers.js').Returned} job */
-  #onJobEnd({ queue, ending, loss }) {
+  #onJobEnd({ queue, ending, orders = [] }) {
     this.counters.countAttempt(queue, ending);
-    if (!loss) return;
-    if (this.#losses.length < MAX_LOSSES) this.#losses.push(loss);
+    if (orders.length === 0) return;
+    if (this.#losses.length < MAX_LOSSES) this.#losses.push(...orders);
     this.#passOnLosses();
   }
 
@@ -209,7 +209,7 @@ class Supervisor {
     const heir = this.processes.find(
       ({ isRunning, isRetiring, isIsolator }) => isRunning && !isRetiring && !isIsolator,
     );
-    if (heir) for (const loss of this.#losses.splice(0)) heir.order({ type: 'loss', loss });
+    if (heir) for (const order of this.#losses.splice(0)) heir.order(order);
   }
 
   /**

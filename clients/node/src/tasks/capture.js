@@ -5,7 +5,7 @@
 const { randomBytes } = require('node:crypto');
 
 const { Job } = require('../client.js');
-const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
+const { JobFailed, NoResult, ResultExpired, Snooze, TimedOut } = require('../errors.js');
 const { failureText } = require('../failure-text.js');
 const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
@@ -150,8 +150,8 @@ class Capture {
   /** @param {Entry} entry */
   async #run(entry) {
     const { id, queue, options } = entry.job;
-    const run = this.#workers.map((worker) => worker[RUN_HERE](queue)).find(Boolean);
-    if (!run) throw new TypeError(`the task ${queue} cannot be run: pass its worker, as in capture({ worker })`);
+    const task = this.#workers.map((worker) => worker[RUN_HERE](queue)).find(Boolean);
+    if (!task) throw new TypeError(`the task ${queue} cannot be run: pass its worker, as in capture({ worker })`);
     const job = new Job(
       undefined,
       [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()],
@@ -168,9 +168,10 @@ class Capture {
         batch,
         new Map(entry.memberIds.map((member) => [member, REASONS[this.#entries.get(member)?.status.state ?? '']])),
       );
-      returned = await run(job);
+      returned = await task.run(job);
     } catch (error) {
       Object.assign(entry.status, { state: 'failed', error: failureText(error) });
+      if (!(error instanceof Snooze)) await task.afterDeadLetter(job, error);
       throw error;
     }
     Object.assign(entry.status, { state: 'succeeded', attempt: 0 });

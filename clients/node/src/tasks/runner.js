@@ -12,6 +12,7 @@ const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
 const { NO_RESULT } = require('../markers.js');
 const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
+const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
 const { decodeBody, isMarkedAsTyped } = require('./body.js');
 const { findChanges, refuseLoss } = require('./data.js');
@@ -33,6 +34,8 @@ const SHORTEST_PAUSE = 1000;
 const LONGEST_PAUSE = 30_000;
 /** The server's default TTL, in seconds. */
 const ONE_DAY = 86_400;
+/** How long a worker waits for `onFinalFailure`. It may need a lock that a hung job holds. */
+const HOOK_TIMEOUT = 30_000;
 
 class TaskRunner {
   #run;
@@ -40,13 +43,14 @@ class TaskRunner {
   #context;
   #retryOn;
   #giveUpOn;
+  #onFinalFailure;
 
   /**
    * @param {(data: any, job: Job) => unknown} run
-   * @param {import('./task.js').Declaration & { retryOn?: unknown, giveUpOn?: unknown }} declaration
+   * @param {import('./task.js').Declaration & { retryOn?: unknown, giveUpOn?: unknown, onFinalFailure?: Function }} declaration
    * @param {Context} context
    */
-  constructor(run, { options, schema, retryOn, giveUpOn }, context) {
+  constructor(run, { options, schema, retryOn, giveUpOn, onFinalFailure }, context) {
     if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
     this.options = options;
     this.#run = run;
@@ -54,6 +58,9 @@ class TaskRunner {
     this.#context = context;
     this.#retryOn = errorClasses('retryOn', retryOn);
     this.#giveUpOn = errorClasses('giveUpOn', giveUpOn);
+    if (onFinalFailure !== undefined && typeof refuseGenerator(onFinalFailure) !== 'function')
+      throw new TypeError('onFinalFailure must be a function');
+    this.#onFinalFailure = onFinalFailure;
   }
 
   /**
@@ -132,6 +139,32 @@ class TaskRunner {
     const prepare = /** @type {any} */ (returned)[PREPARE];
     const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job.queue) } : {};
     return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
+  }
+
+  /**
+   * Calls `onFinalFailure` for a job that has been dead-lettered. Never rejects.
+   *
+   * @param {Job} job
+   * @param {unknown} error
+   */
+  async afterDeadLetter(job, error) {
+    const [hook, { report }] = [this.#onFinalFailure, this.#context];
+    if (!hook) return;
+    let hasEnded = false;
+    const call = async () => {
+      // A job without attempts left is dead-lettered unopened.
+      if (!('batch' in job)) this.unpack(job);
+      const data = parseBody(job);
+      const { value, problem } = this.#schema ? await applySchema(this.#schema, job.text, 'worker') : { value: data };
+      if (problem) throw new DisqueError(`onFinalFailure is not called, since the body does not fit: ${problem}`);
+      refuseGenerator(await inOwnContext(() => hook(value, error, job)));
+    };
+    const ended = call().catch((thrown) => report(thrown, job));
+    await atMost(
+      ended.then(() => (hasEnded = true)),
+      HOOK_TIMEOUT,
+    );
+    if (!hasEnded) report(new DisqueError(`onFinalFailure has not ended within ${HOOK_TIMEOUT / 1000} s`), job);
   }
 
   /** Whether the task's options rule out a retry after its function has thrown this. @param {unknown} error */

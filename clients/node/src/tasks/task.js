@@ -31,7 +31,7 @@ const { applySchema, checkSchema, describeLoss, withoutFields } = require('./sch
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
-const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn'];
+const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn', 'onFinalFailure'];
 /** The options that make a job a callback. */
 const BATCH_OPTIONS = ['after', 'onlyIfSucceeded'];
 

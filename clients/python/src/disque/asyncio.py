@@ -33,7 +33,7 @@ __all__ = ["Disque", "GiveUp", "Job", "Snooze", "TryAgain", "Worker"]
 class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
     """As `disque.Worker`, with coroutines in tasks."""
 
-    _task_handler = "_run_async"
+    _is_async = True
 
     def __init__(
         self,

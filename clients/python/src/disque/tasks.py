@@ -20,6 +20,7 @@ from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _rules, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
+from ._tasks._final_failure import FinalFailure, Hook
 from ._tasks._producer import Producer, deadline
 from ._tasks._task_options import DEFAULTS, TaskOptions
 from ._tasks._threads import threads
@@ -66,6 +67,7 @@ class Task(Generic[P, R_co]):
         #: All tasks of its worker, by queue.
         self._siblings: Mapping[str, Task[..., Any]] = {}
         self._deploy_window: Callable[[], float] = lambda: 0.0
+        self._on_final_failure: Hook | None = None
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Run the function here and now."""
@@ -248,6 +250,13 @@ class Task(Generic[P, R_co]):
             yield
         except (TypeError, ValueError) as error:
             raise NeedsNewerWorker(f"the body does not fit the task {self.queue}: {error}") from None
+
+    def _final_failure(self, job: Job, error: BaseException) -> FinalFailure | None:
+        """The call of `on_final_failure`, if the task has that hook."""
+        if self._on_final_failure is None:
+            return None
+        _running_tasks[job.cancellation] = self
+        return FinalFailure(self._on_final_failure, job, lambda: self._arguments(job, "load-known").arguments, error)
 
     def _member(self, member: Member) -> TaskHandle[Any]:
         if task := self._siblings.get(member.queue):

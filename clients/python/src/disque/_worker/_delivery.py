@@ -224,7 +224,7 @@ class Delivery:
         return Request(words, core.pool.reply_timeout, is_repeatable=True)
 
     def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
-        if not self._has_warned:
+        if not (self._has_warned or self.settled_as):
             self._has_warned = True
             log.warning("job %s may be delivered again, since its outcome was not recorded: %s", self.job.id, why)
 
@@ -328,6 +328,7 @@ class Delivery:
             self.settled_as = "dead_lettered"
             summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
             log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
+            yield from self._functions._after_dead_letter(self.job, error)
         elif "NACK" in core.lacking:
             yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
 

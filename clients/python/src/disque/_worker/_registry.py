@@ -5,12 +5,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
 from weakref import WeakSet
 
 from .._client import _tracing
 from .._client._options import Duration, seconds
-from .._tasks import _handlers, _periodic
+from .._connection._protocol import Call
+from .._tasks import _final_failure, _handlers, _periodic
 from .._tasks._periodic import Periodic, Timing
 from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
@@ -38,8 +39,8 @@ class Functions(Generic[F]):
     """Which function does the jobs of which queue."""
 
     _open: Callable[[], Any]
-    #: The method of `Task` that is a handler for this kind of worker.
-    _task_handler = "_run"
+    #: Whether its jobs run in an event loop.
+    _is_async = False
 
     def __init__(
         self,
@@ -113,6 +114,7 @@ class Functions(Generic[F]):
         concurrency: int | None = None,
         retry_on: ExceptionTypes | None = None,
         give_up_on: ExceptionTypes | None = None,
+        on_final_failure: _final_failure.Hook | None = None,
         **options: Unpack[TaskOptions],
     ) -> TaskDecorator: ...
 
@@ -126,6 +128,7 @@ class Functions(Generic[F]):
         concurrency: int | None = None,
         retry_on: ExceptionTypes | None = None,
         give_up_on: ExceptionTypes | None = None,
+        on_final_failure: _final_failure.Hook | None = None,
         **options: Any,
     ) -> Any:
         """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
@@ -133,8 +136,13 @@ class Functions(Generic[F]):
         `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result
         is kept for an hour. An exception dead-letters it at once if its type is in `give_up_on`, or if `retry_on` is
         given and lacks it. `concurrency`: how many of its jobs each worker process runs at once.
+
+        `on_final_failure(arguments, error)` is called after this worker has dead-lettered a job, with a dict of the
+        task's arguments. It is not called if the server dead-letters the job, as after a lost machine.
         """
         check_concurrency(concurrency)
+        if on_final_failure is not None:
+            _final_failure.check(on_final_failure)
         retry_rule = RetryRule(retry_on, give_up_on)
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
@@ -145,7 +153,7 @@ class Functions(Generic[F]):
             name = self._queue_prefix + (queue or function.__name__)
             task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
-                getattr(task, self._task_handler)
+                cast(F, task._run_async if self._is_async else task._run)
             )
             self._turns[task.queue] = 0
             if concurrency:
@@ -153,6 +161,7 @@ class Functions(Generic[F]):
             self._rules[task.queue] = TaskRules(task._declared, retry_rule)
             self._tasks[task.queue] = task
             task._siblings, task._deploy_window = self._tasks, lambda: self.deploy_window
+            task._on_final_failure = on_final_failure
             return task
 
         return register if function is None else register(function)
@@ -229,6 +238,10 @@ class Functions(Generic[F]):
         except BaseException as raised:
             if raised is not error and raised.__context__ is not error:
                 log.exception("a hook has failed for job %s of %s", job.id, job.queue)
+
+    def _after_dead_letter(self, job: Job, error: BaseException) -> Call[None]:
+        if (task := self._tasks.get(job.queue)) and (failure := task._final_failure(job, error)):
+            yield "call", failure.run_in_task if self._is_async else failure.run_in_thread
 
     def _fetch_order(self) -> list[str]:
         """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""
