@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any
 
+from ._client import _tracing
 from ._connection import _fork
+from ._connection._context import Assignment
 from ._supervision import _starters
 from ._tasks import _flask, _handlers
-from ._worker import _signals
+from ._worker import _around, _signals
 from ._async_client import Disque
 from ._worker._async_slots import AsyncSlots
 from ._worker._background import ReportingExecutor
@@ -21,9 +23,9 @@ from ._nodes import Tls
 from ._client._options import Duration
 from ._worker._overrides import WorkerCore
 from ._worker._process import WorkerProcess
-from ._worker._registry import DEPLOY_WINDOW, Functions
+from ._worker._registry import DEPLOY_WINDOW, REPORT_TIMEOUT, Functions, logging_other_errors
 from ._supervision._supervisor import Supervisor
-from ._work import IDLE_POLL, POLL, GiveUp, Snooze, TryAgain, log
+from ._work import IDLE_POLL, POLL, GiveUp, Snooze, TryAgain, _current_job, log
 from .cancellation import JobAborted
 from .jobs import Job
 
@@ -93,7 +95,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         asyncio.run(self._work(requests))
 
     def _check(self) -> None:
-        self._queues()
+        super()._check()
         if self.tasks < 1 or self.threads < 1:
             raise ValueError("tasks and threads must be at least 1")
 
@@ -161,18 +163,29 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
             await asyncio.sleep(POLL)
             self._poll(requests)
 
+    async def _raise_in_hooks(self, job: Job, error: Exception) -> None:
+        async def report() -> None:
+            with logging_other_errors(job, error), Assignment(_current_job, job), _tracing.tracer.process(job):
+                async with AsyncExitStack() as stack:
+                    await _around.enter(stack, self._around, job)
+                    raise error
+
+        with suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(report(), REPORT_TIMEOUT)
+
     async def _invoke(self, job: Job) -> Outcome:
         result = aborted = None
         try:
-            with _flask.PoppingContexts(), ExitStack() as stack:
-                self._enter_hooks(stack, job)
-                try:
-                    result = await _handlers.resolve(self.by_queue[job.queue](job))
-                except BaseException as error:
-                    # Hooks that catch `Exception` would miss a cancellation.
-                    if self._has_unreported_time_limit(job) and isinstance(error, asyncio.CancelledError):
-                        raise (aborted := JobAborted("time-limit")) from error
-                    raise
+            with _flask.PoppingContexts(), Assignment(_current_job, job), _tracing.tracer.process(job):
+                async with AsyncExitStack() as stack:
+                    await _around.enter(stack, self._around, job)
+                    try:
+                        result = await _handlers.resolve(self.by_queue[job.queue](job))
+                    except BaseException as error:
+                        # Hooks that catch `Exception` would miss a cancellation.
+                        if self._has_unreported_time_limit(job) and isinstance(error, asyncio.CancelledError):
+                            raise (aborted := JobAborted("time-limit")) from error
+                        raise
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from typing import Any
 
+from ._client import _tracing
 from ._connection import _fork
 from ._supervision import _starters
 from ._tasks import _flask, _handlers
@@ -20,16 +21,13 @@ from ._client._options import Duration
 from ._worker._slots import Slots
 from ._supervision._supervisor import Supervisor
 from ._worker._process import WorkerProcess
-from ._worker._registry import DEPLOY_WINDOW, Functions
-from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, log
+from ._worker._registry import DEPLOY_WINDOW, REPORT_TIMEOUT, Functions, logging_other_errors
+from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, _current_job, log
 from .cancellation import JobAborted
 from .client import Disque
 from .jobs import Job
 
 __all__ = ["GiveUp", "Snooze", "TryAgain", "Worker"]
-
-#: Seconds for which the worker waits for hooks that report a time limit or a crash.
-REPORT_TIMEOUT = 5.0
 
 
 class Worker(Functions[Callable[[Job], Any]]):
@@ -99,7 +97,7 @@ class Worker(Functions[Callable[[Job], Any]]):
             self._stopping, self._hurry = threading.Event(), threading.Event()
 
     def _check(self) -> None:
-        self._queues()
+        super()._check()
         if self.threads < 1:
             raise ValueError("threads must be at least 1")
 
@@ -152,9 +150,19 @@ class Worker(Functions[Callable[[Job], Any]]):
         enable_loggers()
         return True
 
-    def _report_to_hooks(self, job: Job, error: Exception) -> None:
-        """A hook may wait for a lock that the hung job holds, which must not keep the process from ending."""
-        thread = threading.Thread(target=super()._report_to_hooks, args=(job, error), name="disque-hooks", daemon=True)
+    def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
+        stack.callback(_current_job.reset, _current_job.set(job))
+        stack.enter_context(_tracing.tracer.process(job))
+        for hook in self._around:
+            stack.enter_context(hook(job))  # type: ignore[arg-type]
+
+    def _raise_in_hooks(self, job: Job, error: Exception) -> None:
+        def report() -> None:
+            with logging_other_errors(job, error), ExitStack() as stack:
+                self._enter_hooks(stack, job)
+                raise error
+
+        thread = threading.Thread(target=report, name="disque-hooks", daemon=True)
         thread.start()
         thread.join(REPORT_TIMEOUT)
 

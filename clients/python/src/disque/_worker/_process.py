@@ -176,7 +176,7 @@ class WorkerProcess:
         self.extend_limits_if_frozen()
         self.reporter.beat(self._polled_at, core.pool.topology, self._functions.grace)
         for delivery in self._find_hung():
-            yield self._report_to_hooks(delivery.job, JobAborted("time-limit"))
+            yield self._functions._report_to_hooks(delivery.job, JobAborted("time-limit"))
         self._check_stuck(concurrency)
         self._warn_of_long_runs()
         for message in self.reporter.receive():
@@ -359,7 +359,4 @@ class WorkerProcess:
         if delivery:
             self.settled(delivery)
             if orphan.record.is_running and not orphan.have_hooks_seen:
-                yield from self._report_to_hooks(delivery.job, orphan.error)
-
-    def _report_to_hooks(self, job: Job, error: Exception) -> Call[None]:
-        yield "call", partial(self._functions._report_to_hooks, job, error)
+                yield from self._functions._report_to_hooks(delivery.job, orphan.error)

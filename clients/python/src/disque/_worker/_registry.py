@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
 from weakref import WeakSet
 
-from .._client import _tracing
 from .._client._options import Duration, seconds
 from .._connection._protocol import Call
 from .._tasks import _final_failure, _handlers, _periodic
@@ -17,22 +16,26 @@ from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._rules import TaskRules
 from .._tasks._task_options import TaskOptions, check_concurrency
-from .._work import _current_job, log
+from .._work import log
 from ..cancellation import Cancellation
 from ..jobs import Job
 from ..tasks import Task, TaskDecorator
+from . import _around
+from ._around import Around
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 #: Seconds that a job waits for a worker that knows its task and arguments.
 DEPLOY_WINDOW = 3600.0
+#: Seconds for which the worker waits for hooks that report a time limit or a crash.
+REPORT_TIMEOUT = 5.0
 
 Hook = TypeVar("Hook", bound=Callable[[], object])
 F = TypeVar("F", bound=Callable[[Job], Any])
 P = ParamSpec("P")
 R = TypeVar("R")
-Around = Callable[[Job], AbstractContextManager[Any]]
+A = TypeVar("A", bound=Around)
 
 
 class Functions(Generic[F]):
@@ -166,11 +169,12 @@ class Functions(Generic[F]):
 
         return register if function is None else register(function)
 
-    def around(self, hook: Around) -> Around:
+    def around(self, hook: A) -> A:
         """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
 
         If it suppresses an exception, the job is acknowledged. It also sees a time limit as `JobAborted` and a crash as
         `ProcessDied`, and cannot suppress those. If the job's code has not returned, it is entered again for that.
+        The asyncio worker also takes an asynchronous context manager.
         """
         self._around.append(hook)
         return hook
@@ -213,11 +217,10 @@ class Functions(Generic[F]):
             raise ValueError(f"there is no task or queue {min(unknown)!r}, only {', '.join(self.by_queue)}")
         self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}
 
-    def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
-        stack.callback(_current_job.reset, _current_job.set(job))
-        stack.enter_context(_tracing.tracer.process(job))
-        for hook in self._around:
-            stack.enter_context(hook(job))
+    def _check(self) -> None:
+        """Raise what keeps the worker from starting. A process that only enqueues is not concerned."""
+        self._queues()
+        _around.check(self._around, is_async=self._is_async)
 
     def _has_unreported_time_limit(self, job: Job) -> bool:
         """True only once, so that the hooks see each time limit once."""
@@ -226,18 +229,15 @@ class Functions(Generic[F]):
         self._reported.add(job.cancellation)
         return True
 
-    def _report_to_hooks(self, job: Job, error: Exception) -> None:
+    def _report_to_hooks(self, job: Job, error: Exception) -> Call[None]:
         """Show the hooks the end of an attempt whose code has not returned."""
-        if job.cancellation in self._reported:
-            return
-        self._reported.add(job.cancellation)
-        try:
-            with ExitStack() as stack:
-                self._enter_hooks(stack, job)
-                raise error
-        except BaseException as raised:
-            if raised is not error and raised.__context__ is not error:
-                log.exception("a hook has failed for job %s of %s", job.id, job.queue)
+        if job.cancellation not in self._reported:
+            self._reported.add(job.cancellation)
+            yield "call", lambda: self._raise_in_hooks(job, error)
+
+    def _raise_in_hooks(self, job: Job, error: Exception) -> object:
+        """A hook may wait for a lock that the hung job holds, so this must end after `REPORT_TIMEOUT`."""
+        raise NotImplementedError
 
     def _after_dead_letter(self, job: Job, error: BaseException) -> Call[None]:
         if (task := self._tasks.get(job.queue)) and (failure := task._final_failure(job, error)):
@@ -262,6 +262,16 @@ class Functions(Generic[F]):
         if not (queues := [queue for queue in self.by_queue if queue not in self._excluded]):
             raise ValueError("every task and queue is excluded")
         return queues
+
+
+@contextmanager
+def logging_other_errors(job: Job, error: Exception) -> Iterator[None]:
+    """Surrounds the hooks within which `error` is raised."""
+    try:
+        yield
+    except BaseException as raised:
+        if raised is not error and raised.__context__ is not error:
+            log.exception("a hook has failed for job %s of %s", job.id, job.queue)
 
 
 def _check_time_limit(seconds: float | None) -> None:
