@@ -67,6 +67,7 @@ class Task(Generic[P, R_co]):
         #: All tasks of its worker, by queue.
         self._siblings: Mapping[str, Task[..., Any]] = {}
         self._deploy_window: Callable[[], float] = lambda: 0.0
+        self._worker: _capture.Hooked | None = None
         self._on_final_failure: Hook | None = None
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:

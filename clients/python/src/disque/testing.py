@@ -10,10 +10,13 @@ import subprocess
 import sysconfig
 import tempfile
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from . import asyncio as aio
 from ._tasks._capture import Capture, EnqueuedTask, capture
+from .client import Disque
+from .worker import Worker
 
 __all__ = ["Capture", "EnqueuedTask", "TemporaryServer", "capture"]
 
@@ -31,6 +34,7 @@ class TemporaryServer:
     def __init__(self, *options: str, program: str | os.PathLike[str] | None = None) -> None:
         command = [program or _find_program(), *options]
         self._process: subprocess.Popen[bytes] | None = None
+        self._attached = ExitStack()
         self.directory = Path(tempfile.mkdtemp(prefix="disque-"))
         try:
             # Another process can take the port between the check and the start.
@@ -53,8 +57,17 @@ class TemporaryServer:
     def url(self) -> str:
         return f"disque://{self.address}"
 
+    def attach(self, worker: Worker | aio.Worker) -> None:
+        """Until `stop`, the worker and its tasks use this server instead of their own address or `client`.
+
+        Call it before the worker runs.
+        """
+        kind = aio.Disque if isinstance(worker, aio.Worker) else Disque
+        self._attached.enter_context(worker._redirected(lambda: kind(self.address)))
+
     def stop(self) -> None:
         """Kill the server and remove its directory."""
+        self._attached.close()
         if self._process:
             self._process.kill()
             self._process.wait()

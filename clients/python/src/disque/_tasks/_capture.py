@@ -4,28 +4,49 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from .. import _results
+from .._client import _rerun
+from .._client._options import seconds
 from .._client._status import Snapshot
 from .._defaults import Fallback
 from .._results import Then
-from .._work import _current_job
+from .._work import Snooze, _current_job, new_job_context
 from ..jobs import Job
 from . import _batches, _handlers
+from ._final_failure import FinalFailure
+
+T = TypeVar("T")
+
+_UNFINISHED = ("prepared", "waiting", "running")
 
 
 class UntilCommit(float):
     """The option `prepared` of a job that the package itself commits."""
 
 
+class Hooked(Protocol):
+    """A worker of either kind."""
+
+    _is_async: bool
+    _start_hooks: list[Callable[[], object]]
+    _stop_hooks: list[Callable[[], object]]
+
+    def _invoke(self, job: Job) -> Any:
+        """Run a job within the `around` hooks, and return its `Outcome`. The asyncio worker's is a coroutine."""
+
+
 class Runnable(Protocol):
     """A typed task or a Django task."""
+
+    _worker: Hooked | None
 
     @property
     def function(self) -> Callable[..., Any]: ...
@@ -33,6 +54,8 @@ class Runnable(Protocol):
     def _named_arguments(self, job: Job) -> dict[str, Any]: ...
 
     def _run(self, job: Job) -> object: ...
+
+    def _final_failure(self, job: Job, error: BaseException) -> FinalFailure | None: ...
 
 
 @dataclass
@@ -46,13 +69,26 @@ class EnqueuedTask:
     _task: Runnable = field(repr=False)
     _job: Job = field(repr=False)
     _snapshot: Snapshot = field(repr=False)
+    #: When its `window` ends, in Unix seconds.
+    _reserved_until: float = field(default=0.0, repr=False)
+
+    @property
+    def _is_unfinished(self) -> bool:
+        return self._snapshot.state in _UNFINISHED
 
 
 class Capture:
-    def __init__(self, *, eager: bool) -> None:
+    def __init__(self, *, eager: bool, hooks: bool = False) -> None:
         #: Every task that has been enqueued, oldest first, whether or not it has run.
         self.enqueued: list[EnqueuedTask] = []
+        #: Whether `run` calls the `on_start`, `around` and `on_stop` hooks of the tasks' workers.
+        self.hooks = hooks
         self._eager = eager
+        #: By queue and key, the job that has last taken the key.
+        self._keys: dict[tuple[str, bytes], EnqueuedTask] = {}
+        #: The workers whose start hooks have been called, and whether one of those hooks is running.
+        self._started: list[Hooked] = []
+        self._is_starting = False
         #: The records of Django's failed tasks, by ID.
         self._records: dict[str, bytes] = {}
 
@@ -62,16 +98,71 @@ class Capture:
         return [each.arguments for each in self.enqueued if each._task.function is function]
 
     def run(self) -> None:
-        """Run the waiting tasks in order, and those that they enqueue. Delays are ignored, and errors are raised."""
-        for entry in self._waiting():
-            with self._running(entry):
-                self._succeed(entry, _resolve(entry._task._run(entry._job)))
+        """Run the waiting tasks in order, and those that they enqueue. Delays are ignored, and errors are raised.
+
+        With `hooks`, each call is like a worker that starts, runs these tasks, and stops.
+        """
+        with ExitStack() as stops:
+            for entry in self._waiting():
+                worker = entry._task._worker if self.hooks else None
+                if worker and worker._is_async:
+                    # Its hooks and jobs must share one event loop. If it has started, that loop gets to this job.
+                    if worker not in self._started:
+                        _resolve(self.arun())
+                    continue
+                if worker and worker not in self._started:
+                    with self._starting(worker, stops):
+                        for hook in worker._start_hooks:
+                            _resolve(hook())
+                    for hook in reversed(worker._stop_hooks):
+                        stops.callback(lambda hook: _resolve(hook()), hook)
+                self._run_job(entry, worker)
 
     async def arun(self) -> None:
         """Like `run`, with coroutines in the current event loop."""
-        for entry in self._waiting():
+        async with AsyncExitStack() as stops:
+            for entry in self._waiting():
+                worker = entry._task._worker if self.hooks else None
+                if worker and worker not in self._started:
+                    with self._starting(worker, stops):
+                        for hook in worker._start_hooks:
+                            await _handlers.resolve(hook())
+                    for hook in reversed(worker._stop_hooks):
+                        stops.push_async_callback(lambda hook: _handlers.resolve(hook()), hook)
+                await self._arun_job(entry, worker)
+
+    def _run_job(self, entry: EnqueuedTask, worker: Hooked | None) -> None:
+        try:
             with self._running(entry):
-                self._succeed(entry, await _handlers.resolve(await asyncio.to_thread(entry._task._run, entry._job)))
+                if worker:
+                    returned = _result_of(
+                        _outside_event_loop(lambda: new_job_context().run(worker._invoke, entry._job))
+                    )
+                else:
+                    returned = _resolve(entry._task._run(entry._job))
+                self._succeed(entry, returned)
+        except Exception as error:
+            if failure := _final_failure(entry, error):
+                _outside_event_loop(failure.run_here)
+            raise
+
+    async def _arun_job(self, entry: EnqueuedTask, worker: Hooked | None) -> None:
+        try:
+            with self._running(entry):
+                if worker:
+                    call = (
+                        worker._invoke(entry._job)
+                        if worker._is_async
+                        else asyncio.to_thread(worker._invoke, entry._job)
+                    )
+                    returned = _result_of(await new_job_context().run(asyncio.create_task, call))
+                else:
+                    returned = await _handlers.resolve(await asyncio.to_thread(entry._task._run, entry._job))
+                self._succeed(entry, returned)
+        except Exception as error:
+            if failure := _final_failure(entry, error):
+                await failure.run_in_task()
+            raise
 
     def _add(self, task: Runnable, queue: str, body: str | bytes, options: Mapping[str, Any]) -> str:
         id = f"D-00000000-{len(self.enqueued):024}-0001"
@@ -81,8 +172,27 @@ class Capture:
         given = {name: value for name, value in options.items() if not isinstance(value, Fallback | None)}
         # An application commits its own prepared tasks through a client, which a capture does not see.
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
-        self.enqueued.append(EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting))
+        entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
+        if "key" in given and (holder := self._take_key(entry)):
+            return holder.id
+        self.enqueued.append(entry)
         return id
+
+    def _take_key(self, entry: EnqueuedTask) -> EnqueuedTask | None:
+        """Give a new job its key as the server would, or return the job that keeps it from being added."""
+        for key, replaces in _rerun.keys(entry.options):
+            holder = self._keys.get((entry.queue, key))
+            if holder and replaces and holder._snapshot.state == "waiting":
+                holder._snapshot = replace(holder._snapshot, state="cancelled", reason="replaced")
+            elif holder and (holder._is_unfinished or time.time() < holder._reserved_until):
+                if entry.options.get("rerun"):
+                    continue
+                break
+            if window := entry.options.get("window"):
+                entry._reserved_until = time.time() + seconds(window)
+            self._keys[entry.queue, key] = entry
+            return None
+        return holder
 
     def _find(self, id: str) -> EnqueuedTask | None:
         return next((entry for entry in self.enqueued if entry.id == id), None)
@@ -103,12 +213,30 @@ class Capture:
     def _waiting(self) -> Iterator[EnqueuedTask]:
         # The list grows while tasks run.
         for entry in self.enqueued:
-            if entry._snapshot.state == "waiting" and self._have_members_ended(entry):
+            is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
+            # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
+            if is_due and not (self._is_starting or self._is_rerun_of_running_job(entry)):
                 yield entry
+
+    def _is_rerun_of_running_job(self, entry: EnqueuedTask) -> bool:
+        running = (each for each in self.enqueued if each.queue == entry.queue and each._snapshot.state == "running")
+        return bool(entry.options.get("rerun")) and entry.options["key"] in (
+            each.options.get("key") for each in running
+        )
+
+    @contextmanager
+    def _starting(self, worker: Hooked, stops: ExitStack | AsyncExitStack) -> Iterator[None]:
+        self._started.append(worker)
+        stops.callback(self._started.remove, worker)
+        self._is_starting = True
+        try:
+            yield
+        finally:
+            self._is_starting = False
 
     def _have_members_ended(self, entry: EnqueuedTask) -> bool:
         ids = [*(member.id for member in _batches.unwrap(entry._job.body)[0].members), *entry.options.get("after", ())]
-        return not any(self._look(id).state in ("prepared", "waiting", "running") for id in ids)
+        return not any(self._look(id).state in _UNFINISHED for id in ids)
 
     @contextmanager
     def _running(self, entry: EnqueuedTask) -> Iterator[None]:
@@ -138,20 +266,37 @@ active: Capture | None = None
 
 
 @contextmanager
-def capture(*, eager: bool = False) -> Iterator[Capture]:
-    """Within the block, tasks are kept in memory instead of being sent to a server. `eager`: each runs at once."""
+def capture(*, eager: bool = False, hooks: bool = False) -> Iterator[Capture]:
+    """Within the block, tasks are kept in memory instead of being sent to a server.
+
+    `eager`: each runs at once. `hooks`: they run with the `on_start`, `around` and `on_stop` hooks of their worker.
+    """
     global active
-    previous, active = active, Capture(eager=eager)
+    previous, active = active, Capture(eager=eager, hooks=hooks)
     try:
         yield active
     finally:
         active = previous
 
 
+def _result_of(outcome: Any) -> object:
+    if outcome.error is not None:
+        raise outcome.error
+    return outcome.result
+
+
+def _final_failure(entry: EnqueuedTask, error: Exception) -> FinalFailure | None:
+    """A capture retries nothing, so each failure is final. A snooze is no failure."""
+    return None if isinstance(error, Snooze) else entry._task._final_failure(entry._job, error)
+
+
 def _resolve(returned: object) -> object:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return _handlers.resolve_blocking(returned)
+    return _outside_event_loop(lambda: _handlers.resolve_blocking(returned))
+
+
+def _outside_event_loop(function: Callable[[], T]) -> T:
+    """Call a function that may start an event loop, in another thread if this one has a loop already."""
+    if asyncio._get_running_loop() is None:
+        return function()
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(contextvars.copy_context().run, _handlers.resolve_blocking, returned).result()
+        return thread.submit(contextvars.copy_context().run, function).result()

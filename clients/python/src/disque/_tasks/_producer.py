@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, TypeVar
 
 from .. import _async_client as aio
@@ -44,6 +44,18 @@ class Producer:
 
     def asyncio(self) -> aio.Disque:
         return self._client(aio.Disque)
+
+    @contextmanager
+    def with_new_clients(self) -> Iterator[None]:
+        """Set the clients aside within the block. An asyncio client's connections end with their event loop."""
+        previous, self._clients = self._clients, {}
+        try:
+            yield
+        finally:
+            temporary, self._clients = self._clients, previous
+            for each in temporary.values():
+                if isinstance(each, client.Disque):
+                    each.close()
 
     def add(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any], label: str = "") -> str:
         """`label` becomes part of the key with which the job can be sent again."""

@@ -82,7 +82,7 @@ class Functions(Generic[F]):
         self._tasks: dict[str, Task[..., Any]] = {}
         self._schedules: dict[str, Periodic] = {}
         self._excluded: set[str] = set()
-        self._task_producer: Producer | None = None
+        self._task_producer = Producer(lambda: self._open())
 
     def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
         """Makes the function below do the jobs of these queues. Queues that were named first are served first.
@@ -152,7 +152,6 @@ class Functions(Generic[F]):
             if not callable(function):
                 raise TypeError("a task must be a function; name its queue with queue=")
             _handlers.check(function)
-            self._task_producer = self._task_producer or Producer(self._open)
             name = self._queue_prefix + (queue or function.__name__)
             task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
@@ -164,7 +163,7 @@ class Functions(Generic[F]):
             self._rules[task.queue] = TaskRules(task._declared, retry_rule)
             self._tasks[task.queue] = task
             task._siblings, task._deploy_window = self._tasks, lambda: self.deploy_window
-            task._on_final_failure = on_final_failure
+            task._worker, task._on_final_failure = self, on_final_failure
             return task
 
         return register if function is None else register(function)
@@ -222,6 +221,16 @@ class Functions(Generic[F]):
         self._queues()
         _around.check(self._around, is_async=self._is_async)
 
+    @contextmanager
+    def _redirected(self, open: Callable[[], Any]) -> Iterator[None]:
+        """Within the block, this worker and its tasks get their clients from `open`."""
+        previous, self._open = self._open, open
+        try:
+            with self._task_producer.with_new_clients():
+                yield
+        finally:
+            self._open = previous
+
     def _has_unreported_time_limit(self, job: Job) -> bool:
         """True only once, so that the hooks see each time limit once."""
         if job.cancellation.reason != "time-limit" or job.cancellation in self._reported:
@@ -234,6 +243,10 @@ class Functions(Generic[F]):
         if job.cancellation not in self._reported:
             self._reported.add(job.cancellation)
             yield "call", lambda: self._raise_in_hooks(job, error)
+
+    def _invoke(self, job: Job) -> Any:
+        """Run a job's function within the hooks, and return its `Outcome`."""
+        raise NotImplementedError
 
     def _raise_in_hooks(self, job: Job, error: Exception) -> object:
         """A hook may wait for a lock that the hung job holds, so this must end after `REPORT_TIMEOUT`."""

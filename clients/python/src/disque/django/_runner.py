@@ -23,6 +23,7 @@ from .._connection._protocol import Call
 from .._core import Core
 from .._results import LONGEST_RESULT
 from .._tasks import _rules
+from .._tasks._capture import Hooked
 from .._tasks._conversion import UnknownField
 from .._tasks._rules import Shown, TaskRules, Verdict
 from .._tasks._task_options import warn
@@ -245,6 +246,8 @@ class Runner(TaskRules):
 class CapturedTask:
     """Runs a task for `disque.testing.capture`, where the test owns the database connection."""
 
+    _worker: Hooked | None = None
+
     def __init__(self, task: Task, runner: Runner) -> None:
         self._task = task
         self._runner = runner
@@ -260,6 +263,9 @@ class CapturedTask:
         if (bound := _arguments.bind(self._task, args, kwargs)) is None:
             return {"args": args, **kwargs}
         return dict(list(bound.arguments.items())[self._task.takes_context :])
+
+    def _final_failure(self, job: Job, error: BaseException) -> None:
+        """Django has the signal `task_finished` instead."""
 
     def _run(self, job: Job) -> object:
         try:
