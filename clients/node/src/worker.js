@@ -49,6 +49,9 @@ const START_AFTER_STOP = 3000;
 const HOOK_WATCH = 10_000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
+const NOTHING_TO_RUN =
+  'there is no handler or task: load the modules that call worker.task(…) or worker.handle(…) before the worker starts. ' +
+  'If that is asynchronous, give disque-worker a promise of the worker';
 const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', 'deployWindow', 'queuePrefix', ...CLIENT_OPTIONS];
 
 class Worker extends EventEmitter {
@@ -171,7 +174,7 @@ class Worker extends EventEmitter {
   async run(options) {
     const { signal, only, exclude, [SUPERVISOR]: supervisor } = checked(options, ['signal', 'only', 'exclude']);
     if (globalThis[IS_LOADING]) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
-    if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
+    if (this.#handlers.size === 0) throw new TypeError(NOTHING_TO_RUN);
     this.#isChosen = chooseQueues([...this.#handlers.keys()], this.#withPrefix(only), this.#withPrefix(exclude));
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });

@@ -68,6 +68,42 @@ function isAlive(pid) {
 }
 
 describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
+  test('a CommonJS module may export a promise of its worker', async (t) => {
+    const { address, disque } = await single(t);
+    const cwd = mkdtempSync(join(tmpdir(), 'disque-application-'));
+    t.after(() => rmSync(cwd, { recursive: true }));
+    const start = (code) => {
+      const prelude = `
+        const { Worker } = require(${JSON.stringify(fileURLToPath(new URL('../src/index.js', import.meta.url)))});
+        const worker = new Worker('${address}');
+        const declare = () => (worker.task('q', () => process.pid), worker);
+        const later = require('node:timers/promises').setTimeout(10);`;
+      writeFileSync(join(cwd, 'app.cjs'), prelude + code);
+      const child = spawn(process.execPath, [COMMAND, 'app.cjs'], { cwd, stdio: ['ignore', 'ignore', 'pipe'] });
+      t.after(() => child.kill());
+      return { child, log: child.stderr.toArray().then(String), ended: once(child, 'close') };
+    };
+    for (const code of [
+      'module.exports = later.then(declare);',
+      'exports.worker = later.then(declare); exports.later = later;',
+      'exports.worker = declare(); exports.never = new Promise(() => {});',
+    ]) {
+      const { child, log, ended } = start(code);
+      const result = (await disque.task('q').enqueue()).result(PATIENT);
+      assert.equal(typeof (await Promise.race([result, log])), 'number');
+      child.kill();
+      assert.deepEqual(await ended, [0, null]);
+    }
+    for (const [code, message] of [
+      ['exports.worker = later.then(() => Promise.reject(new Error("no database")));', /no database/],
+      ['exports.worker = worker.onStart(declare);', /give disque-worker a promise of the worker/],
+    ]) {
+      const { log, ended } = start(code);
+      assert.match(await log, message);
+      assert.deepEqual(await ended, [1, null]);
+    }
+  });
+
   test('a task that ignores its time limit ends with its process, before its next attempt', async (t) => {
     const app = await application(
       t,

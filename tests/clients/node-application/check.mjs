@@ -7,6 +7,7 @@ import { copyFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync 
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -95,6 +96,42 @@ describe('the installed package', { concurrency: true }, () => {
       }
     });
   }
+
+  test("the README's NestJS application finishes its jobs before it closes its providers", async (t) => {
+    const [server, directory] = [await startServer(), mkdtempSync(fileURLToPath(new URL('nest-', cwd)))];
+    const disque = new library.Disque(server.address);
+    t.after(() => (disque.close(), rmSync(directory, { recursive: true }), server.stop()));
+    const readme = readFileSync(new URL('node_modules/disque-client/README.md', cwd), 'utf8');
+    for (const [, name, code] of readme.matchAll(/^```typescript (\S+)\n(.*?)^```$/gms))
+      writeFileSync(join(directory, name), code.replace('localhost:7711', server.address));
+    const mailer = `
+      import { once } from 'node:events';
+      import { setTimeout as sleep } from 'node:timers/promises';
+      export class Mailer {
+        async send(to: string) {
+          const stopping = once(process, 'message'); // The supervisor's order to stop.
+          console.log('sending');
+          await stopping.then(() => sleep(100));
+          console.log('sent');
+          return to;
+        }
+        onModuleDestroy() { console.log('closed'); }
+      }`;
+    writeFileSync(join(directory, 'mailer.ts'), mailer);
+    const options =
+      '--strict --skipLibCheck --types node --module node16 --experimentalDecorators --emitDecoratorMetadata';
+    await node('node_modules/typescript/bin/tsc', ...options.split(' '), join(directory, 'worker.ts'));
+    const words = ['node_modules/.bin/disque-worker', join(directory, 'worker.js')];
+    const command = spawn(process.execPath, words, { cwd, stdio: ['ignore', 'pipe', 'inherit'] });
+    t.after(() => command.kill());
+    const [ended, events] = [once(command, 'close'), []];
+    const handle = await disque.task('welcome').enqueue('alice');
+    for await (const line of createInterface(command.stdout)) {
+      if (line === 'sending') command.kill();
+      if (/^\w+$/.test(line)) events.push(line);
+    }
+    assert.deepEqual([events, await ended, await handle.result()], [['sending', 'sent', 'closed'], [0, null], 'alice']);
+  });
 
   test('works in Jest', () => node('node_modules/jest/bin/jest.js', '--no-cache', '--runInBand'));
 

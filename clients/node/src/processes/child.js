@@ -4,6 +4,7 @@
 
 const { resolve } = require('node:path');
 const { pathToFileURL } = require('node:url');
+const { types } = require('node:util');
 
 const { killOwnGroup } = require('./descendants.js');
 const { releaseInspector } = require('./inspector.js');
@@ -19,20 +20,22 @@ let isLoaded = false;
 /** A mistake in how the application is packaged. Its stack trace would not help. */
 class LoadError extends Error {}
 
+/** @param {any} value */
+const isWorker = (value) => typeof value?.[SERVE]?.protocol === 'number';
+
 /** @returns {Promise<(settings: import('./worker-process.js').ProcessSettings) => Promise<boolean>>} */
 async function loadWorker() {
   const { file, exportName } = settings;
   Reflect.set(globalThis, IS_LOADING, true);
   const loaded = await import(pathToFileURL(resolve(file)).href);
-  Reflect.set(globalThis, IS_LOADING, false);
   // The exports of a CommonJS module are its default export.
-  const isCommonJs = typeof loaded.default === 'object' && !loaded.default?.[SERVE];
+  const isCommonJs = typeof loaded.default === 'object' && !isWorker(loaded.default);
   const exported = { ...loaded, ...(isCommonJs ? loaded.default : {}) };
-  const found = new Set(
-    (exportName ? [exported[exportName]] : Object.values(exported)).filter(
-      (value) => typeof value?.[SERVE]?.protocol === 'number',
-    ),
-  );
+  let values = exportName ? [exported[exportName]] : Object.values(exported);
+  // An application that starts asynchronously exports a promise of its worker. Beside a worker, a promise is something else.
+  if (!values.some(isWorker)) values = await Promise.all(values.filter(types.isPromise));
+  Reflect.set(globalThis, IS_LOADING, false);
+  const found = new Set(values.filter(isWorker));
   if (found.size > 1) throw new LoadError(`${file} exports several workers; choose one with ${file}:NAME`);
   const [only] = found;
   if (only?.[SERVE].protocol === PROTOCOL) return only[SERVE].serve;

@@ -14,6 +14,7 @@ const { watchSources } = require('./watch.js');
 const USAGE = `Usage: disque-worker FILE[:EXPORT] [OPTIONS]
 
 Runs the Worker that FILE exports in child processes, and replaces those that die or exceed a time limit.
+FILE may also export a promise of the Worker.
 
   --processes N      how many processes; 1 by default
   --concurrency N    how many jobs at a time in each, instead of the worker's option
