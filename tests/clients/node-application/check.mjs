@@ -32,6 +32,10 @@ describe('the installed package', { concurrency: true }, () => {
     assert.deepEqual({ ...library }, createRequire(import.meta.url)('disque-client'));
   });
 
+  test('has its licence', () => {
+    assert.match(readFileSync(new URL('node_modules/disque-client/LICENSE', cwd), 'utf8'), /Redistribution and use/);
+  });
+
   test('works from CommonJS in a Node that cannot require ESM', async () => {
     const flags = process.features.require_module ? ['--no-experimental-require-module'] : [];
     const code =

@@ -35,7 +35,12 @@ _current_job: ContextVar[Job] = ContextVar("current_job")
 
 def current_job() -> Job:
     """The job that this task or handler runs for. Raises `LookupError` outside a worker."""
-    return _current_job.get()
+    if (job := _current_job.get(None)) is None:
+        raise LookupError(
+            "no job is running here: current_job() works in a task or handler that a worker or a capture runs, "
+            "but not in a direct call of its function, or in a thread that it has started"
+        )
+    return job
 
 
 def new_job_context() -> Context:

@@ -94,8 +94,7 @@ class Functions(Generic[F]):
         def register(function: F) -> F:
             _handlers.check(function)
             for queue in queues:
-                if queue in self.by_queue:
-                    raise ValueError(f"two functions for the queue {queue!r}")
+                self._refuse_second(queue, function)
                 self.by_queue[queue] = function
                 self._time_limits[queue] = time_limit
             return function
@@ -153,6 +152,7 @@ class Functions(Generic[F]):
                 raise TypeError("a task must be a function; name its queue with queue=")
             _handlers.check(function)
             name = self._queue_prefix + (queue or function.__name__)
+            self._refuse_second(name, function)
             task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
                 cast(F, task._run_async if self._is_async else task._run)
@@ -216,6 +216,12 @@ class Functions(Generic[F]):
             raise ValueError(f"there is no task or queue {min(unknown)!r}, only {', '.join(self.by_queue)}")
         self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}
 
+    def _refuse_second(self, queue: str, function: Callable[..., Any]) -> None:
+        if queue in self.by_queue:
+            first = self._tasks[queue].function if queue in self._tasks else self.by_queue[queue]
+            names = f"{_full_name(first)} and {_full_name(function)}"
+            raise ValueError(f"two functions for the queue {queue!r}: {names}; give one of them another queue")
+
     def _check(self) -> None:
         """Raise what keeps the worker from starting. A process that only enqueues is not concerned."""
         self._queues()
@@ -271,7 +277,8 @@ class Functions(Generic[F]):
 
     def _queues(self) -> list[str]:
         if not self.by_queue:
-            raise ValueError("there is no function: register one with @worker.on(queue)")
+            advice = "import the modules that use @worker.task or @worker.on before the worker starts"
+            raise ValueError(f"the worker has no task or handler: {advice}")
         if not (queues := [queue for queue in self.by_queue if queue not in self._excluded]):
             raise ValueError("every task and queue is excluded")
         return queues
@@ -285,6 +292,10 @@ def logging_other_errors(job: Job, error: Exception) -> Iterator[None]:
     except BaseException as raised:
         if raised is not error and raised.__context__ is not error:
             log.exception("a hook has failed for job %s of %s", job.id, job.queue)
+
+
+def _full_name(function: Callable[..., Any]) -> str:
+    return f"{function.__module__}.{function.__qualname__}" if hasattr(function, "__qualname__") else repr(function)
 
 
 def _check_time_limit(seconds: float | None) -> None:
