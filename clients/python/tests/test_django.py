@@ -98,6 +98,17 @@ class Project(unittest.TestCase):
         eventually(lambda: default_task_backend.disque.dead_letters("default"), "it is dead-lettered")
         self.assertIn("in flaky", default_task_backend.disque.dead_letters("default")[0].last_error)
 
+    def test_the_result_of_a_task_follows_its_redrive(self):
+        task, disque = self.tasks.sign_up, default_task_backend.disque
+        finished(task.enqueue("taken", domain="example.com"))
+        result = finished(task.enqueue("taken", domain="example.org"))
+        self.assertEqual(result.status, "FAILED")
+        self.tasks.User.objects.filter(username="taken").delete()
+        eventually(lambda: disque.redrive("mail"), "it is redriven")
+        eventually(lambda: result.refresh() or result.status == "SUCCESSFUL", "it has succeeded")
+        self.assertEqual(result.return_value, {"id": self.tasks.User.objects.get(email="taken@example.org").pk})
+        self.assertEqual(default_task_backend.status(result.id).state, "succeeded")
+
     def test_attempts(self):
         task = self.tasks.flaky.using(backend="retrying")
         result = finished(task.enqueue(3))

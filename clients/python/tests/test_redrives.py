@@ -1,12 +1,15 @@
 """Workflows that are resumed by redriving their failed steps."""
 
+import asyncio
 import json
+import threading
 import urllib.request
 
 import disque
 from disque import asyncio as aio
 from disque._client import _ids
 from servers import PATIENCE, eventually, free_port
+from support import ServerTest
 from workers import WorkerTest
 
 RESULT = "bottom(left(top())right(top()))"
@@ -100,3 +103,46 @@ class OtherCourses(Diamond):
         eventually(lambda: not self.disque.show(left.id), "its outcome is removed")
         self.redrive(left)
         self.assertEqual(self.redrive(bottom).result(PATIENCE), RESULT)
+
+
+class Handles(ServerTest):
+    def setUp(self):
+        self.nodes = self.cluster()
+        self.disque, self.worker = self.client(self.nodes[1]), disque.Worker(self.nodes[0].address)
+        self.task = self.worker.task(queue="q")(lambda: None)
+
+    def fail_next(self, reason):
+        self.disque.nack(self.disque.fetch("q", timeout=PATIENCE)[0].id, dead=True, reason=reason)
+
+    def redrive(self):
+        eventually(lambda: self.disque.redrive("q"), "the dead letter is redriven")
+
+    def test_a_handle_follows_each_redrive(self):
+        handle = self.task.enqueue()
+        for number in range(5):
+            self.fail_next(f"bug {number}")
+            eventually(lambda number=number: handle.status().error == f"bug {number}", "it has failed")
+            self.assertRaisesRegex(disque.JobFailed, f"bug {number}", handle.result, PATIENCE)
+            self.redrive()
+            self.assertEqual(handle.status(), disque.TaskStatus("waiting"))
+            self.assertRaises(TimeoutError, handle.result, 0.01)
+        [job] = self.disque.fetch("q", timeout=PATIENCE)
+        threading.Timer(0.05, self.disque.complete, [job.id, "42"]).start()
+        self.assertEqual([handle.result(PATIENCE), asyncio.run(handle.aresult())], [42, 42])
+        eventually(lambda: handle.status().state == "succeeded", "its node knows")
+
+    def test_it_follows_when_the_earlier_outcomes_are_gone(self):
+        handle = self.task.using(keep=0).enqueue()
+        for _ in range(3):
+            self.fail_next("bug")
+            self.redrive()
+        eventually(lambda: handle.status().state == "waiting", "it is found")
+        self.assertRaises(TimeoutError, handle.result, 0.01)
+
+    def test_it_cancels_the_redriven_job(self):
+        for cancel in (lambda handle: handle.cancel(), lambda handle: asyncio.run(handle.acancel())):
+            handle = self.task.enqueue()
+            self.fail_next("bug")
+            self.redrive()
+            cancel(handle)
+            self.assertRaisesRegex(disque.JobFailed, "cancelled", handle.result, PATIENCE)

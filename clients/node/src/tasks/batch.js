@@ -8,7 +8,8 @@ const { deliveryNumber } = require('../attempts.js');
 const { GiveUp, Snooze } = require('../errors.js');
 const { CLUSTER } = require('../internal.js');
 const { isOutage } = require('../replies.js');
-const { hasEnded, possiblyUnfinished } = require('./handle.js');
+const { possiblyUnfinished } = require('./handle.js');
+const { hasEnded } = require('./latest-job.js');
 const { followRedrives, isSuccess } = require('./redrives.js');
 
 /**

@@ -1,15 +1,17 @@
-// One job of a task, as its producer sees it: its status, its result and its error.
+// One job of a task, as its producer sees it: its status, its result and its error. After a redrive, a handle stands for
+// the new job.
 
 'use strict';
 
 const { Deadline } = require('../deadline.js');
-const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
+const { JobFailed, NoResult, Refused, ResultExpired, TimedOut } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { NO_RESULT, parseData } = require('../markers.js');
 const { refuseUnknown, withCall } = require('../options.js');
 const { fields, isOutage } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
+const { hasEnded, latestJob } = require('./latest-job.js');
 
 /** The server keeps the first and the last four failed attempts of a job. */
 const MAX_HISTORY = 5;
@@ -25,6 +27,8 @@ const DEFAULT_WAIT = 30_000;
 const OUTAGE_PAUSE = 250;
 /** How long the other nodes get to answer, once the usual one has. */
 const OTHER_NODES = 1000;
+/** While a node is silent, a search for redriven jobs ends when it has found nothing for so long. */
+const SEARCH_IN_VAIN = 1500;
 /** The priority in HELLO of a node that has failed or is leaving. */
 const FAILED = 100;
 /** A dead letter is added just after its job has ended, so a look for it may have to be repeated after these pauses. */
@@ -61,12 +65,22 @@ class TaskHandle {
     refuseUnknown(options, ['timeout', 'signal']);
     const timeout = Number(options?.timeout ?? DEFAULT_WAIT);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, timeout);
-    const [{ state, reason, result }] = await this.#wait(timeout, deadline);
+    return this.#result(this.id, performance.now() + timeout, deadline);
+  }
+
+  /**
+   * @param {string} id
+   * @param {number} until
+   * @param {Deadline} deadline
+   * @returns {Promise<unknown>}
+   */
+  async #result(id, until, deadline) {
+    const [{ state, reason, result }] = await this.#wait(id, until, deadline);
     // The queues of a topic have their own copies, each with its own result.
     if (reason === 'distributed') return null;
     if (reason === 'acknowledged') {
       if (result === undefined) {
-        const found = await showAnywhere(this.#disque[CLUSTER], this.id, deadline).catch(() => undefined);
+        const found = await showAnywhere(this.#disque[CLUSTER], id, deadline).catch(() => undefined);
         const stored = String(found?.shown?.result);
         const why = stored.startsWith(NO_RESULT)
           ? `: ${stored.slice(NO_RESULT.length)}`
@@ -75,22 +89,22 @@ class TaskHandle {
       }
       return parseData(String(result));
     }
-    if (state === 'done')
-      throw new JobFailed(
-        this.id,
-        reason,
-        reason === 'dead' ? errorOf(await this.#awaitDeadLetter(deadline)) : undefined,
-      );
+    if (state === 'done' && reason !== 'dead') throw new JobFailed(this.id, reason);
     // A cluster needs most of a second to find that no node knows a job, and until then it calls the job open.
     if (state === 'open') {
-      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], this.id, deadline).catch(() => ({
+      const { shown, hasAllAnswers } = await showAnywhere(this.#disque[CLUSTER], id, deadline).catch(() => ({
         shown: null,
         hasAllAnswers: false,
       }));
       if (shown || !hasAllAnswers) throw new TimedOut(`job ${this.id} has not ended yet`);
     }
-    const letter = await this.#deadLetter(deadline);
-    if (letter) throw new JobFailed(this.id, 'dead', errorOf(letter));
+    // An outage must not hide a failure that is already known.
+    const latest = await this.#latest(id, deadline).catch((error) =>
+      isOutage(error) && reason ? { id, letter: undefined } : Promise.reject(error),
+    );
+    if (latest.id !== id) return this.#result(latest.id, until, deadline);
+    const letter = latest.letter ?? (await this.#deadLetter(id, deadline, reason ? DEAD_LETTER_PAUSES : []));
+    if (letter || reason) throw new JobFailed(this.id, 'dead', errorOf(letter));
     throw new ResultExpired(
       `no node remembers job ${this.id}; a result is stored for the task's keep time, unless it is evicted at maxmemory`,
     );
@@ -104,9 +118,18 @@ class TaskHandle {
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
     // An ID from a URL can be any text.
     if (!isJobId(this.id)) return { state: 'unknown', progress: null, attempt: 0, error: null };
+    return this.#status(this.id, deadline);
+  }
+
+  /**
+   * @param {string} id
+   * @param {Deadline} deadline
+   * @returns {Promise<TaskStatus>}
+   */
+  async #status(id, deadline) {
     const { shown } = await showAnywhere(
       this.#disque[CLUSTER],
-      this.id,
+      id,
       deadline,
       (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1,
     );
@@ -114,30 +137,35 @@ class TaskHandle {
     const reason = shown?.ended;
     if (reason && reason !== 'dead')
       return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: 0, error: null };
-    const letter = await (reason ? this.#awaitDeadLetter(deadline) : this.#deadLetter(deadline));
+    const latest = await this.#latest(id, deadline);
+    if (latest.id !== id) return this.#status(latest.id, deadline);
+    const letter = latest.letter ?? (await this.#deadLetter(id, deadline, reason ? DEAD_LETTER_PAUSES : []));
     const attempt = Number(fields(letter?.['dead-letter'] ?? [])?.deliveries ?? 0);
     return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
   }
 
   /** @param {{ signal?: AbortSignal }} [options] */
   async cancel(options) {
-    await this.#disque[CLUSTER].send(['CANCEL', this.id], {
-      repeatable: true,
-      deadline: Deadline.ofTask(this.#enqueueTimeout, options?.signal),
-    });
+    const [cluster, deadline] = [this.#disque[CLUSTER], Deadline.ofTask(this.#enqueueTimeout, options?.signal)];
+    const cancel = (/** @type {string} */ id) => cluster.send(['CANCEL', id], { repeatable: true, deadline });
+    if (await cancel(this.id)) return;
+    const { shown } = await showIfPermitted(cluster, this.id, deadline);
+    const latest = shown && shown.ended !== 'dead' ? undefined : await this.#latest(this.id, deadline);
+    if (latest?.isUnfinished) await cancel(latest.id);
   }
 
   /**
    * Waits for the end of the job. Rejects for an outage only if that outlasts the timeout.
    *
-   * @param {number} timeout
+   * @param {string} id
+   * @param {number} until
    * @param {Deadline} deadline
    */
-  async #wait(timeout, deadline) {
-    const [until, { signal }] = [performance.now() + timeout, deadline];
-    for (let left = timeout; ; await sleep(OUTAGE_PAUSE, signal)) {
+  async #wait(id, until, deadline) {
+    const { signal } = deadline;
+    for (let left = Math.max(0, until - performance.now()); ; await sleep(OUTAGE_PAUSE, signal)) {
       try {
-        return await this.#disque.wait(this.id, withCall({ timeout: left, signal }, { deadline }));
+        return await this.#disque.wait(id, withCall({ timeout: left, signal }, { deadline }));
       } catch (error) {
         left = until - performance.now() - OUTAGE_PAUSE;
         if (!isOutage(error) || !(left > 0) || signal?.aborted) throw error;
@@ -145,26 +173,38 @@ class TaskHandle {
     }
   }
 
-  /** @param {Deadline} deadline */
-  async #deadLetter(deadline) {
-    // A user who may not read the dead-letter queue still learns of the failure.
-    return (
-      await showAnywhere(this.#disque[CLUSTER], deadLetterId(this.id), deadline).catch(() =>
-        deadline.signal?.throwIfAborted(),
-      )
-    )?.shown;
+  /**
+   * @param {string} id
+   * @param {Deadline} deadline
+   */
+  #latest(id, deadline) {
+    let [foundAt, isOver] = [performance.now(), false];
+    return latestJob(id, async (each) => {
+      if (isOver) return null;
+      const { shown, hasAllAnswers } = await showIfPermitted(this.#disque[CLUSTER], each, deadline);
+      if (shown) foundAt = performance.now();
+      isOver = !hasAllAnswers && performance.now() - foundAt > SEARCH_IN_VAIN;
+      return shown;
+    });
   }
 
-  /** @param {Deadline} deadline */
-  async #awaitDeadLetter(deadline) {
-    let letter = await this.#deadLetter(deadline);
-    for (const pause of DEAD_LETTER_PAUSES) letter ??= await sleep(pause).then(() => this.#deadLetter(deadline));
+  /**
+   * @param {string} id
+   * @param {Deadline} deadline
+   * @param {number[]} pauses Before each further look.
+   */
+  async #deadLetter(id, deadline, pauses) {
+    // A user who may not read the dead-letter queue still learns of the failure.
+    const look = () =>
+      showAnywhere(this.#disque[CLUSTER], deadLetterId(id), deadline).then(
+        ({ shown }) => shown,
+        () => void deadline.signal?.throwIfAborted(),
+      );
+    let letter = await look();
+    for (const pause of pauses) letter ??= await sleep(pause).then(look);
     return letter;
   }
 }
-
-/** @param {Shown} shown */
-const hasEnded = ({ state }) => state === 'done' || state === 'acked';
 
 /**
  * @param {Shown | null | undefined} letter
@@ -230,6 +270,22 @@ async function showAnywhere(cluster, id, deadline, isConclusive = () => true) {
 }
 
 /**
+ * Like `showAnywhere`. A job that this user may not read counts as unknown.
+ *
+ * @param {import('../cluster.js').Cluster} cluster
+ * @param {string} id
+ * @param {Deadline} deadline
+ */
+async function showIfPermitted(cluster, id, deadline) {
+  try {
+    return await showAnywhere(cluster, id, deadline);
+  } catch (error) {
+    if (error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code)) return { shown: null, hasAllAnswers: true };
+    throw error;
+  }
+}
+
+/**
  * Resolves to the jobs that some node shows as unfinished, or to all of them if a node that has not failed is silent.
  *
  * @param {import('../cluster.js').Cluster} cluster
@@ -248,4 +304,4 @@ async function possiblyUnfinished(cluster, ids) {
   return [...silent].every(({ id }) => failed.has(id)) ? ids.filter((id) => unfinished.has(id)) : ids;
 }
 
-module.exports = { TaskHandle, hasEnded, possiblyUnfinished, showAnywhere };
+module.exports = { TaskHandle, possiblyUnfinished, showAnywhere, showIfPermitted };

@@ -1,21 +1,17 @@
-// Follows the failed members of a callback to the jobs that redrives have made of them. The IDs of a dead letter and of
-// its redriven job derive from the job's ID, so they can be looked up.
+// Follows the failed members of a callback to the jobs that redrives have made of them.
 
 'use strict';
 
 const { Deadline } = require('../deadline.js');
-const { Refused } = require('../errors.js');
-const { deadLetterId, isJobId, movedId } = require('../ids.js');
-const { hasEnded, showAnywhere } = require('./handle.js');
+const { isJobId } = require('../ids.js');
+const { showIfPermitted } = require('./handle.js');
+const { latestJob } = require('./latest-job.js');
 
 /**
  * @typedef {import('../cluster.js').Cluster} Cluster
  * @typedef {import('./body.js').Batch} Batch
  * @typedef {Map<string, string | undefined>} Reasons How each member has ended, by its ID. That of an unknown job is missing.
  */
-
-/** The search for a member stops after this many redrives in a row of which no node knows. */
-const MAX_UNKNOWN_REDRIVES = 3;
 
 /** @param {string | undefined} reason */
 const isSuccess = (reason) => reason === 'acknowledged' || reason === 'distributed';
@@ -39,7 +35,9 @@ async function followRedrives(cluster, callback, { members, onlyIfSucceeded }, r
   if (!onlyIfSucceeded && !redrivenAt) return members;
   const followed = [...members];
   for (const [at, [queue, id]] of members.entries()) {
-    const latest = mayBeRedriven(id) ? await latestJob(cluster, id, onlyIfSucceeded ? redrivenAt : 0, reasons) : id;
+    const latest = mayBeRedriven(id)
+      ? await latestOfMember(cluster, id, onlyIfSucceeded ? redrivenAt : 0, reasons)
+      : id;
     if (!latest) return null;
     followed[at] = [queue, latest];
     if (onlyIfSucceeded && !isSuccess(reasons.get(latest))) break;
@@ -55,41 +53,17 @@ async function followRedrives(cluster, callback, { members, onlyIfSucceeded }, r
  * @param {number} redrivenAt
  * @param {Reasons} reasons
  */
-async function latestJob(cluster, member, redrivenAt, reasons) {
-  let [id, latest, unknown] = [member, member, 0];
-  while (unknown < MAX_UNKNOWN_REDRIVES) {
-    const letter = await show(cluster, deadLetterId(id));
-    if (letter && !hasEnded(letter)) {
-      reasons.set(id, 'dead');
-      return Number(letter.ctime) >= redrivenAt ? id : null;
-    }
-    id = movedId(deadLetterId(id));
-    const shown = await show(cluster, id);
-    if (!shown?.redriven) {
-      unknown++;
-      continue;
-    }
-    if (!shown.ended) return null;
-    [latest, unknown] = [id, 0];
-    reasons.set(id, shown.ended);
-    if (shown.ended !== 'dead') break;
-  }
-  return latest;
+async function latestOfMember(cluster, member, redrivenAt, reasons) {
+  const { id, reason, isUnfinished, letter } = await latestJob(member, (each) => show(cluster, each));
+  if (isUnfinished || (letter && Number(letter.ctime) < redrivenAt)) return null;
+  if (reason) reasons.set(id, reason);
+  return id;
 }
 
 /**
- * Finds a job on any node. One that this user may not read counts as unknown.
- *
  * @param {Cluster} cluster
  * @param {string} id
  */
-async function show(cluster, id) {
-  try {
-    return (await showAnywhere(cluster, id, Deadline.ofTask(undefined))).shown;
-  } catch (error) {
-    if (error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code)) return null;
-    throw error;
-  }
-}
+const show = async (cluster, id) => (await showIfPermitted(cluster, id, Deadline.ofTask(undefined))).shown;
 
 module.exports = { followRedrives, isSuccess };

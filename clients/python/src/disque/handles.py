@@ -37,7 +37,7 @@ class TaskStatus:
 
 
 class TaskHandle(Generic[R_co]):
-    """One job of a task. Any process can get it from `Task.handle(id)`."""
+    """One job of a task. Any process can get it from `Task.handle(id)`. After a redrive, it stands for the new job."""
 
     #: The task's `enqueue_timeout`, which also bounds the calls of its handles.
     _timeout: Duration | None = None
@@ -102,13 +102,19 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self._capture._cancel(self.id)
         with deadline(self._timeout):
-            self._producer.blocking().cancel(self.id)
+            client = self._producer.blocking()
+            if not client.cancel(self.id) and (id := client._run(_status.unfinished_redrive(client._core, self.id))):
+                client.cancel(id)
 
     async def acancel(self) -> None:
         if self._capture:
             return self.cancel()
         with deadline(self._timeout):
-            await self._producer.asyncio().cancel(self.id)
+            client = self._producer.asyncio()
+            if await client.cancel(self.id):
+                return
+            if id := await client._run(_status.unfinished_redrive(client._core, self.id)):
+                await client.cancel(id)
 
     def _result(self, job: Snapshot) -> R_co:
         if not _public(job).is_finished:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from .._connection._protocol import Call, Request, to_fields, to_text
 from .._core import Core
@@ -23,6 +23,8 @@ State = Literal[
 UNKNOWN_AFTER = 2.0
 #: Seconds between two tries to wait for a job during an outage.
 OUTAGE_PAUSE = 0.25
+#: The search for a redriven job stops after this many redrives in a row of which no node knows.
+MAX_UNKNOWN_REDRIVES = 3
 _END_STATES: Mapping[str, State] = {
     "acknowledged": "succeeded",
     "distributed": "succeeded",
@@ -52,9 +54,70 @@ class Snapshot:
     #: Unix seconds.
     delivered_at: float | None = None
     ended_at: float | None = None
+    #: If the job was redriven, the ID of its latest job, which the other fields describe.
+    redriven_as: str | None = None
 
 
-def look(core: Core, id: str, *, any_replica: bool = False) -> Call[Snapshot]:
+class Latest(NamedTuple):
+    """The latest job that redrives have made of a job, or that job itself."""
+
+    id: str
+    #: How it has ended. It is empty if that is not known, and `None` while the job is unfinished.
+    reason: str | None
+    #: The `ctime` of its dead letter, while that waits for a redrive.
+    dead_since: int | None = None
+
+
+def look(core: Core, id: str) -> Call[Snapshot]:
+    """Where a job stands, or the job that a redrive has made of it."""
+    return _following_redrives(core, id, lambda id: _look(core, id))
+
+
+def _following_redrives(core: Core, id: str, ask: Callable[[str], Call[Snapshot]]) -> Call[Snapshot]:
+    job = yield from ask(id)
+    while job.state in ("failed", "unknown") and job.reason in ("dead", "") and _ids.is_id(id):
+        if (latest := (yield from follow_redrives(core, id)).id) == id:
+            break
+        job = replace((yield from ask(id := latest)), redriven_as=latest)
+    return job
+
+
+def follow_redrives(core: Core, id: str) -> Call[Latest]:
+    """The IDs of a dead letter and of its redriven job derive from the job's ID, so they can be looked up."""
+    latest, unknown = Latest(id, ""), 0
+    while unknown < MAX_UNKNOWN_REDRIVES:
+        letter = yield from show(core, letter_id := _ids.of_dead_letter(id))
+        if is_unfinished(letter):
+            return Latest(id, "dead", letter["ctime"])
+        shown = yield from show(core, id := _ids.of_moved_job(letter_id))
+        if "redriven" not in shown:
+            unknown += 1
+            continue
+        latest, unknown = Latest(id, _text(shown, "ended")), 0
+        if latest.reason != "dead":
+            break
+    return latest
+
+
+def unfinished_redrive(core: Core, id: str) -> Call[str | None]:
+    """The ID of the unfinished job that a redrive has made of this one, if there is one."""
+    if not _ids.is_id(id) or (yield from show(core, id)).get("ended", b"dead") != b"dead":
+        return None
+    latest = yield from follow_redrives(core, id)
+    return latest.id if latest.reason is None else None
+
+
+def show(core: Core, id: str) -> Call[dict[str, Any]]:
+    """Find a job on any node. One that this user may not read counts as unknown."""
+    try:
+        return (yield from find(core, id, any_replica=True))[0]
+    except Refused as error:
+        if error.code not in ("NOPERM", "ERR"):
+            raise
+        return {}
+
+
+def _look(core: Core, id: str, *, any_replica: bool = False) -> Call[Snapshot]:
     """`any_replica`: it is enough to know whether the job has ended."""
     if not _ids.is_id(id):
         return Snapshot("unknown")
@@ -77,11 +140,15 @@ def look(core: Core, id: str, *, any_replica: bool = False) -> Call[Snapshot]:
 def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
     """Wait until the job has ended, or the time is over. An outage is raised only if it lasts until then."""
     until = time.monotonic() + timeout
+
+    def ask(id: str) -> Call[Snapshot]:
+        return _wait_once(core, id, until - time.monotonic(), kept=kept)
+
     while True:
         try:
-            return (yield from _wait_once(core, id, timeout, kept=kept))
+            return (yield from _following_redrives(core, id, ask))
         except OUTAGES:
-            if (timeout := until - time.monotonic() - OUTAGE_PAUSE) <= 0:
+            if time.monotonic() + OUTAGE_PAUSE >= until:
                 raise
         yield "sleep", OUTAGE_PAUSE
 
@@ -97,7 +164,7 @@ def _wait_once(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snaps
         return (yield from _of_end(core, end))
     if timeout < UNKNOWN_AFTER:
         try:
-            return (yield from look(core, id, any_replica=True))
+            return (yield from _look(core, id, any_replica=True))
         except Refused:  # The user may not run SHOW, or the server is too old.
             pass
     return Snapshot("waiting")

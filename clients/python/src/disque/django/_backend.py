@@ -93,7 +93,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             raise TaskResultDoesNotExist(result_id)
         with deadline(self._settings.enqueue_timeout):
             job = self._look(id)
-            data = job.result or self._records.get(id) or job.body
+            data = job.result or self._records.get(job.redriven_as or id) or job.body
         if not (data or job.key) and job.state != "unknown":
             return _apply(job, _unnamed.result(self, result_id))
         data = data or _resending.label_of(job.key or "").encode()
