@@ -2,10 +2,10 @@
 
 'use strict';
 
-const { StringDecoder } = require('node:string_decoder');
 const { inspect, types } = require('node:util');
 
 const { GiveUp, JobAborted } = require('./errors.js');
+const { fitTrace } = require('./traces.js');
 
 /** The limit of NACK REASON. */
 const MAX_REASON_BYTES = 4096;
@@ -19,25 +19,22 @@ const MAX_NESTED = 4;
  * @param {any} error Handlers can throw any value.
  */
 function failureText(error) {
-  let text = 'Error: a value that cannot be described';
+  const lines = ['Error: a value that cannot be described'];
   try {
-    text = headline(error);
+    lines[0] = headline(error);
     const isExpected = error instanceof GiveUp || error instanceof JobAborted;
     for (
       let each = isExpected ? error.cause : error, depth = 0;
       each && depth < MAX_NESTED;
       each = each.cause, depth++
     ) {
-      if (each !== error) text += `\nCaused by ${headline(each)}`;
-      text +=
-        String(each.stack)
-          .match(/\n +at .*/g)
-          ?.join('') ?? '';
+      if (each !== error) lines.push(`Caused by ${headline(each)}`);
+      for (const frame of String(each.stack).match(/(?<=\n) +at .*/g) ?? []) lines.push(frame.slice(0, MAX_LINE));
     }
   } catch {
     // A getter has thrown. What was read before it is kept.
   }
-  return new StringDecoder().write(Buffer.from(text).subarray(0, MAX_REASON_BYTES));
+  return fitTrace(lines, MAX_REASON_BYTES);
 }
 
 /**

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import time
-import traceback
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
@@ -21,6 +20,7 @@ from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..jobs import Job
 from . import _batches, _handlers
+from ._failure_text import describe
 from ._final_failure import FinalFailure
 
 T = TypeVar("T")
@@ -248,8 +248,7 @@ class Capture:
                 raise failure
             yield
         except BaseException as error:
-            text = f"{type(error).__name__}: {error}\n{traceback.format_exc()}"
-            entry._snapshot = replace(entry._snapshot, state="failed", reason="dead", error=text)
+            entry._snapshot = replace(entry._snapshot, state="failed", reason="dead", error=describe(error))
             raise
         finally:
             _current_job.reset(previous)

@@ -19,6 +19,7 @@ from functools import cached_property, partial
 from typing import Any, TypeVar
 
 from .._connection import _fork
+from . import _traces
 
 T = TypeVar("T")
 
@@ -88,10 +89,9 @@ threads = DaemonThreads()
 
 
 def stack_of(thread: threading.Thread) -> str:
-    """The innermost frames without the worker's own, short enough for a job's error."""
+    """The frames without the worker's own, short enough for a job's error."""
     frame = sys._current_frames().get(thread.ident or 0)
     frames = traceback.extract_stack(frame) if frame else []
     package = os.path.dirname(os.path.dirname(__file__))
     own = [each for each in frames if not each.filename.startswith((package, threading.__file__))]
-    text = "".join(traceback.format_list(own[-12:]))
-    return text.encode(errors="backslashreplace")[-2000:].decode(errors="ignore").rstrip()
+    return _traces.fit(traceback.format_list(own), 2000)

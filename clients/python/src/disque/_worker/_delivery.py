@@ -7,7 +7,6 @@ import math
 import os
 import threading
 import time
-import traceback
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
@@ -21,6 +20,7 @@ from .._connection._protocol import Call, Request
 from .._core import Core, ack_words
 from .._results import Then
 from .._tasks import _batches, _rules
+from .._tasks._failure_text import describe, one_line
 from .._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from ..cancellation import JobAborted
 from ..errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
@@ -37,8 +37,6 @@ FIRST_RENEWAL = 0.4
 RENEWAL_INTERVAL = 2.0
 #: New progress brings a renewal forward, to this long after the last one.
 PROGRESS_INTERVAL = 0.4
-#: The server's limit for NACK's REASON.
-LONGEST_REASON = 4096
 #: Seconds between attempts to settle a job during an outage.
 SETTLE_RETRY = 0.25
 #: Seconds for a `Snooze` without a delay. With none, the job would spin, since no limit ends it.
@@ -339,7 +337,7 @@ class Delivery:
         if not self._has_logged:
             self._has_logged = True
             _log_failure(job, error)
-        reason = _describe(error, self.hung_at)
+        reason = describe(error, self.hung_at)
         # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
         is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
         gives_up = isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(job, error))
@@ -354,7 +352,7 @@ class Delivery:
         if verdict.is_final:
             return Nack("dead", reason)
         delay = _delay(job, error) if isinstance(error, TryAgain) else None
-        text = _one_line(str(error)) or None if isinstance(error, TryAgain) else reason
+        text = one_line(str(error)) or None if isinstance(error, TryAgain) else reason
         if _rules.is_counted(error):
             is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
             return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
@@ -387,22 +385,3 @@ def _delay(job: Job, again: TryAgain) -> float | None:
             return max(0, delay)
     log.error("job %s of %s is retried after the default delay, since %r is no delay", job.id, job.queue, again.delay)
     return None
-
-
-def _describe(error: BaseException, hung_at: str) -> str:
-    """One line, and for an unexpected error the end of its stack trace."""
-    summary = _one_line(f"{type(error).__name__}: {error}")
-    if isinstance(error, (GiveUp, JobAborted, ProcessDied, TryAgain)):
-        if error.__cause__ is None:
-            return f"{summary}\n{hung_at}".rstrip("\n")
-        error = error.__cause__
-    # The first frame is the worker's.
-    frames = error.__traceback__ and (error.__traceback__.tb_next or error.__traceback__)
-    lines = traceback.format_exception(type(error), error, frames)
-    trace = "".join(line if len(line) <= 500 else f"{line[:500]}\n" for line in lines).rstrip()
-    room = max(1, LONGEST_REASON - len(summary.encode()) - 1)
-    return f"{summary}\n{trace.encode(errors='backslashreplace')[-room:].decode(errors='ignore')}"
-
-
-def _one_line(text: str) -> str:
-    return text.replace("\n", " ")[:500].encode(errors="backslashreplace").decode()

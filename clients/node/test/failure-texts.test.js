@@ -1,0 +1,48 @@
+// The text that is stored for a failed attempt.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import { Worker } from '../src/index.js';
+import { single } from './setup.js';
+import { serve } from './workers.js';
+
+/** Resolves to the status of a job for each function, once it has failed. */
+async function failures(t, functions, options) {
+  t.mock.method(console, 'error', () => {});
+  const worker = new Worker((await single(t)).address);
+  const task = worker.task('q', (index) => functions[index](), { maxAttempts: 1, backoff: 1, ...options });
+  serve(t, worker);
+  const handles = await task.enqueueMany(functions.keys());
+  for (const handle of handles) await assert.rejects(handle.result(), { name: 'JobFailed' });
+  return Promise.all(handles.map((handle) => handle.status()));
+}
+
+const throwing = (error) => () => Promise.reject(error);
+
+/** An error with so many frames of a library, and then so many of the application. */
+function deepError(name, library, application, cause) {
+  const frames = (count, place) => Array.from({ length: count }, (_, n) => `\n    at ${name}${n} (${place}.js:1:1)`);
+  const inLibrary = frames(
+    library,
+    `/srv/shop/node_modules/.pnpm/orm@1.0.0/node_modules/orm/dist/src/${'é'.repeat(20)}`,
+  );
+  const stack = [`Error: ${name}`, ...inLibrary, ...frames(application, '/srv/shop/orders')].join('');
+  return Object.assign(new Error(name, { cause }), { stack });
+}
+
+test('a long trace loses the frames of libraries first, and keeps whole lines and every cause', async (t) => {
+  const errors = [
+    deepError('outer', 50, 2, deepError('inner', 50, 2)),
+    deepError('outer', 1, 500, deepError('inner', 1, 500)),
+    deepError('outer', 5, 5),
+  ];
+  const [libraries, application, short] = (await failures(t, errors.map(throwing))).map(({ error }) => error);
+  for (const error of [libraries, application]) {
+    assert.ok(Buffer.byteLength(error) <= 4096 && Buffer.byteLength(error) > 3900);
+    for (const line of error.split('\n').slice(1)) assert.match(line, /^( {4}at .*:1:1\)| {4}\.{3}|Caused by .*)$/);
+    assert.match(error, /outer0 \(.srv.shop.orders.*\nCaused by Error: inner\n.*inner1 \(.srv.shop.orders/s);
+  }
+  assert.match(libraries, /outer0 .*node_modules.*\.\.\.\n +at outer0 .*\n +at outer1 .*inner0 .*node_modules/s);
+  assert.equal(short, errors[2].stack);
+});
