@@ -1,16 +1,19 @@
 // The text that is stored for a failed attempt.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:net';
 import { test } from 'node:test';
 
-import { Worker } from '../src/index.js';
+import { GiveUp, Worker } from '../src/index.js';
+import { freePort } from './servers.js';
 import { single } from './setup.js';
 import { serve } from './workers.js';
 
 /** Resolves to the status of a job for each function, once it has failed. */
-async function failures(t, functions, options) {
+async function failures(t, functions, options, address) {
   t.mock.method(console, 'error', () => {});
-  const worker = new Worker((await single(t)).address);
+  const worker = new Worker(address ?? (await single(t)).address);
   const task = worker.task('q', (index) => functions[index](), { maxAttempts: 1, backoff: 1, ...options });
   serve(t, worker);
   const handles = await task.enqueueMany(functions.keys());
@@ -45,4 +48,45 @@ test('a long trace loses the frames of libraries first, and keeps whole lines an
   }
   assert.match(libraries, /outer0 .*node_modules.*\.\.\.\n +at outer0 .*\n +at outer1 .*inner0 .*node_modules/s);
   assert.equal(short, errors[2].stack);
+});
+
+test('the first line names the root cause, unless the message does', async (t) => {
+  const refused = new Error('refused');
+  const query = `Failed query: select "a", "b" from "c" where "d" 'Mary Ann Smith'`;
+  const cases = [
+    [
+      new Error('no sync', { cause: new Error('in between', { cause: refused }) }),
+      'Error: no sync (caused by Error: refused)',
+    ],
+    [new Error('no sync', { cause: 'busy' }), 'Error: no sync (caused by Error: busy)'],
+    [new Error('no sync: refused', { cause: refused }), 'Error: no sync: refused'],
+    [new GiveUp('no address', { cause: refused }), 'Error: no address'],
+    [new Error(query, { cause: refused }), `Error: ${query.slice(0, -17)} ... (caused by Error: refused)`],
+  ];
+  const statuses = await failures(
+    t,
+    cases.map(([error]) => throwing(error)),
+  );
+  assert.deepEqual(
+    statuses.map(({ error }) => error.split('\n')[0]),
+    cases.map(([, line]) => line),
+  );
+  assert.equal(statuses.at(-1).error.split('\n')[1], `Error: ${query}`);
+});
+
+test('the server tells failures of fetch apart by their causes', async (t) => {
+  const server = createServer((socket) => socket.once('data', () => socket.end())).listen(0, '127.0.0.1');
+  t.after(() => server.close());
+  await once(server, 'listening');
+  const ports = [await freePort(), await freePort(), server.address().port];
+  const { address, disque } = await single(t);
+  const statuses = await failures(
+    t,
+    ports.map((port) => () => fetch(`http://127.0.0.1:${port}`)),
+    {},
+    address,
+  );
+  const [line] = statuses[0].error.split('\n');
+  assert.equal(line, `TypeError: fetch failed (caused by Error: connect ECONNREFUSED 127.0.0.1:${ports[0]})`);
+  assert.equal(await disque.command('CANCEL', 'IN', 'q', 'STATE', 'dead', 'ERROR', line), 2);
 });

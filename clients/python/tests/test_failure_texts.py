@@ -1,5 +1,6 @@
 """The text that is stored for a failed attempt."""
 
+import asyncio
 import re
 import sys
 import unittest
@@ -7,7 +8,7 @@ import unittest
 import disque
 import sqlalchemy
 from disque import asyncio as aio
-from servers import PATIENCE
+from servers import PATIENCE, eventually
 from sqlalchemy import orm
 from workers import WorkerTest
 
@@ -103,3 +104,57 @@ class LongTraces(Failures):
 
 class AsyncioLongTraces(LongTraces):
     package = aio
+
+
+def raising(error, cause=None):
+    def run():
+        raise error from cause
+
+    return run
+
+
+def in_task_group(*errors):
+    async def fail(error):
+        raise error
+
+    async def run():
+        async with asyncio.TaskGroup() as group:
+            for error in errors:
+                group.create_task(fail(error))
+
+    return run
+
+
+class FirstLines(Failures):
+    def lines_of(self, *functions):
+        return [error.splitlines()[0] for error in self.errors_of(*functions)]
+
+    def test_it_names_the_root_cause_unless_the_message_does(self):
+        middle = RuntimeError("in between")
+        middle.__cause__ = OSError("refused")
+        query = RuntimeError("the query has failed: select a where name 'Mary Ann Smith'")
+        broken = type("Broken", (Exception,), {"__str__": None})()
+        cases = {
+            raising(RuntimeError("no"), broken): "RuntimeError: no (caused by Broken: <exception str() failed>)",
+            raising(RuntimeError("no sync"), middle): "RuntimeError: no sync (caused by OSError: refused)",
+            raising(RuntimeError("no sync"), TimeoutError()): "RuntimeError: no sync (caused by TimeoutError: )",
+            raising(RuntimeError("no sync: refused"), middle): "RuntimeError: no sync: refused",
+            raising(TimeoutError(), asyncio.CancelledError()): "TimeoutError: ",
+            raising(disque.GiveUp("no address"), KeyError("to")): "GiveUp: no address",
+            raising(query, middle): (
+                "RuntimeError: the query has failed: select a where name ... (caused by OSError: refused)"
+            ),
+        }
+        self.assertEqual(self.lines_of(*cases), list(cases.values()))
+
+    @needs_groups
+    def test_the_server_tells_groups_apart_by_their_members_but_not_by_their_number(self):
+        groups = [in_task_group(OSError("down")), in_task_group(*[OSError("down")] * 2), in_task_group(KeyError("to"))]
+        self.worker.task(queue="q", max_attempts=1)(lambda n: groups[n]()).enqueue_many([(n,) for n in range(3)])
+        [line] = self.lines_of(in_task_group(OSError("down"), ExceptionGroup("inner", [KeyError("to")])))  # noqa: F821
+        start = "ExceptionGroup: unhandled errors in a TaskGroup"
+        self.assertEqual(line, f"{start} [KeyError: 'to'; OSError: down]")
+        eventually(lambda: len(self.disque.dead_letters("q")) == 3, "all have failed")
+        self.assertEqual(
+            self.disque.command("CANCEL", "IN", "q", "STATE", "dead", "ERROR", f"{start} [OSError: down]"), 2
+        )

@@ -4,7 +4,7 @@
 
 const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
-const { headline } = require('../failure-text.js');
+const { headline, headlineWithCause } = require('../failure-text.js');
 const { inOwnContext, refuseGenerator } = require('../handlers.js');
 const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
@@ -119,7 +119,7 @@ class TaskRunner {
       job[STATE].isHopeless = this.#isHopeless(error);
       // A job with retry 0 never runs again. Its failure ends it.
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
-      throw new GiveUp(headline(error), { cause: error });
+      throw new GiveUp(headlineWithCause(error), { cause: error });
     }
     let result;
     try {

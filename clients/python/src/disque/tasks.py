@@ -20,6 +20,7 @@ from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _rules, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
+from ._tasks._failure_text import headline
 from ._tasks._final_failure import FinalFailure, Hook
 from ._tasks._producer import Producer, deadline
 from ._tasks._task_options import DEFAULTS, TaskOptions
@@ -349,4 +350,4 @@ def _final_if_not_retried(job: Job) -> Iterator[None]:
     except Exception as error:
         if isinstance(error, GiveUp) or not is_at_most_once(job):
             raise
-        raise GiveUp(f"{type(error).__name__}: {error}") from error
+        raise GiveUp(headline(error)) from error
