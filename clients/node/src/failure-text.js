@@ -73,19 +73,25 @@ function headline(error, depth = 0) {
   let message = typeof error === 'string' ? error : error?.message;
   if (!isError && typeof error !== 'string')
     message = inspect(error, { breakLength: Infinity, compact: true, depth: 3 });
-  if (isAggregate(error) && depth < MAX_NESTED) {
-    const members = error.errors
-      .slice(0, MAX_NESTED)
-      .map((/** @type {unknown} */ member) => headline(member, depth + 1));
-    if (error.errors.length > MAX_NESTED) members.push(`${error.errors.length - MAX_NESTED} more`);
+  const errors = depth < MAX_NESTED ? membersOf(error) : [];
+  if (errors.length > 0) {
+    const members = errors.slice(0, MAX_NESTED).map((member) => headline(member, depth + 1));
+    if (errors.length > MAX_NESTED) members.push(`${errors.length - MAX_NESTED} more`);
     message = `${message} [${members.join('; ')}]`.trim();
   }
   const name = isError || typeof error?.name === 'string' ? error.name : 'Error';
   return `${name}: ${message}`.replaceAll('\n', ' ').slice(0, MAX_LINE);
 }
 
-/** The name recognizes one of another realm, as in Jest. @param {any} error */
-const isAggregate = (error) =>
-  (error instanceof AggregateError || error?.name === 'AggregateError') && error.errors?.length > 0;
+/**
+ * Returns the errors of an `AggregateError`, and none for any other. The name recognizes one of another realm, as in Jest.
+ *
+ * @param {any} error
+ * @returns {unknown[]}
+ */
+const membersOf = (error) =>
+  (error instanceof AggregateError || error?.name === 'AggregateError') && Array.isArray(error.errors)
+    ? error.errors
+    : [];
 
-module.exports = { failureText, headline, headlineWithCause };
+module.exports = { failureText, headline, headlineWithCause, membersOf };

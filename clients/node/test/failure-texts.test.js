@@ -90,3 +90,15 @@ test('the server tells failures of fetch apart by their causes', async (t) => {
   assert.equal(line, `TypeError: fetch failed (caused by Error: connect ECONNREFUSED 127.0.0.1:${ports[0]})`);
   assert.equal(await disque.command('CANCEL', 'IN', 'q', 'STATE', 'dead', 'ERROR', line), 2);
 });
+
+test('retryOn and giveUpOn judge an AggregateError by its members', async (t) => {
+  const attempts = async (options, ...groups) => {
+    const functions = groups.map((group) => () => Promise.any(group.map((error) => Promise.reject(error))));
+    return (await failures(t, functions, { maxAttempts: 2, ...options })).map(({ attempt }) => attempt);
+  };
+  const [range, type] = [new RangeError(), new TypeError()];
+  const groups = [[range], [new AggregateError([range])], [range, type], [type, type], [new GiveUp()]];
+  assert.deepEqual(await attempts({ retryOn: RangeError }, ...groups), [2, 2, 2, 1, 1]);
+  assert.deepEqual(await attempts({ giveUpOn: TypeError }, ...groups), [2, 2, 2, 1, 1]);
+  assert.deepEqual(await attempts({ retryOn: AggregateError }, [type]), [2]);
+});

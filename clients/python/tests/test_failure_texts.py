@@ -158,3 +158,33 @@ class FirstLines(Failures):
         self.assertEqual(
             self.disque.command("CANCEL", "IN", "q", "STATE", "dead", "ERROR", f"{start} [OSError: down]"), 2
         )
+
+
+@needs_groups
+class RetriesOfGroups(Failures):
+    package = aio
+
+    def attempts_of(self, *groups, **options):
+        self.errors_of(*(in_task_group(*group) for group in groups), max_attempts=2, backoff=0.01, **options)
+        return self.attempts
+
+    def test_retry_on_must_name_every_member(self):
+        nested = ExceptionGroup("inner", [ConnectionError()])  # noqa: F821
+        groups = [OSError()], [OSError(), nested, disque.TryAgain()], [OSError(), KeyError()], [KeyError()]
+        self.assertEqual(self.attempts_of(*groups, retry_on=OSError), [2, 2, 1, 1])
+
+    def test_one_member_is_enough_to_give_up(self):
+        groups = [OSError(), KeyError()], [OSError(), disque.GiveUp()], [OSError()]
+        self.assertEqual(self.attempts_of(*groups, give_up_on=KeyError), [1, 1, 2])
+
+    def test_a_rule_may_name_the_group_itself(self):
+        self.assertEqual(self.attempts_of([KeyError()], retry_on=ExceptionGroup), [2])  # noqa: F821
+
+    def test_a_snooze_in_a_group_uses_up_no_attempt(self):
+        @self.worker.task(max_attempts=1)
+        async def waits():
+            if disque.current_job().attempt < 3:
+                await in_task_group(disque.Snooze(delay=0.01))()
+
+        self.start()
+        self.assertIsNone(waits.enqueue().result(PATIENCE))

@@ -3,8 +3,8 @@
 'use strict';
 
 const { RESEND_PREFIX } = require('../adding.js');
-const { DisqueError, GiveUp, ResultDiscarded, Snooze } = require('../errors.js');
-const { headline, headlineWithCause } = require('../failure-text.js');
+const { DisqueError, GiveUp, ResultDiscarded, Snooze, TryAgain } = require('../errors.js');
+const { headline, headlineWithCause, membersOf } = require('../failure-text.js');
 const { inOwnContext, refuseGenerator } = require('../handlers.js');
 const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
@@ -167,10 +167,21 @@ class TaskRunner {
     if (!hasEnded) report(new DisqueError(`onFinalFailure has not ended within ${HOOK_TIMEOUT / 1000} s`), job);
   }
 
-  /** Whether the task's options rule out a retry after its function has thrown this. @param {unknown} error */
-  #isHopeless(error) {
-    const matches = (/** @type {Function} */ type) => error instanceof type;
-    return Boolean(this.#giveUpOn?.some(matches)) || this.#retryOn?.some(matches) === false;
+  /**
+   * Whether the task's options rule out a retry after its function has thrown this. An `AggregateError` is hopeless only if
+   * all its members are, since `Promise.any` needs just one of them to succeed.
+   *
+   * @param {unknown} error
+   * @param {unknown[]} [around] The `AggregateError`s that it is in.
+   * @returns {boolean}
+   */
+  #isHopeless(error, around = []) {
+    if (error instanceof TryAgain) return false;
+    if (error instanceof GiveUp || this.#giveUpOn?.some((type) => error instanceof type)) return true;
+    const path = [...around, error];
+    const members = around.includes(error) ? [] : membersOf(error);
+    if (members.length > 0) return members.every((member) => this.#isHopeless(member, path));
+    return this.#retryOn?.some((type) => path.some((each) => each instanceof type)) === false;
   }
 
   /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */

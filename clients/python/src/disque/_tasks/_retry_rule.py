@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from .._work import TryAgain
 from ..cancellation import JobAborted
 from ..errors import ProcessDied
+from . import _exception_groups
 
 ExceptionTypes = type[BaseException] | Iterable[type[BaseException]]
 
@@ -18,9 +19,18 @@ class RetryRule:
 
     def gives_up(self, error: BaseException) -> bool:
         """The rule judges only the task's own errors, not a request for a retry or an interruption by the worker."""
+        return self._gives_up(error, is_listed=False)
+
+    def _gives_up(self, error: BaseException, *, is_listed: bool) -> bool:
+        """A group is hopeless if one of its members is. `is_listed`: `retry_on` names a group that it is in."""
         if isinstance(error, (TryAgain, JobAborted, ProcessDied)):
             return False
-        return isinstance(error, self._give_up_on) or not isinstance(error, self._retry_on)
+        if isinstance(error, self._give_up_on):
+            return True
+        is_listed = is_listed or isinstance(error, self._retry_on)
+        if members := _exception_groups.members(error):
+            return any(self._gives_up(member, is_listed=is_listed) for member in members)
+        return not is_listed
 
 
 def _classes(option: str, given: ExceptionTypes) -> tuple[type[BaseException], ...]:

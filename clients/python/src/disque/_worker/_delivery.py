@@ -19,7 +19,7 @@ from .._client._options import seconds
 from .._connection._protocol import Call, Request
 from .._core import Core, ack_words
 from .._results import Then
-from .._tasks import _batches, _rules
+from .._tasks import _batches, _exception_groups, _rules
 from .._tasks._failure_text import describe, one_line
 from .._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from ..cancellation import JobAborted
@@ -331,7 +331,7 @@ class Delivery:
             yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
 
     def _judge(self, core: Core, error: BaseException) -> Call[Nack | None]:
-        job = self.job
+        job, error = self.job, _exception_groups.unwrap_request(error)
         if isinstance(error, NeedsNewerWorker):
             error = yield from _rules.leave_for_newer_worker(core, job, error, self._functions.deploy_window)
         if not self._has_logged:
