@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use super::options;
 use super::options::duration;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
+use super::{options, rerun};
 use crate::types::extras::NO_RESULT;
 
 /// A job that was fetched or peeked at.
@@ -95,6 +95,9 @@ impl Client {
         body: impl AsRef<[u8]>,
         options: &AddOptions,
     ) -> Result<JobId, Error> {
+        if options.is_rerun {
+            return rerun::add(self, (queue.as_ref(), body.as_ref()), options, |_| Ok(options.timeout));
+        }
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
         words.push(options::millis(options.timeout).to_string().into_bytes());
         words.extend(options.words.iter().cloned());
@@ -110,6 +113,7 @@ impl Client {
         bodies: &[Body],
         options: &AddOptions,
     ) -> Result<Vec<JobId>, Error> {
+        rerun::refuse(options)?;
         if bodies.is_empty() {
             return Ok(Vec::new());
         }
@@ -169,6 +173,7 @@ impl Client {
         (queue, body): (impl AsRef<[u8]>, impl AsRef<[u8]>),
         options: &AddOptions,
     ) -> Result<(), Error> {
+        rerun::refuse(options)?;
         let mut words = vec![b"CRON".to_vec(), b"SET".to_vec(), name.as_ref().to_vec()];
         match schedule.split_once(' ') {
             Some((every, distance)) if every.eq_ignore_ascii_case("EVERY") => {

@@ -47,6 +47,7 @@ mod policy;
 mod pool;
 mod reach;
 mod renewal;
+mod rerun;
 #[cfg(feature = "tools")]
 pub(crate) mod resolve;
 mod schedules;

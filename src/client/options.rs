@@ -14,6 +14,8 @@ pub struct AddOptions {
     pub(super) has_key: bool,
     /// Whether DELAY or AT is set.
     pub(super) is_delayed: bool,
+    /// Whether [`AddOptions::rerun`] is set, for which the server has no option.
+    pub(super) is_rerun: bool,
 }
 
 impl AddOptions {
@@ -95,6 +97,24 @@ impl AddOptions {
         self.option("WINDOW", duration(window))
     }
 
+    /// Replaces the job with this [`key`](AddOptions::key), unless a worker has it. With a delay, that debounces.
+    #[must_use]
+    pub fn replace(mut self) -> AddOptions {
+        // Insert at the front: after an attribute, REPLACE would be parsed as another attribute's name.
+        self.words.insert(0, b"REPLACE".to_vec());
+        self
+    }
+
+    /// Makes a run follow this call, even if the job with this [`key`](AddOptions::key) is already running. The runs of
+    /// a key do not overlap: their [`group`](AddOptions::group) is the key, unless you set one.
+    ///
+    /// It is for single jobs. With a window, `after`, a barrier, `asynchronous` or a lease of zero, adding the job
+    /// fails with [`Error::Invalid`](super::Error::Invalid).
+    #[must_use]
+    pub fn rerun(self) -> AddOptions {
+        AddOptions { is_rerun: true, ..self }
+    }
+
     /// Jobs with a higher priority are delivered first; 0 if not set. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn priority(self, priority: i16) -> AddOptions {
@@ -150,6 +170,25 @@ impl AddOptions {
     pub(super) fn option(mut self, name: &str, value: String) -> AddOptions {
         self.words.extend([name.into(), value.into()]);
         self
+    }
+
+    /// Returns the value of the option with this name, if it is set.
+    pub(super) fn value(&self, name: &str) -> Option<&[u8]> {
+        Some(self.entries().filter(|entry| entry[0] == name.as_bytes()).last()?.get(1)?)
+    }
+
+    /// Yields the words of each option: its name, and then its values.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &[Vec<u8>]> {
+        let mut rest = &self.words[..];
+        std::iter::from_fn(move || {
+            let values = match &rest.first()?[..] {
+                b"ASYNC" | b"BARRIER" | b"REPLACE" => 0,
+                b"ATTR" => 2,
+                b"AFTER" => 1 + str::from_utf8(rest.get(1)?).ok()?.parse::<usize>().ok()?,
+                _ => 1,
+            };
+            rest.split_off(..=values)
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Job chains: acknowledges a job and adds its successor in one command (ACKJOB … THEN).
 
 use super::jobs::{job_id, unexpected};
-use super::{AddOptions, Client, Error, JobId, Resend, words};
+use super::{AddOptions, Client, Error, JobId, Resend, rerun, words};
 
 /// The job that ACKJOB … THEN adds.
 #[derive(Clone, Debug)]
@@ -37,6 +37,7 @@ impl Client {
         result: Option<&[u8]>,
         next: &Successor,
     ) -> Result<JobId, Error> {
+        rerun::refuse(&next.options)?;
         let mut command = words(&[b"ACKJOB", &id.text()]);
         command.extend(result.into_iter().flat_map(|result| words(&[b"RESULT", result])));
         let timeout = super::options::millis(next.options.timeout).to_string();

@@ -306,7 +306,8 @@ impl Run<'_> {
     /// Handles an error of ACKJOB … THEN. If the successor was refused, the job counts as failed, since
     /// acknowledging it alone would break the chain. Other errors are returned.
     fn chain_failed(&mut self, lease: Option<Lease>, error: Error) -> Result<(), Error> {
-        if !matches!(error, Error::Refused { .. }) || matches!(error.code(), Some("LEAVING" | "LOADING")) {
+        let is_refused = matches!(error, Error::Refused { .. } | Error::Invalid(_));
+        if !is_refused || matches!(error.code(), Some("LEAVING" | "LOADING")) {
             return Err(error);
         }
         self.report.done -= 1;

@@ -12,7 +12,7 @@ use super::producer::Caller;
 use crate::client::jobs::{job_id, unexpected};
 use crate::client::options::{duration, millis};
 use crate::client::peers::Peer;
-use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Reply, Resend, words};
+use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Reply, Resend, rerun, words};
 
 pub(super) const RESEND_PREFIX: &str = "disque-resend:";
 /// The time for which a generated key outlasts a job that ends early.
@@ -48,6 +48,19 @@ pub(super) fn add(
     (stated, policy): (AddOptions, &Policy),
 ) -> Result<JobId, Error> {
     add_all(client, vec![Adding::new(caller, (queue, body), (stated, policy))]).remove(0)
+}
+
+/// Adds a job with [`AddOptions::rerun`]. `start` is when its caller began to wait. The client is connected.
+pub(super) fn add_for_rerun(
+    client: &mut Client,
+    caller: &Caller,
+    (queue, body): (&str, &str),
+    (options, start): (&AddOptions, Instant),
+) -> Result<JobId, Error> {
+    rerun::add(client, (queue.as_bytes(), body.as_bytes()), options, |client| {
+        caller.announce_add(client.node().unwrap_or_default())?;
+        Ok(replication_timeout(caller, options, start))
+    })
 }
 
 /// Adds jobs in one pipeline, and returns the outcome of each. The client is connected.
@@ -164,7 +177,7 @@ impl<'a> Adding<'a> {
     }
 
     fn command(&self, sending: Sending) -> Vec<Vec<u8>> {
-        let timeout = millis(self.replication_timeout()).to_string();
+        let timeout = millis(replication_timeout(self.caller, &self.options, self.start)).to_string();
         let mut command =
             words(&[b"ADDJOB", self.queue.as_bytes(), self.body.as_bytes(), timeout.as_bytes()]);
         if let Some(Key { text, window }) = &self.key {
@@ -174,13 +187,12 @@ impl<'a> Adding<'a> {
         command.extend(self.options.words.iter().cloned());
         command
     }
+}
 
-    /// Returns what is left of the call's timeout, unless the options give less.
-    fn replication_timeout(&self) -> Duration {
-        let (timeout, own) = (self.caller.timeout, self.options.timeout);
-        let left = timeout.saturating_sub(self.start.elapsed()).max(timeout.min(RESEND_TIMEOUT_MIN));
-        [left, own].into_iter().filter(|limit| !limit.is_zero()).min().unwrap_or_default()
-    }
+/// Returns what is left of the call's timeout, unless the options give less.
+fn replication_timeout(caller: &Caller, options: &AddOptions, start: Instant) -> Duration {
+    let left = caller.timeout.saturating_sub(start.elapsed()).max(caller.timeout.min(RESEND_TIMEOUT_MIN));
+    [left, options.timeout].into_iter().filter(|limit| !limit.is_zero()).min().unwrap_or_default()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

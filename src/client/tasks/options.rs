@@ -154,24 +154,6 @@ fn read_policy(client: &mut Client, queue: &str) -> Result<Policy, Error> {
 }
 
 impl AddOptions {
-    /// Returns the value of the option with this name, if it is set.
-    pub(super) fn value(&self, name: &str) -> Option<&[u8]> {
-        let (mut rest, mut found) = (&self.words[..], None);
-        while let [option, values @ ..] = rest {
-            let count = match &option[..] {
-                b"ASYNC" | b"BARRIER" => 0,
-                b"ATTR" => 2,
-                b"AFTER" => 1 + lossy(values.first()?).parse::<usize>().ok()?,
-                _ => 1,
-            };
-            if option == name.as_bytes() {
-                found = values.first().map(Vec::as_slice);
-            }
-            rest = values.get(count..)?;
-        }
-        found
-    }
-
     pub(super) fn duration(&self, name: &str) -> Option<Duration> {
         to_duration(self.value(name)?)
     }

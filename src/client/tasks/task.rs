@@ -3,7 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +12,7 @@ use super::callbacks::{self, Batch, Member};
 use super::options::Declared;
 use super::{Disque, Error, Handle, State, adding, json, outbox};
 use crate::client::options::duration;
-use crate::client::{self, AddOptions, JobId};
+use crate::client::{self, AddOptions, JobId, rerun};
 
 /// A queue whose jobs have data of the type `A`, and a result of the type `R`. Declare it as a constant that producers
 /// and workers share.
@@ -216,12 +216,23 @@ async fn add(
     (json, batch): (String, Batch),
     options: &AddOptions,
 ) -> Result<JobId, client::Error> {
-    let queue = disque.queue_of(task);
+    let (queue, stated) = (disque.queue_of(task), declared.merge(options));
+    if stated.is_rerun {
+        rerun::check(&stated)?;
+    }
     if let Some(capture) = &disque.shared.capture {
         let state = if options.value("PREPARED").is_some() { State::Prepared } else { State::Waiting };
         return Ok(capture.add(&queue, json, state));
     }
-    let (body, stated) = (callbacks::wrap(json, &batch), declared.merge(options));
+    let body = callbacks::wrap(json, &batch);
+    if stated.is_rerun {
+        let (policies, start) = (Arc::clone(&disque.shared.policies), Instant::now());
+        let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
+            let options = policies.before_add(client, &queue)?.with_defaults(stated);
+            adding::add_for_rerun(client, caller, (&queue, &body), (&options, start))
+        });
+        return adding.await;
+    }
     if batch.members.is_empty() {
         let adding = |caller| outbox::add(&disque.shared, caller, (queue, body), stated);
         return disque.within_deadline(declared.enqueue_timeout, adding).await;

@@ -4,4 +4,5 @@ pub mod callbacks;
 pub mod failover;
 pub mod isolation;
 pub mod producer;
+pub mod rerun;
 pub mod worker;
