@@ -8,10 +8,11 @@ use serde::de::DeserializeOwned;
 
 use super::callbacks::Member;
 use super::error::is_outage;
+use super::latest::{self, Standing};
 use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
-use crate::client::{self, Client, End, JobId};
+use crate::client::{self, Client, End, Fields, JobId};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// A short WAITJOB in a cluster cannot tell a forgotten job from an open one, and during an outage it tells nothing. So
@@ -22,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A job whose result has the type `R`. Dropping the handle does not affect the job.
+///
+/// After a redrive, `status`, `result` and `cancel` apply to the new job.
 pub struct Handle<R> {
     disque: Disque,
     pub(super) job: Member,
@@ -54,7 +57,7 @@ impl<R> Handle<R> {
     pub async fn status(&self) -> Result<Status, Error> {
         match &self.disque.shared.capture {
             Some(capture) => Ok(Status::of_state(capture.state(self.id()))),
-            None => self.call(status::status).await,
+            None => self.call(latest_status).await,
         }
     }
 
@@ -62,7 +65,7 @@ impl<R> Handle<R> {
     pub async fn cancel(&self) -> Result<(), Error> {
         match &self.disque.shared.capture {
             Some(capture) => capture.set_state(self.id(), State::Cancelled),
-            None => _ = self.call(|client, id| client.cancel(&[*id])).await?,
+            None => self.call(cancel_latest).await?,
         }
         Ok(())
     }
@@ -100,6 +103,24 @@ impl<R> Handle<R> {
     ) -> Result<T, Error> {
         let id = self.id();
         Ok(self.disque.call(self.timeout, move |client, _| work(client, &id)).await?)
+    }
+
+    /// Waits for the end of the latest job that redrives have made of this one, and returns the handle of that job too.
+    async fn latest_end_within(&self, timeout: Duration) -> Result<(Handle<R>, End), Error> {
+        let (mut job, deadline) = (self.clone(), Instant::now() + bounded(timeout));
+        loop {
+            let end = job.end_within(deadline.saturating_duration_since(Instant::now())).await?;
+            let latest = match &end {
+                // An outage must not hide a failure that is already known.
+                End::Done { reason, .. } if reason == "dead" => job.call(latest::of_handle).await.ok(),
+                End::Unknown => Some(job.call(latest::of_handle).await?),
+                End::Done { .. } | End::Open => None,
+            };
+            match latest {
+                Some(latest) if latest.id != job.id() => job.job.id = latest.id,
+                _ => return Ok((job, end)),
+            }
+        }
     }
 
     /// Returns `End::Open`, or the error of an outage, only after the timeout.
@@ -148,13 +169,14 @@ impl<R: DeserializeOwned> Handle<R> {
             return Err(Error::TimedOut(id));
         }
         let dead = |error| Error::Failed { id, reason: "dead".to_owned(), error };
-        let json = match self.end_within(timeout).await? {
+        let (latest, end) = self.latest_end_within(timeout).await?;
+        let json = match end {
             End::Done { reason, result } => match &*reason {
                 "acknowledged" => result.ok_or(Error::NoResult(id))?,
                 // The queues of a topic have their own copies, each with its own result.
                 "distributed" => b"null".to_vec(),
                 "dead" => {
-                    let letter = self.call(|client, id| Ok(status::await_dead_letter(client, id))).await;
+                    let letter = latest.call(|client, id| Ok(status::await_dead_letter(client, id))).await;
                     return Err(dead(letter.ok().flatten().and_then(|letter| letter.error)));
                 }
                 _ => return Err(Error::Failed { id, reason, error: None }),
@@ -162,7 +184,7 @@ impl<R: DeserializeOwned> Handle<R> {
             End::Open => return Err(Error::TimedOut(id)),
             // A dead letter outlasts the outcome of its job.
             End::Unknown => {
-                let letter = self.call(|client, id| Ok(status::dead_letter(client, id))).await?;
+                let letter = latest.call(|client, id| Ok(status::dead_letter(client, id))).await?;
                 return Err(letter.map_or(Error::ResultExpired(id), |letter| dead(letter.error)));
             }
         };
@@ -170,6 +192,32 @@ impl<R: DeserializeOwned> Handle<R> {
             .map(|decoded| decoded.value)
             .map_err(|error| Error::Json(format!("the result of job {id} does not fit its task: {error}")))
     }
+}
+
+fn latest_status(client: &mut Client, id: &JobId) -> Result<Status, client::Error> {
+    let shown = status::show(client, id)?;
+    if may_be_redriven(shown.as_ref()) {
+        let latest = latest::of_handle(client, id)?.id;
+        if latest != *id {
+            return latest_status(client, &latest);
+        }
+    }
+    Ok(status::status(client, id, shown))
+}
+
+fn cancel_latest(client: &mut Client, id: &JobId) -> Result<(), client::Error> {
+    if client.cancel(&[*id])? == 0 && may_be_redriven(latest::find_if_permitted(client, id)?.shown.as_ref()) {
+        let latest = latest::of_handle(client, id)?;
+        if matches!(latest.standing, Standing::Unfinished) {
+            client.cancel(&[latest.id])?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the job is dead or unknown.
+fn may_be_redriven(shown: Option<&Fields>) -> bool {
+    shown.is_none_or(|shown| shown.text("ended").as_deref() == Some("dead"))
 }
 
 impl<R> Clone for Handle<R> {

@@ -76,6 +76,7 @@ mod callbacks;
 mod census;
 mod error;
 mod json;
+mod latest;
 mod tags;
 mod threads;
 

@@ -76,7 +76,7 @@ impl Status {
 /// The outcome of a search for a job.
 pub(super) struct Found {
     pub(super) shown: Option<Fields>,
-    has_all_answers: bool,
+    pub(super) has_all_answers: bool,
 }
 
 impl Found {
@@ -120,23 +120,28 @@ pub(super) fn find(
     Ok(found)
 }
 
-pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
+/// Finds the node that knows best where a job stands.
+pub(super) fn show(client: &mut Client, id: &JobId) -> Result<Option<Fields>, Error> {
     // Only one node knows that a job is queued or running. To the others it is `active`.
     let is_conclusive = |shown: &Fields| has_ended(shown) || is_in(shown, "queued") || is_running(shown);
-    let shown = find(client, id, is_conclusive)?.shown;
+    Ok(find(client, id, is_conclusive)?.shown)
+}
+
+/// Returns the status of a job, for which [`show`] has returned `shown`.
+pub(super) fn status(client: &mut Client, id: &JobId, shown: Option<Fields>) -> Status {
     if let Some(shown) = shown.as_ref().filter(|shown| !has_ended(shown)) {
-        return Ok(open_status(shown));
+        return open_status(shown);
     }
     let error =
         shown.as_ref().and_then(|shown| Some(shown.text("result")?.strip_prefix(NO_RESULT)?.to_owned()));
-    Ok(match shown.and_then(|shown| shown.text("ended")).as_deref() {
+    match shown.and_then(|shown| shown.text("ended")).as_deref() {
         Some("acknowledged" | "distributed") => Status { error, ..Status::of_state(State::Succeeded) },
         Some("cancelled" | "replaced") => Status::of_state(State::Cancelled),
         Some("expired") => Status::of_state(State::Expired),
         Some("dead") => await_dead_letter(client, id).unwrap_or(Status::of_state(State::Failed)),
         Some(_) => Status::of_state(State::Failed),
         None => dead_letter(client, id).unwrap_or(Status::of_state(State::Unknown)),
-    })
+    }
 }
 
 /// Returns the status of a job that has just been dead-lettered.

@@ -4,5 +4,6 @@ pub mod callbacks;
 pub mod failover;
 pub mod isolation;
 pub mod producer;
+pub mod redrives;
 pub mod rerun;
 pub mod worker;
