@@ -8,6 +8,9 @@ use super::{Error, JobId, words};
 
 /// The most causes of an error that a reason lists.
 const MAX_CAUSES: usize = 16;
+/// What an error's own message keeps before its cause. The server groups failures by the first 24 words or 256 bytes.
+const START_WORDS: usize = 10;
+const START_BYTES: usize = 100;
 
 /// The error that a worker's handler returns for a failed job. Every error converts into it, so `?` is enough.
 ///
@@ -35,11 +38,12 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Creates a failure whose reason lists `error` and its causes. With `RUST_BACKTRACE` set, the reason ends with
-    /// the backtrace of this call.
+    /// Creates a failure whose reason lists `error` and its causes. Its first line, by which failures are grouped, also
+    /// names the root cause. With `RUST_BACKTRACE` set, the reason ends with the backtrace of this call.
     pub fn from_error(error: &(impl std::error::Error + ?Sized)) -> Failure {
         let causes = std::iter::successors(error.source(), |cause| cause.source()).take(MAX_CAUSES);
-        let mut reason = causes.fold(error.to_string(), |text, cause| format!("{text}\nCaused by: {cause}"));
+        let head = with_root_cause(error.to_string(), causes.clone().last().map(ToString::to_string));
+        let mut reason = causes.fold(head, |text, cause| format!("{text}\nCaused by: {cause}"));
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
             reason = format!("{reason}\n{backtrace}");
@@ -105,6 +109,23 @@ impl Failure {
     }
 }
 
+/// Adds the root cause to the first line of a message that does not name it. If the message must be shortened for that,
+/// it follows whole.
+fn with_root_cause(message: String, cause: Option<String>) -> String {
+    let first_line = message.lines().next().unwrap_or_default();
+    let cause = cause.as_deref().and_then(|cause| cause.lines().next());
+    let Some(cause) = cause.filter(|cause| !first_line.contains(cause)) else { return message };
+    let words_end = first_line.match_indices(' ').nth(START_WORDS - 1).map_or(first_line.len(), |(at, _)| at);
+    let start = &first_line[..first_line.floor_char_boundary(words_end.min(START_BYTES))];
+    if start == message {
+        return format!("{message} (caused by {cause})");
+    }
+    // The server would take all that follows an open quote for a value.
+    let open_quote =
+        start.rfind(['\'', '"', '`']).filter(|at| start[..*at].ends_with([' ', '(', '=', '[', '{']));
+    format!("{} ... (caused by {cause})\n{message}", start[..open_quote.unwrap_or(start.len())].trim_end())
+}
+
 // This blanket conversion is why `Failure` implements neither `Display` nor `Error`: it would overlap
 // `From<T> for T`.
 impl<Reason: Display> From<Reason> for Failure {
@@ -113,5 +134,25 @@ impl<Reason: Display> From<Reason> for Failure {
         let (plain, alternate) = (reason.to_string(), format!("{reason:#}"));
         let reason = if alternate.starts_with(&plain) { alternate } else { plain };
         Failure { reason, delay: None, for_good: false, counts: true }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_names_the_root_cause_unless_the_message_does() {
+        let long = "the query has failed: select a from b where 'Mary Ann Smith'";
+        let cut = format!("the query has failed: select a from b where ... (caused by refused)\n{long}");
+        for (message, cause, expected) in [
+            ("no sync", None, "no sync"),
+            ("no sync", Some("refused"), "no sync (caused by refused)"),
+            ("no sync: refused", Some("refused"), "no sync: refused"),
+            ("no\nsync", Some("refused\ntwice"), "no ... (caused by refused)\nno\nsync"),
+            (long, Some("refused"), &cut),
+        ] {
+            assert_eq!(with_root_cause(message.to_owned(), cause.map(str::to_owned)), expected);
+        }
     }
 }

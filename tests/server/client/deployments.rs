@@ -172,6 +172,8 @@ fn a_snooze_uses_up_no_attempt_and_a_failure_has_its_causes() -> Result<(), Erro
     let letter = client.dead_letters("q", 1)?.remove(0);
     let cause = letter.last_error.as_deref().and_then(|text| text.lines().nth(1));
     assert_eq!((letter.deliveries, cause), (1, Some(&*format!("Caused by: {}", Error::Invalid("inner")))));
+    let first_line = letter.last_error.as_deref().and_then(|text| text.lines().next());
+    assert_eq!(first_line, Some(&*format!("outer (caused by {})", Error::Invalid("inner"))));
     Ok(())
 }
 
