@@ -387,13 +387,16 @@ export interface HandlerOptions {
 export type ErrorClass = abstract new (...args: any[]) => unknown;
 
 /** How a worker runs the jobs of one task. `retryOn` and `giveUpOn` do not apply to `TryAgain`, a time limit, a shutdown or a crash. */
-export interface RunOptions<Data = any> {
+export interface RunOptions {
   /** How many of its jobs run at a time in each process. The others stay in the queue. */
   concurrency?: number;
   /** Only errors of these classes are retried. Any other dead-letters the job at once. */
   retryOn?: ErrorClass | readonly ErrorClass[];
   /** Errors of these classes dead-letter the job at once, also if `retryOn` includes them. */
   giveUpOn?: ErrorClass | readonly ErrorClass[];
+}
+
+export interface FinalFailureOption<Data> {
   /** Called after this worker has dead-lettered a job, but not if the server does so, as after a lost machine. Its own errors are only reported. */
   onFinalFailure?: (data: Data, error: unknown, job: Job) => unknown;
 }
@@ -426,13 +429,13 @@ export class Worker extends EventEmitter {
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
-    options: TaskOptions & HandlerOptions & RunOptions<Data> & { schema: Schema<Input, Data> },
+    options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
-    options?: TaskOptions & HandlerOptions & RunOptions<Data>,
+    options?: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data>,
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;

@@ -9,6 +9,7 @@ import {
   type Job,
   type ResultOf,
   type RunningJob,
+  type RunOptions,
   type Task,
   type TaskHandle,
   type TaskOptions,
@@ -142,3 +143,17 @@ export const state: string = (await (await count.enqueue('text')).status()).stat
 export const text: string = await (await count.enqueue('text')).result();
 // @ts-expect-error A double must have the right result too.
 count.enqueue = async () => ({ ...handle, result: async () => 'text' });
+
+// The hook for the final failure gets the function's data, and shared options do not change a task's type.
+const charge = worker.task('charge', (data: { order: number }) => data.order, {
+  onFinalFailure: ({ order }, error, job) => [order.toFixed(), error, job.id],
+});
+await charge.enqueue({ order: 1 }, { key: 'order-1', rerun: true });
+worker.task('dated', ({ at }) => at, {
+  schema: z.object({ at: z.date() }),
+  onFinalFailure: ({ at }) => at.getTime(),
+});
+// @ts-expect-error The data is no text.
+worker.task('wrong', (data: number) => data, { onFinalFailure: (data: string) => data });
+const shared: RunOptions = { concurrency: 1 };
+await worker.task('shared', () => {}, shared).enqueue();
