@@ -1,0 +1,79 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque;
+
+/**
+ * One ADDJOB, with a random key that makes it safe to resend after a lost reply.
+ *
+ * The framework's own job ID cannot be the key: `queue:retry` sends the same ID again, and would add nothing.
+ *
+ * @internal
+ */
+final class AddRequest
+{
+    /** In seconds. Longer than the second for which a node waits for a silent peer before it uses fewer replicas. */
+    private const REPLICATION_TIMEOUT = 1.5;
+    /** Seconds by which the reply may be late. This leaves a producer the time to try another node. */
+    private const REPLY_TIMEOUT = 1.5;
+    /** Seconds for which the key stays reserved. The connection gives a command up well before. */
+    private const KEY_WINDOW = 60;
+
+    private ?string $key = null;
+    private bool $isReplyLost = false;
+
+    /** @param list<string|int> $options */
+    public function __construct(
+        private readonly string $queue,
+        private readonly string $body,
+        private readonly array $options,
+    ) {
+    }
+
+    /** Returns the job's ID. */
+    public function send(Connection $connection): string
+    {
+        try {
+            return $connection->repeat($this->attempt(...));
+        } catch (Refused | Unavailable $error) {
+            $warning = '. A reply was lost, so the job may have been added.';
+            throw $this->isReplyLost ? new Unavailable($error->getMessage() . $warning, previous: $error) : $error;
+        }
+    }
+
+    private function attempt(Socket $socket, Deadline $deadline): string
+    {
+        // The server looks up a key with this prefix only if the command has WITHSTATE, which a resend needs.
+        $lookup = $this->key === null ? [] : ['WITHSTATE'];
+        $this->key ??= 'disque-resend:' . strtr(base64_encode(random_bytes(12)), '+/', '-_');
+        $timeout = max(0.1, min(self::REPLICATION_TIMEOUT, $deadline->secondsLeft() / 2));
+        $command = ['ADDJOB', $this->queue, $this->body, (int) ($timeout * 1000), ...$this->options];
+        $command = [...$command, 'DEDUP', $this->key, 'WINDOW', self::KEY_WINDOW, ...$lookup];
+        try {
+            $reply = $socket->call($command, $deadline->within($timeout + self::REPLY_TIMEOUT));
+            return $lookup ? $reply[0] : $reply;
+        } catch (Unavailable $error) {
+            $this->isReplyLost = true;
+            throw $error;
+        } catch (Refused $refusal) {
+            $this->isReplyLost = $this->isReplyLost || $refusal->startsWith('IOERR');
+            if ($refusal->startsWith('NOREPL Timeout') || $refusal->startsWith('NOREPL job removed')) {
+                $this->withdraw($socket, $deadline->within(self::REPLY_TIMEOUT));
+            }
+            throw $refusal;
+        }
+    }
+
+    /** Cancels the job after its replication has timed out, because a node keeps a job that has a key. */
+    private function withdraw(Socket $socket, Deadline $deadline): void
+    {
+        try {
+            $socket->call(['CANCEL', 'KEY', $this->queue, $this->key], $deadline);
+        } catch (Refused | Unavailable) {
+            // A node that is cut off cancels its own replica, but cannot confirm that for the others.
+        }
+        // The old key now names the cancelled job.
+        $this->key = null;
+    }
+}

@@ -1,0 +1,216 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque;
+
+use Closure;
+use SplQueue;
+
+/**
+ * Chooses a node, and repeats a command at another one after a failure. Every command must be safe to repeat.
+ *
+ * A node is *healthy* if it names a Sentinel master and is not being drained. The connection uses the first healthy
+ * node of the URL. If there is none, it uses any that answers, because that may be the last one that runs.
+ *
+ * @internal
+ */
+final class Connection
+{
+    /** Seconds after which a process gives a command up, before and after it has first fetched a job. */
+    private const PRODUCER_DEADLINE = 5;
+    private const WORKER_DEADLINE = 30;
+    /** Seconds by which a reply may be late. A job that is in a late reply loses an attempt, so this is generous. */
+    private const REPLY_TIMEOUT = 3;
+    /** `probe_timeout` applies to the first pass over the nodes, and this multiple of it to later ones. */
+    private const LATER_PROBE_FACTOR = 6;
+    private const RETRY_PAUSE = 0.2;
+    private const PROBE_INTERVAL = 1;
+    /** A node needs a few seconds to notice that it is cut off, and the others miss its acknowledgements meanwhile. */
+    private const RECENT_SECONDS = 10;
+    private const MOST_RECENT_JOBS = 10_000;
+    /** The priority that HELLO shows for a node that is being drained. */
+    private const LEAVING_PRIORITY = 100;
+
+    private ?Socket $socket = null;
+    private int|false $processId = false;
+    /** The index of the socket's node, or else of the node to try first. */
+    private int $node = 0;
+    private bool $isWorker = false;
+    private Deadline $nextProbe;
+    /** @var SplQueue<array{string, Deadline}> recently acknowledged jobs, and when each may be forgotten */
+    private readonly SplQueue $recentJobs;
+
+    public function __construct(private readonly Settings $settings)
+    {
+        $this->nextProbe = new Deadline(0);
+        $this->recentJobs = new SplQueue();
+    }
+
+    /** @param list<string|int> $command */
+    public function call(array $command): mixed
+    {
+        return $this->repeat(
+            fn (Socket $socket, Deadline $end): mixed => $socket->call($command, $end->within(self::REPLY_TIMEOUT)),
+        );
+    }
+
+    /**
+     * Sends a GETJOB that blocks for up to `$wait` seconds. First it leaves a node that is no longer healthy, even
+     * while jobs keep coming: the other side of a network partition delivers the same jobs.
+     *
+     * @param list<string|int> $command
+     */
+    public function fetch(array $command, float $wait): mixed
+    {
+        $this->isWorker = true;
+        $socket = $this->nextProbe->hasPassed() ? $this->takeSocket() : null;
+        if ($socket) {
+            try {
+                $this->socket = $this->probe($socket, [], new Deadline(self::REPLY_TIMEOUT)) ? $socket : null;
+            } catch (Refused | Unavailable) {
+                $this->socket = null;
+            }
+            $this->node += $this->socket ? 0 : 1;
+            $this->nextProbe = new Deadline(self::PROBE_INTERVAL);
+        }
+        $timeout = $wait + self::REPLY_TIMEOUT;
+        return $this->repeat(fn (Socket $socket): mixed => $socket->call($command, new Deadline($timeout)));
+    }
+
+    /** Sends ACKJOB, and remembers the job so that the next healthy node gets the acknowledgement too. */
+    public function acknowledge(string $id): void
+    {
+        $recent = $this->recentJobs;
+        $recent->enqueue([$id, new Deadline(self::RECENT_SECONDS)]);
+        while ($recent->count() > self::MOST_RECENT_JOBS || $recent->bottom()[1]->hasPassed()) {
+            $recent->dequeue();
+        }
+        $this->call(['ACKJOB', $id]);
+    }
+
+    /**
+     * Calls `$attempt` with one node after another, until it succeeds, gets a final refusal or reaches the deadline.
+     *
+     * @param Closure(Socket, Deadline): mixed $attempt
+     */
+    public function repeat(Closure $attempt): mixed
+    {
+        $deadline = new Deadline($this->isWorker ? self::WORKER_DEADLINE : self::PRODUCER_DEADLINE);
+        [$socket, $probeTimeout, $failures] = [$this->takeSocket(), $this->settings->probeTimeout, []];
+        for ($round = 0; $round === 0 || $deadline->secondsLeft() > 2 * self::RETRY_PAUSE; $round++) {
+            if ($round > 1) {
+                usleep((int) (self::RETRY_PAUSE * 1e6));
+            }
+            if (!$socket) {
+                $socket = $this->connect($probeTimeout, $deadline, $failures);
+                $probeTimeout = self::LATER_PROBE_FACTOR * $this->settings->probeTimeout;
+            }
+            if (!$socket) {
+                continue;
+            }
+            try {
+                $reply = $attempt($socket, $deadline);
+                $this->socket = $socket;
+                return $reply;
+            } catch (Refused | Unavailable $error) {
+                if ($error instanceof Refused && !$error->isTemporary()) {
+                    $this->socket = $socket;
+                    throw $error;
+                }
+                $failures[] = "{$this->address($this->node++)->name}: {$error->getMessage()}";
+                $socket = null;
+            }
+        }
+        throw new Unavailable('No disque node confirmed the command. ' . implode('; ', array_unique($failures)));
+    }
+
+    /**
+     * Removes the socket from this object for the time of a command. So a signal handler that interrupts the command,
+     * as Laravel's does at a timeout, opens another socket instead of reading a wrong reply. So does a forked child.
+     */
+    private function takeSocket(): ?Socket
+    {
+        $socket = $this->processId === getmypid() ? $this->socket : null;
+        [$this->socket, $this->processId] = [null, getmypid()];
+        return $socket;
+    }
+
+    /**
+     * Makes one pass over the nodes. Throws at once if all refuse this client for good, as with a wrong password.
+     *
+     * @param list<string> $failures receives the cause at each node that cannot be used
+     */
+    private function connect(float $timeout, Deadline $deadline, array &$failures): ?Socket
+    {
+        [$fallback, $refusals, $count] = [null, [], count($this->settings->nodes)];
+        foreach (range($this->node, $this->node + $count - 1) as $node) {
+            $address = $this->address($node);
+            try {
+                $socket = new Socket($address, $this->settings->tls, $deadline->within($timeout));
+                if ($this->probe($socket, $address->credentials, $deadline->within($timeout))) {
+                    $this->acknowledgeRecentJobs($socket, $deadline->within(self::REPLY_TIMEOUT));
+                    return $this->select($node, $socket);
+                }
+                $fallback ??= [$node, $socket];
+            } catch (Refused | Unavailable $error) {
+                $failures[] = "$address->name: {$error->getMessage()}";
+                if ($error instanceof Refused && !$error->isTemporary()) {
+                    $refusals[] = $error;
+                }
+            }
+        }
+        if (count($refusals) === $count) {
+            throw $refusals[0];
+        }
+        return $fallback ? $this->select(...$fallback) : null;
+    }
+
+    /**
+     * Logs in, and returns whether the node is healthy, in one round trip. A node that is being drained still names a
+     * master, and answers GETJOB NOHANG as if the queue were empty, so this also reads its priority from HELLO.
+     *
+     * @param list<string> $credentials
+     */
+    private function probe(Socket $socket, array $credentials, Deadline $deadline): bool
+    {
+        $login = $credentials ? [['AUTH', ...$credentials]] : [];
+        $socket->send([...$login, ['HELLO'], ['SENTINEL', 'MASTER', 'disque']], $deadline);
+        try {
+            if ($login) {
+                $socket->receive($deadline);
+            }
+            $hello = $socket->receive($deadline);
+            $socket->receive($deadline);
+        } catch (Refused $refusal) {
+            if ($refusal->startsWith('ERR unknown command')) {
+                throw new Refused('ERR The server is not disque 0.8.0 or later');
+            }
+            return $refusal->startsWith('IDONTKNOW') ? false : throw $refusal;
+        }
+        $priorities = array_column(array_slice($hello, 2), 3, 0);
+        return (int) ($priorities[$hello[1]] ?? 0) !== self::LEAVING_PRIORITY;
+    }
+
+    private function acknowledgeRecentJobs(Socket $socket, Deadline $deadline): void
+    {
+        try {
+            if (!$this->recentJobs->isEmpty()) {
+                $socket->call(['ACKJOB', ...array_column(iterator_to_array($this->recentJobs), 0)], $deadline);
+            }
+        } catch (Refused) {
+            // This only saves duplicates, so a refusal must not keep the worker from the node.
+        }
+    }
+
+    private function select(int $node, Socket $socket): Socket
+    {
+        [$this->node, $this->nextProbe] = [$node, new Deadline(self::PROBE_INTERVAL)];
+        return $socket;
+    }
+
+    private function address(int $node): Address
+    {
+        return $this->settings->nodes[$node % count($this->settings->nodes)];
+    }
+}

@@ -1,0 +1,35 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque\Laravel;
+
+use Disque\Jobs;
+use Disque\Settings;
+use Illuminate\Queue\Connectors\ConnectorInterface;
+use InvalidArgumentException;
+
+/**
+ * Creates the queue for a connection of config/queue.php.
+ *
+ * @internal
+ */
+final class DisqueConnector implements ConnectorInterface
+{
+    /** @param array<string, mixed> $config */
+    public function connect(array $config): DisqueQueue
+    {
+        if (!is_string($config['url'] ?? null) || $config['url'] === '') {
+            throw new InvalidArgumentException('The disque connection needs a url, such as disque://localhost:7711');
+        }
+        // Other keys belong to Laravel or to other packages.
+        $options = array_intersect_key($config, array_flip(['retry_after', ...Settings::OPTIONS]));
+        $settings = new Settings($config['url'], $options, ['retry_after']);
+        if ($settings->path !== '') {
+            throw new InvalidArgumentException('Invalid disque URL: name the queue with the option queue, not a path');
+        }
+        $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1));
+        $queue = ($config['queue'] ?? null) ?: 'default';
+        return new DisqueQueue($jobs, $queue, (bool) ($config['after_commit'] ?? false));
+    }
+}

@@ -1,0 +1,160 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque\Laravel;
+
+use Disque\Jobs;
+use Illuminate\Contracts\Queue\ClearableQueue;
+use Illuminate\Contracts\Queue\Queue as QueueContract;
+use Illuminate\Queue\Attributes\Delay;
+use Illuminate\Queue\Queue;
+use Illuminate\Queue\Worker;
+use Illuminate\Queue\WorkerOptions;
+use UnitEnum;
+
+/** Laravel's queue on disque. Parameters are `mixed` where Laravel's interfaces declare no type. */
+final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
+{
+    private const BLOCK_SECONDS = 1;
+
+    /** @var list<string> the worker's queues that it has yet to try in this round */
+    private array $untried = [];
+    /** @var list<string> */
+    private array $tried = [];
+
+    /** @internal */
+    public function __construct(private readonly Jobs $jobs, private readonly mixed $default, bool $afterCommit)
+    {
+        $this->dispatchAfterCommit = $afterCommit;
+    }
+
+    public function push(mixed $job, mixed $data = '', mixed $queue = null): mixed
+    {
+        return $this->later(null, $job, $data, $queue);
+    }
+
+    public function later(mixed $delay, mixed $job, mixed $data = '', mixed $queue = null): mixed
+    {
+        $payload = $this->createPayload($job, $this->getQueue($queue), $data, $delay);
+        $add = fn (string $payload): string => $this->add($payload, $queue, $this->secondsUntil($delay ?? 0));
+        return $this->enqueueUsing($job, $payload, $queue, $delay, $add);
+    }
+
+    /** @param array<mixed> $options */
+    public function pushRaw(mixed $payload, mixed $queue = null, array $options = []): string
+    {
+        return $this->add($payload, $queue, 0);
+    }
+
+    /** Adds the jobs singly, because ADDJOBS takes no keys, and so is not safe to resend. */
+    public function bulk(mixed $jobs, mixed $data = '', mixed $queue = null): void
+    {
+        foreach ((array) $jobs as $job) {
+            $hasAttributes = is_object($job) && method_exists($this, 'getAttributeValue');
+            $delay = $hasAttributes ? $this->getAttributeValue($job, Delay::class, 'delay') : $job->delay ?? null;
+            $this->later($delay, $job, $data, $queue);
+        }
+    }
+
+    /**
+     * Announces the queues that the worker will pass to `pop`, in their order.
+     *
+     * @param list<string> $queues
+     * @internal
+     */
+    public function beginRound(array $queues): void
+    {
+        [$this->untried, $this->tried] = [array_map($this->getQueue(...), $queues), []];
+    }
+
+    /**
+     * Blocks only at the last queue of a round, and then on all that were tried, which leaves out paused ones.
+     *
+     * Blocking earlier would hold up the later queues. Never blocking would starve a queue with a rate limit, because
+     * the worker sleeps after each empty round.
+     */
+    public function pop(mixed $queue = null): ?DisqueJob
+    {
+        $queue = $this->getQueue($queue);
+        $position = array_search($queue, $this->untried, true);
+        if ($position !== false) {
+            $this->tried[] = $queue;
+            $this->untried = array_slice($this->untried, $position + 1);
+        }
+        $blocks = $position !== false && !$this->untried;
+        $delivery = $blocks ? $this->jobs->fetch($this->tried, self::BLOCK_SECONDS) : $this->jobs->fetch([$queue], 0);
+        if ($blocks && !$delivery) {
+            self::skipSleepOfStoppingWorker();
+        }
+        return $delivery ? new DisqueJob($this->container, $this->jobs, $delivery, $this->connectionName) : null;
+    }
+
+    public function size(mixed $queue = null): int
+    {
+        $statistics = $this->statistics($queue);
+        return $statistics['len'] + $statistics['delayed'] + $statistics['in-flight'];
+    }
+
+    public function pendingSize(mixed $queue = null): int
+    {
+        return $this->statistics($queue)['len'];
+    }
+
+    public function delayedSize(mixed $queue = null): int
+    {
+        return $this->statistics($queue)['delayed'];
+    }
+
+    public function reservedSize(mixed $queue = null): int
+    {
+        return $this->statistics($queue)['in-flight'];
+    }
+
+    public function creationTimeOfOldestPendingJob(mixed $queue = null): ?int
+    {
+        $statistics = $this->statistics($queue);
+        return $statistics['len'] > 0 ? $this->currentTime() - $statistics['oldest'] : null;
+    }
+
+    public function clear(mixed $queue = null): int
+    {
+        $size = $this->size($queue);
+        $this->jobs->purge($this->getQueue($queue));
+        return $size;
+    }
+
+    /** Returns the name of a queue on the server. Newer versions of Laravel allow enums, and can forward a queue. */
+    public function getQueue(mixed $queue): string
+    {
+        $queue = $queue ?: $this->default;
+        $name = (string) ($queue instanceof UnitEnum ? $queue->value ?? $queue->name : $queue);
+        return method_exists($this, 'resolveQueue') ? $this->resolveQueue($name) : $name;
+    }
+
+    /** Sets no delivery limit, because Laravel applies its own and records the failure. */
+    private function add(string $payload, mixed $queue, int $delay): string
+    {
+        return $this->jobs->add($this->getQueue($queue), $payload, $delay, maxDeliveries: 0);
+    }
+
+    /** @return array{len: int, delayed: int, in-flight: int, oldest: int} */
+    private function statistics(mixed $queue): array
+    {
+        return $this->jobs->statistics($this->getQueue($queue));
+    }
+
+    /**
+     * SIGTERM interrupts a worker's sleep. But if it arrives while `pop` blocks, the worker sleeps in full before it
+     * exits. Older versions of Laravel pass the worker's options to no event, so this finds them on the call stack.
+     */
+    private static function skipSleepOfStoppingWorker(): void
+    {
+        foreach (debug_backtrace() as $frame) {
+            [$worker, $options] = [$frame['object'] ?? null, $frame['args'][2] ?? null];
+            if ($worker instanceof Worker && $worker->shouldQuit && $options instanceof WorkerOptions) {
+                $options->sleep = 0;
+            }
+        }
+    }
+}

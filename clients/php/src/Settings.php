@@ -1,0 +1,112 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque;
+
+use InvalidArgumentException;
+use SensitiveParameter;
+
+/**
+ * Parses and checks a URL and its options. Errors never quote the URL, because any part of it may be the password.
+ *
+ * @internal
+ */
+final class Settings
+{
+    /** The options that both frameworks have. */
+    public const OPTIONS = ['ttl', 'probe_timeout', 'tls_ca', 'tls_cert', 'tls_key'];
+
+    private const TLS_FILES = ['tls_ca' => 'cafile', 'tls_cert' => 'local_cert', 'tls_key' => 'local_pk'];
+    private const LONGEST_SECONDS = 2 ** 31 - 1;
+
+    /** @var non-empty-list<Address> */
+    public readonly array $nodes;
+    /** The URL's path without its leading slash, or an empty string. */
+    public readonly string $path;
+    /** @var array<string, string> PHP's SSL context options */
+    public readonly array $tls;
+    public readonly float $ttl;
+    public readonly float $probeTimeout;
+    /** @var array<string, mixed> */
+    private readonly array $options;
+
+    /**
+     * @param array<string, mixed> $options the URL's query overrides them
+     * @param list<string> $ownOptions the names of the framework's further options
+     */
+    public function __construct(#[SensitiveParameter] string $url, array $options, array $ownOptions)
+    {
+        $urls = array_map(self::split(...), preg_split('#[,;]\s*(?=(?:disques?|rediss?)://)#', trim($url)));
+        $options = array_replace($options, ...array_column($urls, 'query'));
+        $known = [...$ownOptions, ...self::OPTIONS];
+        if (array_diff(array_keys($options), $known)) {
+            throw new InvalidArgumentException('Unknown disque option. The options are ' . implode(', ', $known));
+        }
+        // Environment variables that are unset or empty arrive as null or an empty string.
+        $this->options = array_filter($options, fn (mixed $value): bool => $value !== null && $value !== '');
+        $this->ttl = $this->seconds('ttl', 30 * 86400, 1);
+        $this->probeTimeout = $this->seconds('probe_timeout', 0.25, 0.001);
+        $this->tls = $this->tlsFiles();
+        $this->path = (string) current(array_filter(array_column($urls, 'path'), strlen(...)));
+        $nodes = [];
+        foreach ($urls as ['hosts' => $hosts, 'usesTls' => $usesTls, 'credentials' => $credentials]) {
+            foreach (explode(',', $hosts) as $host) {
+                $nodes[] = new Address($host, $usesTls || $this->tls, $credentials);
+            }
+        }
+        $this->nodes = $nodes;
+    }
+
+    public function seconds(string $option, float $default, float $least): float
+    {
+        $value = $this->options[$option] ?? $default;
+        if (!is_numeric($value) || $value < $least || $value > self::LONGEST_SECONDS) {
+            throw new InvalidArgumentException("The disque option $option needs a number of seconds, at least $least");
+        }
+        return (float) $value;
+    }
+
+    /**
+     * Splits one URL. `parse_url` cannot, because the URL may have several hosts and an unescaped password.
+     *
+     * @return array{usesTls: bool, credentials: list<string>, hosts: string, path: string, query: array<mixed>}
+     */
+    private static function split(#[SensitiveParameter] string $url): array
+    {
+        preg_match('#^(?:(\w+)://)?(?:(.*)@)?([^/?]*)/?([^?]*)\??(.*)$#s', $url, $parts, PREG_UNMATCHED_AS_NULL);
+        [, $scheme, $credentials, $hosts, $path, $query] = $parts;
+        if (!in_array($scheme, [null, 'disque', 'disques', 'redis', 'rediss'], true)) {
+            throw new InvalidArgumentException('Invalid disque URL: it must start with disque:// or disques://');
+        }
+        // Without a user, as in `:password@` or `password@`, AUTH takes only the password.
+        $credentials = $credentials === null ? [] : explode(':', $credentials, 2);
+        if (($credentials[0] ?? null) === '') {
+            array_shift($credentials);
+        }
+        parse_str($query, $options);
+        return [
+            'usesTls' => $scheme === 'disques' || $scheme === 'rediss',
+            'credentials' => $credentials === [''] ? [] : array_map(rawurldecode(...), $credentials),
+            'hosts' => $hosts,
+            'path' => rawurldecode($path),
+            'query' => $options,
+        ];
+    }
+
+    /** @return array<string, string> */
+    private function tlsFiles(): array
+    {
+        $files = [];
+        foreach (array_intersect_key($this->options, self::TLS_FILES) as $option => $path) {
+            if (!is_string($path) || !is_file($path) || !is_readable($path)) {
+                throw new InvalidArgumentException("The disque option $option must be the path of a readable file");
+            }
+            $files[self::TLS_FILES[$option]] = $path;
+        }
+        if (isset($files['local_pk']) && !isset($files['local_cert'])) {
+            throw new InvalidArgumentException('The disque option tls_key needs tls_cert');
+        }
+        return $files;
+    }
+}
