@@ -1,7 +1,7 @@
 # Installs what the suites of tests/clients/run need. That script sources this file.
 
 # What old programs need may become impossible to install; all others must be there.
-readonly DISPENSABLE=" django-q newest oldest newer-node cargo namespaces "
+readonly DISPENSABLE=" django-q newest oldest newer-node cargo namespaces debian-unstable "
 mkdir "$work/missing"
 
 # provide NEED REASON COMMAND...: if the command fails, records the reason for the suites that name this need.
@@ -204,12 +204,40 @@ install_extended() {
     provide released-packages "the packages of the releases cannot be built" released_packages
 }
 
+# debian_packages NEED PACKAGE...: installs these packages, unless they are there.
+debian_packages() {
+    dpkg --status "${@:2}" >/dev/null 2>&1 || provide "$1" "apt-get cannot install ${*:2}" apt_install "${@:2}"
+}
+
+# Succeeds if this user may create the networks in which a node can be cut off.
+has_namespaces() {
+    provide namespaces "it needs root and TUN devices" unshare --net --mount test -c /dev/net/tun
+    [ ! -f "$work/missing/namespaces" ]
+}
+
+install_php() {
+    local packages
+    mapfile -t packages <php/packages.txt
+    debian_packages php "${packages[@]}"
+}
+
+valkey() {
+    command -v valkey-server || [ -x .venv/valkey/bin/valkey-server ] ||
+        micromamba create --quiet --yes --prefix "$here/.venv/valkey" -c conda-forge valkey-server
+}
+
+install_php_extras() {
+    has_namespaces || return 0
+    own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python
+    debian_packages php-tools nftables iproute2 debootstrap
+    provide php-tools "it needs valkey-server, or micromamba" valkey
+    provide debian-unstable "debootstrap cannot install Debian unstable" php/unstable true
+}
+
 install_sentinel() {
     local packages=(nftables iproute2 haproxy ruby ruby-redis php-cli php-redis php-predis golang-go golang-github-gomodule-redigo-dev)
-    provide namespaces "it needs root and TUN devices" unshare --net --mount test -c /dev/net/tun
-    [ ! -f "$work/missing/namespaces" ] || return 0
-    dpkg --status "${packages[@]}" >/dev/null 2>&1 ||
-        provide failover-tools "apt-get cannot install ${packages[*]}" apt_install "${packages[@]}"
+    has_namespaces || return 0
+    debian_packages failover-tools "${packages[@]}"
     python_sets pytest
     provide older-server "cargo cannot build the server of $RELEASE_WITHOUT_SENTINEL" \
         released_server "$RELEASE_WITHOUT_SENTINEL" without-sentinel

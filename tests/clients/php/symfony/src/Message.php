@@ -1,0 +1,22 @@
+<?php
+
+declare(strict_types=1);
+
+namespace App;
+
+final class Message
+{
+    /**
+     * @param bool $waits whether its handler runs until the test opens the gate
+     * @param bool $fails whether its handler throws
+     * @param bool $crashes whether its handler kills the worker
+     */
+    public function __construct(
+        public string $name,
+        public float $seconds = 0,
+        public bool $waits = false,
+        public bool $fails = false,
+        public bool $crashes = false,
+    ) {
+    }
+}

@@ -1,0 +1,271 @@
+"""URLs, credentials, TLS, errors and the choice of a node, which both frameworks share."""
+
+import os
+import re
+import signal
+import socket
+import threading
+from urllib.parse import quote
+
+import pytest
+from applications import PhpError, fields, url_of
+from processes import CA, CERT, CERTIFICATES, KEY, start_cluster, wait_until
+from relay import Relay
+from servers import free_port
+
+short = pytest.mark.short
+PUSH = "return Queue::pushRaw('x')"
+
+
+def push(laravel, url, **options):
+    """Adds a job through a new connection with this configuration."""
+    pairs = "".join(f"'{name}' => '{value}', " for name, value in {"url": url, **options}.items())
+    return laravel.php(f"""
+        config(['queue.connections.' . ($name = uniqid()) => ['driver' => 'disque', {pairs}]]);
+        return Queue::connection($name)->pushRaw('x')
+    """)
+
+
+def error_of(laravel, url, **options):
+    with pytest.raises(PhpError) as raised:
+        push(laravel, url, **options)
+    return str(raised.value)
+
+
+def has_created(node, job):
+    return node.ask("CLUSTER", "MYID").decode().startswith(job[2:10])
+
+
+def freeze(node):
+    node.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
+
+
+@short
+def test_a_wrong_url_or_option_is_explained_without_the_password(laravel, node):
+    login = f"disque://:sekret@{node.address}"
+    for url, text in {
+        "": "needs a url",
+        f"http://:sekret@{node.address}": "must start with disque://",
+        "disque://user:sekret": "a port from 1 to 65535",
+        "disque://:sekret@": "needs a host",
+        "disque://:sekret@127.0.0.1:70000": "a port from 1 to 65535",
+        f"{login},": "needs a host",
+        f"{login}/emails": "not a path",
+        f"{login}?sekret=1": "Unknown disque option. The options are retry_after, ttl",
+        f"{login}?retry_after=0": "retry_after needs a number of seconds, at least 1",
+        f"{login}?ttl=soon": "ttl needs a number of seconds",
+        f"{login}?probe_timeout=-1": "probe_timeout needs a number of seconds",
+        f"{login}?tls_ca=/sekret": "tls_ca must be the path of a readable file",
+        f"{login}?tls_key={KEY}": "tls_key needs tls_cert",
+    }.items():
+        error = error_of(laravel, url)
+        assert error.startswith("InvalidArgumentException") and text in error and "sekret" not in error
+
+
+@short
+def test_the_urls_of_the_other_packages_work(laravel, node):
+    closed = f"127.0.0.1:{free_port()}"
+    for url in [
+        node.address,
+        f"disque://localhost:{node.port}/",
+        f"redis://:@{node.address}",
+        f"disque://[::1]:{free_port()}, {node.address}",
+        f"disque://{closed},disque://{node.address}",
+        f"disque://{closed};disque://{node.address}",
+    ]:
+        assert has_created(node, push(laravel, url, tls_ca="", block_for=5))
+    job = fields(node.ask("SHOW", push(laravel, f"{node.address}?retry_after=7", retry_after=8, ttl=6000)))
+    assert (job["retry"], round(job["ttl"], -3)) == (7, 6000)
+
+
+@short
+def test_passwords(laravel, node):
+    password = "p@ss:/w?rd,%"
+    node.ask("CONFIG", "SET", "requirepass", password)
+    for login in (":", "default:", ""):
+        push(laravel, url_of(node, login=f"{login}{quote(password, safe='')}@"))
+    push(laravel, url_of(node, login=f":{password}@"))
+    assert error_of(laravel, url_of(node)).startswith(r"Disque\Refused: NOAUTH")
+    assert error_of(laravel, url_of(node, login=":wrong@")) == r"Disque\Refused: ERR invalid password"
+    assert error_of(laravel, url_of(node, login="nobody:wrong@")).startswith(r"Disque\Refused: WRONGPASS")
+
+
+@short
+def test_a_user_needs_only_the_permissions_that_the_guide_names(laravel, node):
+    rules = ["+@produce", "+@connection", "+@consume", "+qstat", "+qpurge"]
+    node.ask("ACL", "SETUSER", "app", "on", ">right", "~default", *rules)
+    laravel.use(url_of(node, login="app:right@"))
+    laravel.dispatch(["a"], "failures: 1, tries: 2, timeout: 600")
+    worker = laravel.work()
+    laravel.wait_for(2)
+    assert laravel.finish(worker) == ["a", "a"]
+    assert "NOPERM" not in worker.log.read_text()
+    assert laravel.php("Job::dispatch('b'); return Queue::clear('default')") == 1
+    with pytest.raises(PhpError, match="Refused: NOPERM"):
+        laravel.php("Queue::pushRaw('x', 'other')")
+
+
+@short
+def test_tls_with_a_client_certificate(laravel, cleanup):
+    [node] = start_cluster(cleanup, 1, tls=True)
+    laravel.use(f"{node.url}?tls_ca={CA}&tls_cert={CERT}&tls_key={KEY}")
+    laravel.dispatch(["a"])
+    assert laravel.finish(laravel.work()) == ["a"]
+    push(laravel, url_of(node), tls_ca=CA, tls_cert=CERT, tls_key=KEY)
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ({"tls_ca": CERTIFICATES / "dns-authority.crt", "tls_cert": CERT, "tls_key": KEY}, "certificate verify failed"),
+        ({"tls_ca": CA}, "certificate required"),
+        ({}, "not in the Redis protocol|closed the connection"),
+    ],
+)
+def test_a_tls_failure_is_named(laravel, cleanup, options, cause):
+    [node] = start_cluster(cleanup, 1, tls=True)
+    assert re.search(cause, error_of(laravel, url_of(node), **options))
+
+
+@short
+def test_a_full_node_refuses_jobs_and_still_delivers_them(laravel, node):
+    laravel.dispatch(["a"])
+    node.ask("CONFIG", "SET", "maxmemory", 1)
+    with pytest.raises(PhpError, match="Refused: OOM"):
+        laravel.dispatch(["b"])
+    laravel.work()
+    laravel.wait_for(1, "a")
+
+
+@short
+def test_an_unreachable_cluster_is_reported_with_the_cause_at_each_node(laravel, node):
+    closed = f"127.0.0.1:{free_port()}"
+    laravel.use(f"disque://{closed},{node.address}")
+    freeze(node)
+    with pytest.raises(PhpError) as raised:
+        laravel.php(PUSH)
+    causes = rf"Unavailable: .*{closed}: .*Connection refused.*; {node.address}: no reply in time$"
+    assert re.search(causes, str(raised.value))
+    node.process.send_signal(signal.SIGCONT)
+    laravel.php(PUSH)
+
+
+@short
+def test_a_server_without_sentinel_is_reported_as_too_old(laravel, cleanup):
+    listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
+
+    def answer():
+        client = cleanup.enter_context(listener.accept()[0])
+        client.sendall(b"*2\r\n:1\r\n$2\r\nid\r\n-ERR unknown command 'SENTINEL'\r\n")
+
+    threading.Thread(target=answer, daemon=True).start()
+    error = error_of(laravel, f"127.0.0.1:{listener.getsockname()[1]}", probe_timeout=5)
+    assert error == r"Disque\Refused: ERR The server is not disque 0.8.0 or later"
+
+
+@short
+def test_a_job_whose_reply_is_lost_is_added_once(laravel, node):
+    with Relay(node.port) as relay:
+        relay.losses = 2
+        job = push(laravel, url_of(relay))
+    assert (len(relay.adds), node.unfinished("default")) == (3, [job.encode()])
+
+
+def test_the_error_says_when_a_job_may_have_been_added(laravel, node):
+    with Relay(node.port) as relay:
+        relay.losses = 1000
+        assert error_of(laravel, url_of(relay)).endswith("the job may have been added.")
+    assert node.ask("QLEN", "default") == 1
+
+
+def test_a_job_without_replicas_is_reported_and_withdrawn(laravel, nodes):
+    for node in nodes[1:]:
+        freeze(node)
+    assert "NOREPL" in error_of(laravel, url_of(*nodes))
+    for node in nodes[1:]:
+        node.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: all(node.sees(2) for node in nodes), "the cluster is whole")
+    laravel.use(url_of(*nodes))
+    assert laravel.finish(laravel.work()) == []
+    wait_until(lambda: not any(node.unfinished("default") for node in nodes), "no job is left")
+    assert laravel.failures() == []
+
+
+@short
+def test_a_new_process_takes_the_first_node_that_is_neither_drained_nor_frozen(laravel, nodes):
+    assert has_created(nodes[0], push(laravel, url_of(*nodes), probe_timeout=5))
+    nodes[0].ask("CLUSTER", "LEAVING", "yes")
+    assert has_created(nodes[1], push(laravel, url_of(*nodes), probe_timeout=5))
+    nodes[0].ask("CLUSTER", "LEAVING", "no")
+    freeze(nodes[0])
+    assert push(laravel, url_of(*nodes))
+
+
+def test_a_worker_uses_the_last_node_although_it_names_no_master(laravel, nodes):
+    laravel.use(url_of(nodes[0]))
+    laravel.dispatch(["a"] * 3)
+    laravel.use(url_of(*nodes[::-1]))
+    for node in nodes[1:]:
+        freeze(node)
+    wait_until(lambda: b"s_down" in b"".join(nodes[0].ask("SENTINEL", "MASTERS")[0]), "the node names no master")
+    laravel.work()
+    laravel.wait_for(3)
+
+
+@short
+def test_a_node_may_close_its_connections(laravel, node):
+    worker = laravel.work()
+    laravel.dispatch(["a"])
+    laravel.wait_for(1)
+    wait_until(lambda: node.blocked_clients("default"), "the worker blocks")
+    assert node.ask("CLIENT", "KILL", "TYPE", "normal") >= 2
+    assert (laravel.finish(worker), laravel.failures()) == (["a"], [])
+    assert "Disque" not in worker.log.read_text()
+
+
+def test_a_worker_reports_a_long_outage_and_works_again_after_it(laravel, node):
+    worker = laravel.work()
+    wait_until(lambda: node.blocked_clients("default"), "the worker blocks")
+    freeze(node)
+    wait_until(lambda: "No disque node confirmed the command" in worker.log.read_text(), "the worker reports it")
+    node.process.send_signal(signal.SIGCONT)
+    laravel.finish(worker)
+
+
+@short
+def test_a_forked_child_opens_its_own_connection(laravel, node):
+    ids = laravel.php("""
+        Queue::pushRaw('x');
+        $child = pcntl_fork();
+        $ids = array_map(fn () => Queue::pushRaw('x', $child ? 'parent' : 'child'), range(1, 200));
+        $child ? pcntl_waitpid($child, $status) : exit();
+        return $ids
+    """)
+    assert sorted(ids) == sorted(job.decode() for job in node.unfinished("parent"))
+    assert node.ask("QLEN", "child") == 200
+
+
+@short
+def test_a_signal_handler_may_send_a_command_in_the_middle_of_another(laravel, node):
+    laravel.php("""
+        pcntl_async_signals(true);
+        $sizes = [];
+        pcntl_signal(SIGUSR1, function () use (&$sizes) { $sizes[] = Queue::size('other'); })
+    """)
+    done = threading.Event()
+
+    def interrupt():
+        while not done.wait(0.002):
+            laravel.producer.send_signal(signal.SIGUSR1)
+
+    threading.Thread(target=interrupt, daemon=True).start()
+    try:
+        ids, sizes = laravel.php("""
+            for ($ids = []; count($sizes) < 300;) $ids[] = Queue::pushRaw('x');
+            pcntl_signal(SIGUSR1, SIG_IGN);
+            return [$ids, $sizes]
+        """)
+    finally:
+        done.set()
+    assert (set(sizes), sorted(ids)) == ({0}, sorted(job.decode() for job in node.unfinished("default")))

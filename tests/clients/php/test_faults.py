@@ -1,0 +1,69 @@
+"""The node of a producer and a worker fails under load. Laravel has its default of one try."""
+
+import signal
+
+import pytest
+from applications import fields, url_of
+from processes import wait_until
+
+JOBS = [str(number) for number in range(600)]
+SIGNALS = {"stop": signal.SIGTERM, "kill": signal.SIGKILL, "freeze": signal.SIGSTOP}
+QUEUES = {"laravel": "default", "symfony": "emails"}
+SHORT = {("laravel", "kill"), ("laravel", "freeze"), ("symfony", "drain")}
+
+
+def hit(node, fault):
+    if fault == "drain":
+        node.ask("CLUSTER", "LEAVING", "yes")
+    else:
+        node.process.send_signal(SIGNALS[fault])
+
+
+def repair(node, fault):
+    if fault == "freeze":
+        node.process.send_signal(signal.SIGCONT)
+    elif fault == "drain":
+        node.ask("CLUSTER", "LEAVING", "no")
+    else:
+        node.process.wait()
+        node.start()
+
+
+@pytest.mark.parametrize(
+    ("framework", "fault"),
+    [
+        pytest.param(framework, fault, marks=[pytest.mark.short] if (framework, fault) in SHORT else [])
+        for framework in QUEUES
+        for fault in [*SIGNALS, "drain"]
+    ],
+)
+def test_no_confirmed_job_is_lost_and_no_waiting_job_fails(request, nodes, framework, fault):
+    app = request.getfixturevalue(framework)
+    app.use(url_of(*nodes))
+    app.dispatch(JOBS[:300], "seconds: 0.002")
+    worker = app.work()
+    app.wait_for(50)
+    hit(nodes[0], fault)
+    app.dispatch(JOBS[300:])
+    wait_until(lambda: set(app.names()) == set(JOBS), "every job has run")
+    repair(nodes[0], fault)
+    wait_until(lambda: all(node.sees(2) for node in nodes), "the cluster is whole")
+    wait_until(lambda: not any(node.unfinished(QUEUES[framework]) for node in nodes), "every job has ended")
+    app.stop(worker)
+    assert len(app.names()) < 1.1 * len(JOBS)
+    assert framework != "laravel" or app.failures() == []
+
+
+@pytest.mark.parametrize("fault", SIGNALS)
+def test_an_extended_lease_survives_its_node(laravel, nodes, fault):
+    laravel.use(url_of(*nodes) + "?retry_after=3")
+    laravel.dispatch(["slow"], "waits: true, timeout: 600")
+    worker = laravel.work()
+    laravel.wait_for(1)
+    # This job reaches the other nodes after the renewal, and is due well after the first lease.
+    nodes[0].ask("ADDJOB", "clock", "x", 0, "DELAY", 7)
+    hit(nodes[0], fault)
+    assert nodes[1].ask("GETJOB", "FROM", "clock")
+    assert fields(nodes[1].ask("QSTAT", "default", "GLOBAL") or [b"len", 0])["len"] == 0
+    laravel.open_gate()
+    assert (laravel.finish(worker), laravel.failures()) == (["slow"], [])

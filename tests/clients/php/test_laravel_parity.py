@@ -1,0 +1,113 @@
+"""Laravel's features give the same results on disque as with its Redis driver, which runs on Valkey here."""
+
+import signal
+
+import pytest
+from incidents.processes import Process
+from processes import PATIENCE, wait_until
+from servers import free_port
+
+
+@pytest.fixture(params=[pytest.param("disque", marks=pytest.mark.short), "redis"])
+def app(request, laravel, cleanup, tmp_path):
+    if request.param == "redis":
+        port = free_port()
+        valkey = Process(["valkey-server", "--port", port, "--bind", "127.0.0.1"], tmp_path / "valkey.log")
+        cleanup.callback(valkey.kill)
+        valkey.start()
+        wait_until(lambda: "Ready to accept" in valkey.log.read_text(), "Valkey is ready")
+        laravel.environment |= {"QUEUE_CONNECTION": "redis", "REDIS_PORT": str(port)}
+    return laravel
+
+
+def test_a_delay_may_be_a_number_a_date_or_an_interval(app):
+    began = app.php("""
+        $began = time();
+        foreach ([2, now()->addSeconds(2), new DateInterval('PT2S')] as $delay) Job::dispatch('late')->delay($delay);
+        foreach ([0, -5, now()->subHour()] as $delay) Job::dispatch('now')->delay($delay);
+        Job::dispatch('never')->delay(now()->addDays(40));
+        return $began
+    """)
+    worker = app.work()
+    assert all(run["at"] >= began + 2 for run in app.wait_for(3, "late"))
+    assert sorted(app.finish(worker)) == ["late"] * 3 + ["now"] * 3
+
+
+def test_a_failing_job_follows_its_backoff_list_until_its_last_try(app):
+    app.dispatch(["a"], "failures: 9, tries: 3, backoff: [0, 2]")
+    worker = app.work()
+    [(name, exception)] = wait_until(app.failures, "the job has failed")
+    app.finish(worker)
+    runs = app.runs("a")
+    assert (name, [run["attempt"] for run in runs]) == ("a", [1, 2, 3])
+    assert exception.startswith("RuntimeException: a is broken")
+    # The Redis driver counts whole seconds.
+    assert runs[2]["at"] >= int(runs[1]["at"]) + 2
+
+
+def test_a_timeout_kills_the_worker_and_fails_the_job_on_its_last_try(app):
+    app.dispatch(["slow"], "waits: true, timeout: 1")
+    assert app.work().wait(PATIENCE) == -signal.SIGKILL
+    assert [name for name, _ in app.failures()] == ["slow"]
+    assert app.php("return Queue::size()") == 0
+
+
+def test_the_job_of_a_killed_worker_returns_as_its_second_attempt(app):
+    app.environment["RETRY_AFTER"] = "2"
+    app.environment["DISQUE_URL"] += "?retry_after=2"
+    app.dispatch(["a"], "waits: true, tries: 2")
+    worker = app.work("--timeout=0")
+    app.wait_for(1)
+    worker.kill()
+    app.work()
+    assert [run["attempt"] for run in app.wait_for(2)] == [1, 2]
+
+
+def test_a_chain_runs_in_order_and_ends_at_a_failure(app):
+    app.php("Bus::chain([new Job('a'), new Job('b'), new Job('c', failures: 1), new Job('d')])->dispatch()")
+    worker = app.work()
+    wait_until(app.failures, "the third job has failed")
+    assert app.finish(worker) == ["a", "b", "c"]
+
+
+def test_a_batch_finishes(app):
+    batch = app.php("return Bus::batch([new Job('a'), new Job('b', shouldBeEncrypted: true)])->dispatch()->id")
+    worker = app.work()
+    assert app.finish(worker) == ["a", "b"]
+    assert app.php(f"return Bus::findBatch('{batch}')->finished()")
+
+
+def test_a_unique_job_is_added_again_only_after_it_has_run(app):
+    app.php(r"App\UniqueJob::dispatch('a'); App\UniqueJob::dispatch('b')")
+    worker = app.work()
+    app.dispatch(["between"])
+    app.wait_for(1, "between")
+    app.php(r"App\UniqueJob::dispatch('c')")
+    assert app.finish(worker) == ["a", "between", "c"]
+
+
+def test_after_commit_waits_for_the_commit_and_drops_the_job_at_a_rollback(app):
+    app.php("config(['queue.connections.' . config('queue.default') . '.after_commit' => true])")
+    app.php("DB::beginTransaction(); Job::dispatch('rolled back'); DB::rollBack()")
+    assert app.php("DB::beginTransaction(); Job::dispatch('committed'); return Queue::size()") == 0
+    app.php("DB::commit()")
+    assert app.finish(app.work()) == ["committed"]
+
+
+def test_queue_retry_runs_a_failed_job_again(app):
+    app.dispatch(["a"], "failures: 1")
+    app.artisan("queue:work", "--once")
+    app.artisan("queue:retry", "all")
+    assert app.failures() == []
+    app.artisan("queue:work", "--once")
+    assert ([run["attempt"] for run in app.runs()], len(app.failures())) == ([1, 1], 1)
+
+
+def test_queue_clear_removes_the_waiting_delayed_and_reserved_jobs_of_one_queue(app):
+    app.php("""
+        Job::dispatch('a'); Job::dispatch('b'); Job::dispatch('c')->delay(60); Job::dispatch('d')->onQueue('default2');
+        Queue::pop()
+    """)
+    assert app.php("return Queue::size()") == 3
+    assert "Cleared 3 jobs" in app.artisan("queue:clear")
+    assert app.php("return [Queue::size(), Queue::size('default2')]") == [0, 1]
