@@ -1,0 +1,1 @@
+"""The Laravel driver, beside the Redis driver on Valkey."""
