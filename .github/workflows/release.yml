@@ -93,6 +93,7 @@ jobs:
           helm package utils/packaging/helm --destination packages
           pipx run build --outdir packages clients/python
           npm pack ./clients/node --pack-destination packages
+          composer archive --working-dir clients/php --format zip --dir "$PWD/packages"
       - uses: actions/upload-artifact@v7
         with:
           name: portable
