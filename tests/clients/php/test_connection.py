@@ -249,8 +249,9 @@ def test_a_forked_child_opens_its_own_connection(laravel, node):
 @short
 def test_a_signal_handler_may_send_a_command_in_the_middle_of_another(laravel, node):
     laravel.php("""
+        Queue::pushRaw('x', 'loads the classes');
         pcntl_async_signals(true);
-        $sizes = [];
+        $sizes = [Queue::size('other')];
         pcntl_signal(SIGUSR1, function () use (&$sizes) { $sizes[] = Queue::size('other'); })
     """)
     done = threading.Event()
