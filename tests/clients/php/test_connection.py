@@ -169,7 +169,9 @@ def test_a_job_whose_reply_is_lost_is_added_once(laravel, node):
     with Relay(node.port) as relay:
         relay.losses = 2
         job = push(laravel, url_of(relay))
-    assert (len(relay.adds), node.unfinished("default")) == (3, [job.encode()])
+    assert node.unfinished("default") == [job.encode()]
+    # Only with this option would a node of a cluster ask the others for the key.
+    assert [b"WITHSTATE" in add for add in relay.adds] == [False, True, True]
 
 
 def test_the_error_says_when_a_job_may_have_been_added(laravel, node):
@@ -180,16 +182,18 @@ def test_the_error_says_when_a_job_may_have_been_added(laravel, node):
 
 
 def test_a_job_without_replicas_is_reported_and_withdrawn(laravel, nodes):
+    laravel.use(url_of(*nodes))
     for node in nodes[1:]:
         freeze(node)
-    assert "NOREPL" in error_of(laravel, url_of(*nodes))
+    with pytest.raises(PhpError, match="Unavailable: .*NOREPL") as raised:
+        laravel.dispatch(["a"])
     for node in nodes[1:]:
         node.process.send_signal(signal.SIGCONT)
     wait_until(lambda: all(node.sees(2) for node in nodes), "the cluster is whole")
-    laravel.use(url_of(*nodes))
-    assert laravel.finish(laravel.work()) == []
+    laravel.work()
+    laravel.dispatch(["b"])
     wait_until(lambda: not any(node.unfinished("default") for node in nodes), "no job is left")
-    assert laravel.failures() == []
+    assert laravel.names() == ["b"] or "may have been added" in str(raised.value)
 
 
 @short

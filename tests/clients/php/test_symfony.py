@@ -96,6 +96,20 @@ def test_a_refusal_is_a_transport_exception_and_an_unknown_option_is_refused(sym
         symfony.dispatch(["a"])
 
 
+@short
+def test_a_serializers_headers_arrive_with_the_body(symfony, node):
+    encoded = symfony.php(rf"""
+        $serializer = new class implements Symfony\Component\Messenger\Transport\Serialization\SerializerInterface {{
+            public function encode($envelope): array {{ return ['body' => 'ü/', 'headers' => ['type' => 'a']]; }}
+            public function decode(array $encoded): Envelope {{ return new Envelope((object) $encoded); }}
+        }};
+        $transport = (new Disque\Symfony\DisqueTransportFactory())->createTransport('{url_of(node)}', [], $serializer);
+        $transport->send(new Envelope(new Message('a')));
+        return $transport->get()[0]->getMessage()
+    """)
+    assert encoded == {"body": "ü/", "headers": {"type": "a"}}
+
+
 @pytest.mark.newer
 def test_keepalive_renews_the_lease_and_survives_a_refusal(symfony, node):
     symfony.use(url_of(node), "lease=4")
