@@ -32,6 +32,7 @@ fn cluster_with(condition: &str) -> Net {
             net.nodes[MEMBER].syncs_always = true;
             net.let_disk_hang(MEMBER, true);
             net.call_within(OBSERVER, "ADDJOB q x 0", Millis(1100));
+            time = Millis(1500);
         }
         "full memory" => net.set_short_of_memory(MEMBER, true),
         "full disk" => net.set_disk_failing(MEMBER, true),
