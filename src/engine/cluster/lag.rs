@@ -62,8 +62,8 @@ pub(super) struct PeerLag {
     ping_ignored_until: UnixMillis,
     /// When the member last stopped lagging.
     recovered_at: UnixMillis,
-    /// The round-trip times of the last two pings, the latest first.
-    round_trips: [Millis; 2],
+    /// The round-trip times of the last pings, the latest first.
+    round_trips: [Millis; 6],
     /// The shortest round trip on the current link, and when that link was opened. Stalls do not lengthen it.
     shortest_round_trip: Option<(Millis, UnixMillis)>,
     avoided_until: UnixMillis,
@@ -79,8 +79,13 @@ pub(super) struct PeerLag {
 }
 
 impl PeerLag {
-    pub(super) fn shortest_round_trip(&self) -> Millis {
+    fn shortest_round_trip(&self) -> Millis {
         self.shortest_round_trip.unwrap_or_default().0
+    }
+
+    /// Returns the shortest of the recent round trips. Stalls rarely lengthen them all, but a longer route does.
+    pub(super) fn distance(&self) -> Millis {
+        self.round_trips.into_iter().min().unwrap_or_default().max(self.shortest_round_trip())
     }
 
     pub(super) fn prolong_avoidance(&mut self, now: UnixMillis) {
@@ -330,7 +335,7 @@ impl Cluster {
             return NodeSet::EMPTY;
         }
         nodes.intersection(self.members()).filter(|node| {
-            let PeerLag { round_trips: [last, earlier], recovered_at, .. } = self.table[node].lag;
+            let PeerLag { round_trips: [last, earlier, ..], recovered_at, .. } = self.table[node].lag;
             recovered_at <= asked_at && waited.0 > 2 * last.min(earlier).0
         })
     }
@@ -364,7 +369,8 @@ impl Cluster {
                 lag.shortest_round_trip = Some((round_trip, opened));
             }
             lag.stalls.pongs.add(Millis(round_trip.0 - lag.shortest_round_trip().0), now);
-            lag.round_trips = [round_trip, lag.round_trips[0]];
+            lag.round_trips.rotate_right(1);
+            lag.round_trips[0] = round_trip;
             if lag.is_lagging && round_trip < LAG_TIMEOUT && lag.ping_ignored_until <= now {
                 (lag.is_lagging, lag.recovered_at) = (false, now);
             }

@@ -101,7 +101,7 @@ impl Cluster {
         let of_node = |node| {
             let lag = &self.table[node].lag;
             // The last two pings may both have met a stall, so their round trips would hide the next one.
-            let round_trip = lag.shortest_round_trip();
+            let round_trip = lag.distance();
             Some(lag.stalls.behind_since?.max(self.lag.resumed_at) + MIN_STALL + round_trip + round_trip)
         };
         nodes.intersection(self.members()).iter().filter_map(of_node).min()
