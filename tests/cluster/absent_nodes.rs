@@ -99,13 +99,13 @@ fn by_default_a_job_gets_as_many_copies_as_nodes_are_there_and_the_others_when_t
 
 /// Its connections stay, and for some time nothing tells that it will not answer.
 #[test]
-fn by_default_a_job_waits_a_second_for_a_frozen_node() {
+fn by_default_a_job_waits_only_briefly_for_a_frozen_node() {
     let mut net = Net::cluster(3);
     net.freeze(2);
     let client = net.send(0, "ADDJOB q hello 10000 RETRY 60");
-    net.run(Millis(999));
+    net.run(Millis(50));
     assert_eq!(net.answer(0, client), None);
-    assert!(net.await_answer(0, client, Millis(1)).is_some_and(|answer| answer.starts_with("+D-")));
+    assert!(net.await_answer(0, client, Millis(10)).is_some_and(|answer| answer.starts_with("+D-")));
     let client = net.send(0, "ADDJOB q hello 200 RETRY 60");
     let answer = net.await_answer(0, client, Millis(200)).expect("its time is over");
     assert!(answer.starts_with("+D-"), "two copies are enough: {answer}");

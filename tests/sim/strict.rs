@@ -143,8 +143,8 @@ fn a_hung_disk_fails_its_requests_after_three_seconds_and_slows_other_nodes_once
     let [held, first, second, refused, later] = &history.calls[..5] else { unreachable!() };
     let millis = |call: &Call| (call.finished - call.sent) / 1000;
     assert!(!held.answered && (3000..3600).contains(&millis(held)), "{held:?}");
-    assert!(first.succeeded() && millis(first) >= 1000, "{first:?}");
-    assert!(second.succeeded() && millis(second) < 100, "{second:?}");
+    assert!(first.succeeded() && (50..100).contains(&millis(first)), "{first:?}");
+    assert!(second.succeeded() && millis(second) < 50, "{second:?}");
     assert!(refused.error().is_some_and(|error| error.starts_with("MISCONF")), "{refused:?}");
     assert!(later.succeeded(), "{later:?}");
 }
