@@ -102,7 +102,7 @@ fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() 
         net.restart_from_file(1);
         net.run(Millis(3000));
         for place in [0, 1] {
-            let shown = net.call_ok(place, &format!("SHOW {job}"));
+            let shown = net.call_within(place, &format!("SHOW {job}"), Millis(100));
             assert_eq!((shown.contains(key), shown.contains("done")), (stays, !result.is_empty()), "{shown}");
         }
     }

@@ -316,14 +316,19 @@ fn expired_results_leave_no_dead_letters() {
 }
 
 #[test]
-fn a_waiting_task_counts_about_as_much_memory_as_its_outcome() {
-    let mut net = small(1);
-    let used = |net: &Net| net.nodes[0].engine.memory_use().total();
-    let (empty, add) =
-        (used(&net), format!("ADDJOB q {} 0 KEEP 3600 WINDOW 60 DEDUP disque-resend:", text(100)));
-    let jobs = Vec::from_iter((0..2000).map(|number| run(&mut net, &format!("{add}{number:016}"))));
-    let waiting = used(&net) - empty;
-    jobs.iter().for_each(|job| _ = run(&mut net, &format!("ACKJOB {}", &job[1..])));
-    let ended = used(&net) - empty;
-    assert!(ended <= waiting && waiting < ended * 5 / 4, "{waiting} bytes, and then {ended}");
+fn a_waiting_task_counts_enough_memory_for_its_outcome_but_not_both() {
+    let memory_of = |options: &str| {
+        let mut net = small(1);
+        let used = |net: &Net| net.nodes[0].engine.memory_use().total();
+        let (empty, add) = (used(&net), format!("ADDJOB q {} 0 {options}DEDUP disque-resend:", text(100)));
+        let jobs = Vec::from_iter((0..2000).map(|number| run(&mut net, &format!("{add}{number:016}"))));
+        let waiting = used(&net) - empty;
+        jobs.iter().for_each(|job| _ = run(&mut net, &format!("ACKJOB {}", &job[1..])));
+        (waiting, used(&net).saturating_sub(empty))
+    };
+    let ((waiting, ended), (plain, _)) = (memory_of("KEEP 3600 WINDOW 60 "), memory_of(""));
+    assert!(
+        ended <= waiting && waiting < plain * 5 / 4,
+        "{waiting} bytes, then {ended}; {plain} without KEEP"
+    );
 }
