@@ -105,7 +105,9 @@ impl Connections {
         if self.subscribers.is_empty() && !is_sentinel_in_use {
             return false;
         }
-        let is_due = self.failover.next_check <= self.now;
+        // The first subscriber's events begin with the state at its subscription.
+        let lacks_detector = self.failover.detector.is_none() && !self.subscribers.is_empty();
+        let is_due = lacks_detector || self.failover.next_check <= self.now;
         self.failover.is_check_pending = !is_due;
         // Behind the start barrier, the view of the cluster is incomplete or out of date.
         is_due && !self.is_barrier_closed
