@@ -40,6 +40,9 @@ pub(super) fn once(
     let (mut exit, mut docs) = (Exit::Success, None);
     let mut sent = 0;
     prompt::warn_of_misplaced_option(command);
+    if !repeat.pause.is_zero() {
+        session.stay_on_node();
+    }
     while repeat.times.is_none_or(|times| sent < times) {
         if sent > 0 && !repeat.pause.is_zero() {
             std::thread::sleep(repeat.pause);

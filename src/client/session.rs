@@ -251,6 +251,12 @@ impl Session {
         outcome
     }
 
+    /// Tells the node that this is no Redis library, which it would disconnect when it can no longer be the master.
+    pub(crate) fn stay_on_node(&mut self) {
+        // A refusal does no harm, and the next request reports a lost connection.
+        let _ = self.request(&[b"HELLO".to_vec()]);
+    }
+
     /// Sends a command and waits up to `limit` for its reply. After an error the session is no longer connected.
     pub(crate) fn request_within<Word: AsRef<[u8]>>(
         &mut self,

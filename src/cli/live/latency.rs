@@ -23,6 +23,7 @@ const BAR: u64 = 50;
 pub(super) fn run(target: Target, pace: &mut Pace, as_json: bool) -> Result<Exit, Fault> {
     let mut session = Session::new(target);
     session.connect(None).map_err(|error| Fault::Unreachable(error.to_string()))?;
+    session.stay_on_node();
     let longest = PING_TIMEOUT.as_micros() as u64;
     // Records microseconds, with three significant digits.
     let mut all = Histogram::<u64>::new_with_bounds(1, longest, 3).expect("the bounds are in order");

@@ -80,6 +80,8 @@ pub(crate) struct ClientDetails {
     /// Whether the login came while the AOF was loading, and so was checked against users that may be out of date.
     pub(super) is_login_provisional: bool,
     pub(super) has_sent_cluster: bool,
+    /// Whether it has asked for the list of nodes, with HELLO without arguments. No Redis library does.
+    pub(super) knows_nodes: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: FetchedQueues,
     pub(super) subscriptions: Option<Box<Subscriptions>>,

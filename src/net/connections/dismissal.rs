@@ -19,14 +19,15 @@ impl Client {
         self.details.has_sent_cluster = true;
     }
 
-    /// Whether the client may be a library's connection to the master. Subscribers need their events, and an operator's
-    /// tool must be able to finish the drain that it has begun.
+    /// Whether the client may be a library's connection to the master. Subscribers need their events, an operator's tool
+    /// must be able to finish the drain that it has begun, and a client that knows the nodes moves by itself.
     fn may_follow_master(&self) -> bool {
         let handles_jobs = self.last_command.is_some_and(|spec| {
             matches!(spec.name, "addjob" | "addjobs" | "getjob" | "ackjob" | "fastack" | "nack" | "working")
         });
         !self.is_subscriber()
             && !self.is_monitor
+            && !self.details.knows_nodes
             && self.details.relayed.is_none()
             && (handles_jobs || !self.details.has_sent_cluster)
     }
@@ -58,10 +59,12 @@ impl Connections {
             let Some(client) = self.get(slot).filter(|client| client.details.serial == serial) else {
                 continue;
             };
-            if client.waits_in_vain(view.is_cut_off) {
+            // A transaction must run to its end.
+            let is_in_exec = !client.details.executing.is_empty();
+            if !is_in_exec && client.waits_in_vain(view.is_cut_off) {
                 withdrawn.extend(self.withdraw(slot));
                 self.close(slot, Closing::Now);
-            } else if client.is_blocked() {
+            } else if is_in_exec || client.is_blocked() {
                 self.dismissal.remaining.push((slot, serial));
             } else {
                 self.close(slot, Closing::AfterReply);

@@ -361,6 +361,9 @@ impl Connections {
         cause: Cause,
     ) {
         let addresses = Addresses { me: *me, members, config };
+        if let Some(client) = self.get_mut(slot_of(id)) {
+            client.details.knows_nodes = true;
+        }
         self.answer(id, cause, |client| {
             let (hello, protocol) =
                 (reply::hello(me, nodes, |node| addresses.of(node, client)), client.protocol);
