@@ -57,9 +57,14 @@ impl SentinelView {
         let is_outsider = nodes.is_refused() || nodes.expected_by().is_some();
         let deposed_at = if is_minority {
             Some(nodes.deposed_at(now, local.rt.settings.node_timeout))
-        } else {
+        } else if is_outsider || nodes.is_leaving() && master.is_some() {
             // A node pings all members when it begins to leave.
-            (is_outsider || nodes.is_leaving() && master.is_some()).then_some(now + Millis(ROUND_TRIP))
+            Some(now + Millis(ROUND_TRIP))
+        } else {
+            // Full memory is no reason, because the other nodes have the same jobs, and are usually as full.
+            let lacks_disk = local.store.disk.fails || local.store.disk.budget.is_low;
+            (lacks_disk && !stable.without(full).is_empty())
+                .then(|| now + nodes.ping_interval() + Millis(ROUND_TRIP))
         };
         let describe = |node| nodes.hello_node(node, &local.rt.settings);
         SentinelView {

@@ -180,7 +180,7 @@ impl Cluster {
     }
 
     /// Returns the longest time for which this node exchanges no ping with a member.
-    pub(super) fn ping_interval(&self) -> Millis {
+    pub(in crate::engine) fn ping_interval(&self) -> Millis {
         Millis(PING_INTERVAL_PER_NODE.0 * self.size()).max(MIN_PING_INTERVAL)
     }
 
