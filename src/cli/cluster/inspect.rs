@@ -115,11 +115,13 @@ fn await_replica_counts(nodes: &mut [Node]) -> Result<(), Fault> {
 }
 
 fn unreachable(nodes: &[Node], member: &Member, reason: &str) -> String {
-    let advice = replacement_advice(nodes, member).map_or(String::new(), |advice| format!("{advice}. "));
+    let id = short(&member.id);
+    let fault = match replacement_advice(nodes, member) {
+        Some(advice) => format!("{id} cannot be reached: another node has its address. {advice}"),
+        None => format!("{} ({id}) cannot be reached: {reason}", member.address),
+    };
     format!(
-        "{} ({}) cannot be reached: {reason}. {advice}Start it with its directory, or, if it is gone for good: {}",
-        member.address,
-        short(&member.id),
+        "{fault}. Start it with its directory, or, if it is gone for good: {}",
         node::removal(nodes[0].address(), &member.id)
     )
 }
