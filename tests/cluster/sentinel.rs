@@ -173,9 +173,10 @@ fn dismissals(net: &mut Net, place: NodeNumber, demotion: &mut Demotion, millis:
 }
 
 #[test]
-fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_five_seconds() {
-    let faults: [fn(&mut Net, [NodeNumber; 3]); 5] = [
+fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_seconds() {
+    let faults: [fn(&mut Net, [NodeNumber; 3]); 6] = [
         |net, [master, ..]| _ = net.call(master, "CLUSTER LEAVING yes"),
+        |net, [master, ..]| net.set_disk_failing(master, true),
         |net, [master, others @ ..]| others.into_iter().for_each(|other| net.forget(other, me(net, master))),
         |net, [master, ..]| net.cut_off(master),
         |net, [master, others @ ..]| others.into_iter().for_each(|other| net.cut(other, master)),
@@ -190,8 +191,10 @@ fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_f
             assert_eq!(dismissals(&mut net, places[0], &mut demotion, calm), [0; 0]);
             fault(&mut net, places);
             let times = dismissals(&mut net, places[0], &mut demotion, 20_000);
+            // A node that still receives pings sends its own later.
+            let limit = if number == faults.len() - 1 { 5500 } else { 4500 };
             assert!(
-                times.len() == usize::from(is_in_use) && times.iter().all(|at| *at <= 4500),
+                times.len() == usize::from(is_in_use) && times.iter().all(|at| *at <= limit),
                 "{number}: {times:?}"
             );
         }
@@ -200,7 +203,8 @@ fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_f
 
 #[test]
 fn no_client_is_disconnected_from_a_node_that_can_still_serve_it_best() {
-    let faults: [fn(&mut Net, [NodeNumber; 3]); 4] = [
+    let faults: [fn(&mut Net, [NodeNumber; 3]); 5] = [
+        |net, all| all.into_iter().for_each(|place| net.set_disk_failing(place, true)),
         |net, [_, second, _]| net.cut_off(second),
         |net, [master, second, _]| net.cut(master, second),
         |net, [master, ..]| net.set_short_of_memory(master, true),

@@ -67,16 +67,16 @@ fn subscribers_get_the_old_and_the_new_address() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_names_no_master_and_still_serves() {
+fn a_node_that_is_cut_off_names_another_as_the_master_and_still_serves() {
     let [master, second, third] = cluster();
     let (mut events, mut client) = (subscriber(&master, "PSUBSCRIBE *"), master.connect());
+    client.run("HELLO");
     let _frozen = [freeze(&second), freeze(&third)];
     assert_eq!(client.run("CONFIG SET cluster-takeover-timeout 1000"), Value::ok());
     assert_eq!(all_text(&events.reply()), format!("pmessage * +sdown master disque {}", address(&master)));
     assert_eq!(all_text(&events.run("PING x")), "pong x");
-    for request in [ADDRESS, "SENTINEL MASTER disque"] {
-        assert!(text(&client.run(request)).starts_with("IDONTKNOW "), "{request}");
-    }
+    assert!(text(&client.run("SENTINEL MASTER disque")).starts_with("IDONTKNOW "));
+    assert!([address(&second), address(&third)].contains(&all_text(&client.run(ADDRESS))));
     assert!(all_text(&client.run("SENTINEL MASTERS")).contains("flags s_down,master"));
     assert!(text(&client.run("ADDJOB q x 0 REPLICATE 1")).starts_with("D-"));
 }
@@ -174,12 +174,31 @@ fn a_drained_node_disconnects_its_clients_once_and_lets_the_drain_finish() {
     idle.run("INFO");
     waiting.send(&["WAITJOB", &job]);
     operator.run("CLUSTER NODES");
+    let mut package = master.connect();
+    package.run("HELLO");
+    package.run("ADDJOB q x 0");
     let (code, output) = cluster::cluster(&["drain", &cluster::address(&master)]);
     assert_eq!(code, Some(0), "{output}");
     assert_eq!((idle.rest(), waiting.rest()), (Vec::new(), Vec::new()));
     assert_eq!(all_text(&second.connect().run(ADDRESS)), address(&second));
     assert!(all_text(&listener.reply()).ends_with(&address(&second)));
     assert_eq!(text(&operator.run("CLUSTER LEAVING")), "yes");
+    assert_eq!(text(&package.run("PING")), "PONG");
+}
+
+#[test]
+fn a_transaction_runs_to_its_end_before_its_client_is_disconnected() {
+    let [master, other] = cluster();
+    let (mut client, mut idle) = (master.connect(), master.connect());
+    idle.run("PING");
+    let frozen = freeze(&other);
+    client.send_raw(b"MULTI\r\nADDJOB q x 0 REPLICATE 2\r\nPING\r\nEXEC\r\n");
+    read_through(&mut client, "*2\r\n");
+    master.connect().run("CLUSTER LEAVING yes");
+    assert_eq!(idle.rest(), b"");
+    drop(frozen);
+    let replies = String::from_utf8(client.rest()).expect("it is text");
+    assert!(replies.starts_with("+D-") && replies.ends_with("+PONG\r\n"), "{replies}");
 }
 
 #[test]
@@ -202,10 +221,10 @@ fn a_member_that_restarts_with_an_empty_directory_names_no_master_until_it_is_ad
     let connect = || Connection::open(port.parse().expect("a port"));
     let mut operator = connect();
     operator.run("CLUSTER MYID");
-    wait_until("it names no master", || {
-        text(&operator.run("SENTINEL MASTER disque")).starts_with("IDONTKNOW")
-    });
-    assert!(text(&operator.run(ADDRESS)).starts_with("IDONTKNOW"));
+    wait_until("it names no master", || !matches!(operator.run("SENTINEL MASTER disque"), Value::Array(_)));
+    let mut misled = connect();
+    assert!(text(&misled.run(ADDRESS)).starts_with("IDONTKNOW"));
+    assert_eq!(misled.rest(), b"");
     let own = format!("127.0.0.1:{port}");
     let offer = format!("disque --cluster add {own} 127.0.0.1:");
     for node in [own.clone(), cluster::address(&second)] {
