@@ -91,6 +91,6 @@ mod documents {
     struct Readme;
     #[doc = include_str!("../docs/guides/clients.md")]
     struct Clients;
-    #[doc = include_str!("../docs/guides/workers.md")]
-    struct Workers;
+    #[doc = include_str!("../docs/guides/rust.md")]
+    struct Tasks;
 }
