@@ -265,7 +265,7 @@ impl<'a> Model<'a> {
     fn check_known_key(&self, family: &Family<'a>) {
         let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id)) else { return };
         let other = self.family(job);
-        // results.md: THEN "is idempotent on any node for ten minutes".
+        // guarantees.md: a repeated THEN is recognized "normally for ten minutes".
         let is_first_attempt = |first: &Family<'_>| {
             first.source == Source::Chain
                 && first.call().word(1) == family.call().word(1)
