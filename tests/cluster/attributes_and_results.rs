@@ -99,10 +99,10 @@ fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() 
         assert_eq!(net.add_job(1, &add), job);
         net.run(Millis(1100));
         net.kill(1);
-        net.restart_from_file(1);
+        let restarted = net.restart_from_file(1);
         net.run(Millis(3000));
-        for place in [0, 1] {
-            let shown = net.call_within(place, &format!("SHOW {job}"), Millis(100));
+        for place in [0, restarted] {
+            let shown = net.call_ok(place, &format!("SHOW {job}"));
             assert_eq!((shown.contains(key), shown.contains("done")), (stays, !result.is_empty()), "{shown}");
         }
     }
