@@ -16,7 +16,7 @@ fn address(server: &Server) -> String {
     format!("localhost {}", server.port)
 }
 
-/// A cluster that announces host names, with its master first. A busy machine causes no failover.
+/// A cluster that announces host names, in the order in which they become the master. A busy machine causes no failover.
 fn cluster<const SIZE: usize>() -> [Server; SIZE] {
     let options = ["--cluster-announce-hostname", "localhost", "--cluster-takeover-timeout", "15000"];
     let mut nodes: [Server; SIZE] = std::array::from_fn(|_| Server::start(&options));
@@ -30,6 +30,8 @@ fn cluster<const SIZE: usize>() -> [Server; SIZE] {
     }
     let master = all_text(&nodes[0].connect().run(ADDRESS));
     nodes.sort_by_key(|node| address(node) != master);
+    let others = all_text(&nodes[0].connect().run("SENTINEL SENTINELS disque"));
+    nodes.sort_by_key(|node| others.find(&format!("port {} ", node.port)));
     nodes
 }
 
