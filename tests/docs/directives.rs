@@ -48,8 +48,13 @@ fn every_start_of_the_server_that_is_shown_would_be_accepted() {
         let text = pages::read(name);
         text.lines().filter_map(directives).for_each(|words| check(name, &words));
     }
-    for name in ["utils/packaging/docker/compose.yaml", "utils/packaging/kubernetes/disque.yaml"] {
-        check(name, &listed(&pages::read(name)));
+    let (manifest, compose) =
+        ("utils/packaging/kubernetes/disque.yaml", "utils/packaging/docker/compose.yaml");
+    check(manifest, &listed(&pages::read(manifest)));
+    let text =
+        pages::read(compose).replace("${DISQUE_ANNOUNCE}", "localhost").replace("${DISQUE_ANNOUNCE:+", "");
+    for line in text.lines().map(str::trim).filter(|line| line.starts_with("--")) {
+        check(compose, &Vec::from_iter(line.trim_end_matches('}').split(' ').map(str::to_owned)));
     }
     assert!(judged > 10, "starts of the server are found: {judged}");
     assert!(faults.is_empty(), "{}", faults.join("\n"));

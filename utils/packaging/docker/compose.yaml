@@ -1,6 +1,7 @@
 # Three nodes on one machine, each with a volume of its own: docker compose up -d
 # Clients on the machine reach them at ports 7711, 7712 and 7713. Clients that follow HELLO must be in the same network,
 # since the nodes tell each other's addresses there.
+# For Sentinel mode on the machine, let them announce the published ports: DISQUE_ANNOUNCE=localhost docker compose up -d
 name: disque
 
 x-node: &node
@@ -11,15 +12,6 @@ x-node: &node
   environment: [DISQUE_REQUIREPASS, DISQUE_CLUSTER_SECRET]
   restart: unless-stopped
   stop_grace_period: 2m
-  command:
-    - --appendonly
-    - "yes"
-    - --maxmemory
-    - 1gb
-    - --cluster-seeds
-    - disque-1:7711
-    - disque-2:7711
-    - disque-3:7711
 
 services:
   disque-1:
@@ -30,16 +22,25 @@ services:
     hostname: disque-1
     ports: ["127.0.0.1:7711:7711"]
     volumes: ["disque-1:/var/lib/disque"]
+    command: >-
+      --appendonly yes --maxmemory 1gb --cluster-seeds disque-1:7711 disque-2:7711 disque-3:7711
+      ${DISQUE_ANNOUNCE:+--cluster-announce-hostname ${DISQUE_ANNOUNCE} --cluster-announce-port 7711}
   disque-2:
     <<: *node
     hostname: disque-2
     ports: ["127.0.0.1:7712:7711"]
     volumes: ["disque-2:/var/lib/disque"]
+    command: >-
+      --appendonly yes --maxmemory 1gb --cluster-seeds disque-1:7711 disque-2:7711 disque-3:7711
+      ${DISQUE_ANNOUNCE:+--cluster-announce-hostname ${DISQUE_ANNOUNCE} --cluster-announce-port 7712}
   disque-3:
     <<: *node
     hostname: disque-3
     ports: ["127.0.0.1:7713:7711"]
     volumes: ["disque-3:/var/lib/disque"]
+    command: >-
+      --appendonly yes --maxmemory 1gb --cluster-seeds disque-1:7711 disque-2:7711 disque-3:7711
+      ${DISQUE_ANNOUNCE:+--cluster-announce-hostname ${DISQUE_ANNOUNCE} --cluster-announce-port 7713}
 
 volumes:
   disque-1:
