@@ -79,8 +79,6 @@ def test_readme_works_from_its_first_block_to_its_last(cleanup, tmp_path):
         pytest.skip("it needs a network namespace of its own")
     path = os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]])
     home = {"cwd": tmp_path, "env": {"PATH": path, "HOME": tmp_path, "TMPDIR": tmp_path, "PROGRAMS": PROGRAMS}}
-    (tmp_path / "utils").symlink_to(README.parent / "utils")
-    cleanup.callback(subprocess.run, ["utils/cluster", "wipe"], check=True, **home)
     shell = subprocess.Popen(
         ["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True, **home
     )
