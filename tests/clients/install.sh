@@ -24,10 +24,6 @@ example_languages() {
     {
         command -v npm || packages+=(nodejs npm)
         python3 -c 'import ensurepip' || packages+=(python3-venv)
-        is_excluded ruby || ruby -e "require 'redis'" || packages+=(ruby ruby-redis)
-        is_excluded php || php -r 'new Redis();' || packages+=(php-cli php-redis)
-        is_excluded go || GO111MODULE=off GOPATH=/usr/share/gocode go list github.com/gomodule/redigo/redis ||
-            packages+=(golang-go golang-github-gomodule-redigo-dev)
         is_excluded java || { javac -version && mvn --version; } || packages+=(default-jdk-headless maven)
     } >/dev/null 2>&1
     # If this fails, so do the suites that need the packages.
@@ -231,13 +227,15 @@ install_php_extras() {
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python
     debian_packages php-tools nftables iproute2 debootstrap
     provide php-tools "it needs valkey-server, or micromamba" valkey
-    provide debian-unstable "debootstrap cannot install Debian unstable" php/unstable true
+    provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
 }
 
 install_sentinel() {
-    local packages=(nftables iproute2 haproxy ruby ruby-redis php-cli php-redis php-predis golang-go golang-github-gomodule-redigo-dev)
+    local packages=(nftables iproute2 debootstrap haproxy ruby ruby-redis php-cli php-redis php-predis golang-go
+        golang-github-gomodule-redigo-dev)
     has_namespaces || return 0
     debian_packages failover-tools "${packages[@]}"
+    provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
     python_sets pytest
     provide older-server "cargo cannot build the server of $RELEASE_WITHOUT_SENTINEL" \
         released_server "$RELEASE_WITHOUT_SENTINEL" without-sentinel

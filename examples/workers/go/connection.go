@@ -1,5 +1,4 @@
-// Sends commands through redigo, which has no Sentinel mode, so this tries the nodes in turn.
-// README.md describes the settings.
+// Sends commands through go-redis.go or redigo.go; build with one of them. README.md describes the settings.
 package main
 
 import (
@@ -12,8 +11,6 @@ import (
 	"regexp"
 	"strings"
 	"time"
-
-	"github.com/gomodule/redigo/redis"
 )
 
 var (
@@ -23,49 +20,33 @@ var (
 	temporary = regexp.MustCompile(`^(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number|ERR unknown command .SENTINEL)`)
 )
 
-// A connection serves one goroutine at a time. Its zero value is ready to use.
-type connection struct {
-	failures int
-	redis    redis.Conn
+// A connection sends one command. Replies are strings, int64 values, slices or nil. It serves one goroutine at a time.
+type connection func(command ...any) (any, error)
+
+func newConnection() connection {
+	var encryption *tls.Config
+	if authority := os.Getenv("DISQUE_CA"); authority != "" {
+		pem, err := os.ReadFile(authority)
+		if err != nil {
+			log.Fatal(err)
+		}
+		encryption = &tls.Config{RootCAs: x509.NewCertPool()}
+		encryption.RootCAs.AppendCertsFromPEM(pem)
+	}
+	nodes := strings.Split(setting("DISQUE_NODES", "127.0.0.1:7711"), ",")
+	return connect(nodes, os.Getenv("DISQUE_USER"), os.Getenv("DISQUE_PASSWORD"), encryption)
 }
 
 // call sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
-func (c *connection) call(command string, args ...any) (reply any, err error) {
+func (send connection) call(command ...any) (reply any, err error) {
 	for start := time.Now(); time.Since(start) < 30*time.Second; time.Sleep(200 * time.Millisecond) {
-		if c.redis == nil {
-			c.redis, err = c.dial()
-		}
-		if err == nil {
-			reply, err = c.redis.Do(command, args...)
-		}
-		var refusal redis.Error
-		if err == nil || errors.As(err, &refusal) && !temporary.MatchString(refusal.Error()) {
+		reply, err = send(command...)
+		if err == nil || isRefusal(err) && !temporary.MatchString(err.Error()) {
 			return reply, err
 		}
-		log.Printf("reconnecting: %v", err)
-		if c.redis != nil {
-			c.redis.Close()
-			c.redis = nil
-		}
-		c.failures++
+		log.Printf("repeating: %v", err)
 	}
 	return nil, fmt.Errorf("%w: %v", errUnavailable, err)
-}
-
-func (c *connection) dial() (redis.Conn, error) {
-	nodes := strings.Split(setting("DISQUE_NODES", "127.0.0.1:7711"), ",")
-	authority, roots := os.Getenv("DISQUE_CA"), x509.NewCertPool()
-	if authority != "" {
-		pem, err := os.ReadFile(authority)
-		if err != nil {
-			return nil, err
-		}
-		roots.AppendCertsFromPEM(pem)
-	}
-	return redis.Dial("tcp", nodes[c.failures%len(nodes)],
-		redis.DialConnectTimeout(time.Second), redis.DialReadTimeout(4*time.Second), redis.DialWriteTimeout(4*time.Second),
-		redis.DialUsername(os.Getenv("DISQUE_USER")), redis.DialPassword(os.Getenv("DISQUE_PASSWORD")),
-		redis.DialUseTLS(authority != ""), redis.DialTLSConfig(&tls.Config{RootCAs: roots}))
 }
 
 func setting(name, fallback string) string {

@@ -1,4 +1,4 @@
-// A worker on redigo, with a heartbeat for jobs of any length. Replace perform with your own code.
+// A worker on go-redis or redigo, with a heartbeat for jobs of any length. Replace perform with your own code.
 package main
 
 import (
@@ -13,21 +13,19 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/gomodule/redigo/redis"
 )
 
 // perform runs one job. It must be safe to repeat. An error retries it.
 func perform(id string, body []byte) error {
 	var mail struct {
 		To      string
-		Seconds int
+		Seconds float64
 	}
 	if err := json.Unmarshal(body, &mail); err != nil {
 		return err
 	}
 	fmt.Println("sending", id, "to", mail.To)
-	time.Sleep(time.Duration(mail.Seconds) * time.Second)
+	time.Sleep(time.Duration(mail.Seconds * float64(time.Second)))
 	if strings.HasSuffix(mail.To, "@down.example") {
 		return errors.New("the mail server is down")
 	}
@@ -35,7 +33,7 @@ func perform(id string, body []byte) error {
 }
 
 // run calls perform in a goroutine, and renews the job's lease until it returns. A panic fails only the job.
-func run(disque *connection, id string, body []byte, token int64, lease int) error {
+func run(disque connection, id string, body []byte, token int64, lease int) error {
 	done := make(chan error, 1)
 	go func() {
 		defer func() {
@@ -64,19 +62,17 @@ func main() {
 	}
 	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	var disque connection
+	disque := newConnection()
 	for running.Err() == nil {
-		jobs, err := redis.Values(disque.call("GETJOB", "TIMEOUT", 1000, "LEASE", lease, "WITHTOKEN", "FROM", "emails"))
-		if errors.Is(err, redis.ErrNil) {
-			_, err = disque.call("SENTINEL", "MASTER", "disque") // This fails on a node that is cut off, so call leaves it.
-		}
+		reply, err := disque.call("GETJOB", "TIMEOUT", 1000, "LEASE", lease, "WITHTOKEN", "FROM", "emails")
 		if err != nil && !errors.Is(err, errUnavailable) {
 			log.Fatal(err)
 		}
+		jobs, _ := reply.([]any)
 		for _, job := range jobs {
 			fields := job.([]any)
-			id, body, token := string(fields[1].([]byte)), fields[2].([]byte), fields[4].(int64)
-			if failure := run(&disque, id, body, token, lease); failure != nil {
+			id, body, token := fields[1].(string), []byte(fields[2].(string)), fields[4].(int64)
+			if failure := run(disque, id, body, token, lease); failure != nil {
 				_, err = disque.call("NACK", id, "TOKEN", token, "REASON", failure.Error())
 			} else {
 				_, err = disque.call("ACKJOB", id, "TOKEN", token)

@@ -11,9 +11,8 @@ import { connect, isRefusal } from './ioredis.mjs';
 const TEMPORARY = /^(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number)/;
 const { DISQUE_NODES = '127.0.0.1:7711', DISQUE_USER: username, DISQUE_PASSWORD: password, DISQUE_CA } = process.env;
 const ca = DISQUE_CA ? readFileSync(DISQUE_CA) : undefined;
-let nodes = DISQUE_NODES.split(',').map((node) => ({ host: node.split(':')[0], port: Number(node.split(':')[1]) }));
-/** @type {Client | undefined} */
-let client;
+const nodes = DISQUE_NODES.split(',').map((node) => ({ host: node.split(':')[0], port: Number(node.split(':')[1]) }));
+const client = connect({ nodes, username, password, ca });
 
 /** No node has confirmed the command, which may or may not have run. */
 export class Unavailable extends Error {}
@@ -25,17 +24,11 @@ export class Unavailable extends Error {}
 export async function call(...command) {
   const deadline = performance.now() + 30_000;
   for (;;) {
-    const used = (client ??= connect({ nodes, username, password, ca }));
     try {
-      return await used.send(command.map(String));
+      return await client.send(command.map(String));
     } catch (error) {
       if (isRefusal(error) && !TEMPORARY.test(/** @type {Error} */ (error).message)) throw error;
-      console.warn(`reconnecting: ${error}`);
-      // A concurrent call may have replaced the client already.
-      if (client === used) {
-        close();
-        nodes = [...nodes.slice(1), nodes[0]];
-      }
+      console.warn(`repeating: ${error}`);
       if (performance.now() > deadline) throw new Unavailable('no node is available', { cause: error });
       await sleep(200);
     }
@@ -43,6 +36,5 @@ export async function call(...command) {
 }
 
 export function close() {
-  client?.close();
-  client = undefined;
+  client.close();
 }

@@ -1,4 +1,5 @@
 // The Sentinel options of ioredis.
+import { once } from 'node:events';
 import { Redis, ReplyError } from 'ioredis';
 
 /** @param {unknown} error */
@@ -11,7 +12,7 @@ export const isRefusal = (error) => error instanceof ReplyError;
 export function connect({ nodes, username, password, ca }) {
   const redis = new Redis({
     name: 'disque',
-    sentinels: [...nodes],
+    sentinels: nodes,
     username,
     password,
     sentinelUsername: username,
@@ -20,10 +21,17 @@ export function connect({ nodes, username, password, ca }) {
     failoverDetector: true,
     connectTimeout: 1000,
     sentinelCommandTimeout: 1000,
-    commandTimeout: 4000,
+    socketTimeout: 4000,
     enableReadyCheck: false, // The check needs the permission for INFO.
-    sentinelRetryStrategy: () => null, // `call` retries.
+    maxRetriesPerRequest: 0, // `call` repeats commands.
   });
   redis.on('error', (error) => console.warn(String(error)));
-  return { send: ([name, ...args]) => redis.call(name, args), close: () => redis.disconnect() };
+  return {
+    async send([name, ...args]) {
+      // The library would hold the command for as long as it finds no master.
+      if (redis.status !== 'ready') await once(redis, 'ready', { signal: AbortSignal.timeout(4000) });
+      return redis.call(name, args);
+    },
+    close: () => redis.disconnect(),
+  };
 }

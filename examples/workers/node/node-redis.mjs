@@ -10,22 +10,41 @@ export const isRefusal = (error) => error instanceof ErrorReply;
  */
 export function connect({ nodes, username, password, ca }) {
   const socket = { connectTimeout: 1000, ...(ca && { tls: /** @type {const} */ (true), ca }) };
-  const sentinel = createSentinel({
-    name: 'disque',
-    sentinelRootNodes: nodes,
-    nodeClientOptions: { username, password, socket },
-    sentinelClientOptions: { username, password, socket },
-  });
-  sentinel.on('error', (error) => console.warn(String(error)));
-  const connected = sentinel.connect();
+  const options = { username, password, socket };
+  /** @type {ReturnType<typeof open> | undefined} */
+  let current;
+
+  function open() {
+    const sentinel = createSentinel({
+      name: 'disque',
+      sentinelRootNodes: nodes,
+      nodeClientOptions: options,
+      sentinelClientOptions: options,
+    });
+    sentinel.on('error', (error) => console.warn(String(error)));
+    return { sentinel, connected: sentinel.connect() };
+  }
+
+  function close() {
+    void current?.sentinel.destroy();
+    current = undefined;
+  }
+
   return {
-    // The library's command timeout ends when the command is written, so it would miss a frozen node.
     send: (command) =>
       new Promise((resolve, reject) => {
-        const timer = setTimeout(() => reject(new Error('the node does not answer')), 4000);
-        const reply = connected.then(() => sentinel.sendCommand(false, command));
+        const used = (current ??= open());
+        // The library has no timeout for replies, so only a new client that asks another node first leaves a frozen one.
+        const timer = setTimeout(() => {
+          if (current === used) {
+            close();
+            nodes = [...nodes.slice(1), nodes[0]];
+          }
+          reject(new Error('the node does not answer'));
+        }, 4000);
+        const reply = used.connected.then(() => used.sentinel.sendCommand(false, command));
         reply.then(resolve, reject).finally(() => clearTimeout(timer));
       }),
-    close: () => void sentinel.destroy(),
+    close,
   };
 }

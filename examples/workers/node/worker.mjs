@@ -22,10 +22,7 @@ for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => (stopping =
 while (!stopping) {
   try {
     const jobs = await call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
-    if (!Array.isArray(jobs)) {
-      await call('SENTINEL', 'MASTER', 'disque'); // This fails on a node that is cut off, so `call` leaves it.
-      continue;
-    }
+    if (!Array.isArray(jobs)) continue;
     const [[, id, body, , token]] = jobs;
     const report = await perform(id, body).then(
       () => ['ACKJOB', id, 'TOKEN', token],

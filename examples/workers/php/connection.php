@@ -15,12 +15,12 @@ class Connection
 {
     // Another node may accept the command after these errors.
     private const TEMPORARY = '/^(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number|ERR unknown command .SENTINEL)/';
-    private array $nodes;
-    private ?Closure $send = null;
+    private Closure $send;
 
     public function __construct()
     {
-        $this->nodes = array_map(fn ($node) => parse_url("//$node"), explode(',', getenv('DISQUE_NODES') ?: '127.0.0.1:7711'));
+        $nodes = array_map(fn ($node) => parse_url("//$node"), explode(',', getenv('DISQUE_NODES') ?: '127.0.0.1:7711'));
+        $this->send = connect($nodes, getenv('DISQUE_USER') ?: 'default', getenv('DISQUE_PASSWORD'), getenv('DISQUE_CA'));
     }
 
     /** Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds. */
@@ -29,15 +29,12 @@ class Connection
         $deadline = hrtime(true) + 30e9;
         while (true) {
             try {
-                $this->send ??= connect($this->nodes, getenv('DISQUE_USER') ?: 'default', getenv('DISQUE_PASSWORD'), getenv('DISQUE_CA'));
                 return ($this->send)($command);
             } catch (Exception $error) {
                 if ($error instanceof Refused && !preg_match(self::TEMPORARY, $error->getMessage())) {
                     throw $error;
                 }
-                error_log("reconnecting: {$error->getMessage()}");
-                $this->send = null;
-                $this->nodes[] = array_shift($this->nodes);
+                error_log("repeating: {$error->getMessage()}");
                 if (hrtime(true) > $deadline) {
                     throw new Unavailable($error->getMessage());
                 }

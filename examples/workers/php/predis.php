@@ -14,14 +14,20 @@ function connect(array $nodes, string $user, string|false $password, string|fals
     // Predis 1 drops the credentials of sentinels that are given as arrays, so this creates their connections.
     $factory = new Predis\Connection\Factory();
     $sentinels = array_map(fn ($node) => $factory->create($node + $options + ['read_write_timeout' => 1]), $nodes);
-    $client = new Predis\Client($sentinels, [
-        'replication' => 'sentinel',
-        'service' => 'disque',
-        'parameters' => $options + ['read_write_timeout' => 4],
-    ]);
-    $client->getConnection()->setRetryLimit(0); // Connection retries.
-    return function (array $command) use ($client) {
-        $reply = $client->executeRaw($command, $isError);
+    $client = null;
+    return function (array $command) use (&$client, $sentinels, $options) {
+        $client ??= new Predis\Client($sentinels, [
+            'replication' => 'sentinel',
+            'service' => 'disque',
+            'parameters' => $options + ['read_write_timeout' => 4],
+        ]);
+        $client->getConnection()->setRetryLimit(0); // Connection repeats commands.
+        try {
+            $reply = $client->executeRaw($command, $isError);
+        } catch (Predis\ClientException $error) {
+            $client = null; // Predis 1 forgets each sentinel that fails, and this client has none left.
+            throw $error;
+        }
         return $isError ? throw new Refused($reply) : $reply;
     };
 }

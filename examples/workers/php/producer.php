@@ -8,6 +8,6 @@ $disque = new Connection();
 while (($line = fgets(STDIN)) !== false) {
     $to = trim($line);
     // The key makes a resend return the first job's ID. The window keeps the key after that job has finished.
-    $id = $disque->call('ADDJOB', 'emails', json_encode(['to' => $to]), 5000, 'DEDUP', "welcome:$to", 'WINDOW', '2m');
+    $id = $disque->call('ADDJOB', 'emails', json_encode(['to' => $to]), 2000, 'DEDUP', "welcome:$to", 'WINDOW', '2m');
     echo "added $id for $to\n";
 }

@@ -9,7 +9,7 @@ function perform(string $id, string $body): void
 {
     $mail = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
     echo "sending $id to {$mail['to']}\n";
-    sleep($mail['seconds'] ?? 0);
+    usleep((int) (($mail['seconds'] ?? 0) * 1e6));
     if (str_ends_with($mail['to'], '@down.example')) {
         throw new RuntimeException('the mail server is down');
     }
@@ -22,11 +22,10 @@ $disque = new Connection();
 while (pcntl_sigtimedwait([SIGTERM, SIGINT], $info, 0, 1) <= 0) {
     try {
         $jobs = $disque->call('GETJOB', 'TIMEOUT', 1000, 'LEASE', getenv('DISQUE_LEASE') ?: 60, 'WITHTOKEN', 'FROM', 'emails');
-        if (!$jobs) {
-            $disque->call('SENTINEL', 'MASTER', 'disque'); // This fails on a node that is cut off, so call() leaves it.
-            continue;
-        }
     } catch (Unavailable) {
+        continue;
+    }
+    if (!$jobs) {
         continue;
     }
     [[, $id, $body, , $token]] = $jobs;

@@ -12,7 +12,7 @@ from redis.retry import Retry
 
 NODES = [node.rsplit(":", 1) for node in os.getenv("DISQUE_NODES", "127.0.0.1:7711").split(",")]
 # Another node may accept the command after these errors. redis-py raises some others as ConnectionError.
-TEMPORARY = re.compile("LEAVING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|unknown command 'SENTINEL")
+TEMPORARY = re.compile("LEAVING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer")
 
 options: dict[str, Any] = {"username": os.getenv("DISQUE_USER"), "password": os.getenv("DISQUE_PASSWORD")}
 options |= {"protocol": 3, "decode_responses": True, "socket_connect_timeout": 1, "retry": Retry(NoBackoff(), 0)}
@@ -35,9 +35,7 @@ def call(*command: str | int) -> Any:
         except redis.RedisError as error:
             if isinstance(error, redis.ResponseError) and not TEMPORARY.match(str(error)):
                 raise
-            logging.warning("reconnecting: %s", error)
-            client.connection_pool.disconnect(inuse_connections=False)
-            sentinel.sentinels = sentinel.sentinels[1:] + sentinel.sentinels[:1]
+            logging.warning("repeating: %s", error)
             if time.monotonic() > deadline:
                 raise Unavailable(error) from error
             time.sleep(0.2)

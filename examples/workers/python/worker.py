@@ -31,7 +31,6 @@ while not stopping.is_set():
     with contextlib.suppress(Unavailable):
         jobs = call("GETJOB", "TIMEOUT", 1000, "LEASE", LEASE, "WITHTOKEN", "FROM", "emails")
         if not jobs:
-            call("SENTINEL", "MASTER", "disque")  # This fails on a node that is cut off, so `call` leaves it.
             continue
         [(_, job, body, _, token)] = jobs
         try:

@@ -1,4 +1,4 @@
-# A worker on redis-rb. Replace `perform` with your own code.
+# A worker on redis-rb or redis-client. Replace `perform` with your own code.
 require 'json'
 require_relative 'connection'
 
@@ -19,7 +19,7 @@ def work(disque, id, body, token)
     return disque.call('NACK', id, 'TOKEN', token, 'REASON', ["#{e.class}: #{e.message}", *e.backtrace].join("\n"))
   end
   disque.call('ACKJOB', id, 'TOKEN', token)
-rescue Redis::CommandError => e
+rescue Library::Refusal => e
   warn "cannot report #{id}: #{e.message}"
 end
 
@@ -31,7 +31,6 @@ disque = Connection.new
 until stopping
   begin
     jobs = disque.call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails')
-    disque.call('SENTINEL', 'MASTER', 'disque') unless jobs # This fails on a node that is cut off, so `call` leaves it.
     jobs&.each { |_queue, id, body, _label, token| work(disque, id, body, token) }
   rescue Connection::Unavailable
     next

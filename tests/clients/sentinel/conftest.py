@@ -36,5 +36,5 @@ def library(request):
 
 
 @pytest.fixture
-def app(cluster, library, tmp_path):
-    return Application(cluster, commands_of(library, tmp_path / "programs"))
+def app(cluster, library, tmp_path_factory):
+    return Application(cluster, commands_of(library, tmp_path_factory.getbasetemp() / library))

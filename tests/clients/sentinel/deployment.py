@@ -36,6 +36,16 @@ def reaches(node, count):
         return False
 
 
+def unfinished_jobs(node):
+    return ask(node, "JSCAN", "BUSYLOOP", "QUEUE", "emails", "STATE", "queued", "STATE", "active")[1]
+
+
+def connections(node, command):
+    """The IDs of the application's connections that have last sent this command."""
+    clients = [dict(re.findall(r"(\S+?)=(\S*)", line)) for line in ask(node, "CLIENT", "LIST").decode().splitlines()]
+    return [client["id"] for client in clients if (client["user"], client["cmd"]) == ("mailer", command)]
+
+
 class Cluster(contextlib.ExitStack):
     def __init__(self, network, folder):
         super().__init__()
@@ -46,15 +56,15 @@ class Cluster(contextlib.ExitStack):
         process.start()
         return process
 
-    def start(self, programs=(PROGRAMS,) * 3, tls=False):
-        """Starts one node for each folder of programs, and returns the master."""
+    def start(self, programs=(PROGRAMS,) * 3, tls=False, has_seeds=True):
+        """Starts one node for each folder of programs, and returns the master. Nodes without seeds get CLUSTER MEET."""
         self.tls = tls
         # The test certificate is valid only for this machine.
         places = [("127.0.0.1", n) if tls else (self.network.addresses[n], 0) for n in range(len(programs))]
         seeds = [f"{host}:{PORT + offset}" for host, offset in places]
         for number, (host, offset) in enumerate(places):
             options = ["--bind", host, "--http-bind", host, "--aclfile", "users"]
-            options += ["--cluster-seeds", *seeds] if len(seeds) > 1 else []
+            options += ["--cluster-seeds", *seeds] if has_seeds and len(seeds) > 1 else []
             if tls:
                 options += ["--tls-port", PORT + offset + TLS_PORT_OFFSET, "--cluster-announce-hostname", "localhost"]
                 options += ["--tls-cert-file", CERTIFICATES / "server.crt", "--tls-auth-clients", "no"]
@@ -65,9 +75,13 @@ class Cluster(contextlib.ExitStack):
             (folder / "users").write_text(USERS)
             self.launch(node.process)
             self.nodes.append(node)
+        if not has_seeds:
+            wait_until(lambda: all(reaches(node, 1) for node in self.nodes), "the nodes run")
+            for node in self.nodes[1:]:
+                ask(self.nodes[0], "CLUSTER", "MEET", node.host, node.port)
         self.wait_until_whole()
         self.ids = {node: ask(node, "CLUSTER", "MYID").decode() for node in self.nodes}
-        master = fields(ask(self.nodes[-1], "SENTINEL", "MASTER", "disque"))["runid"].decode()
+        master = fields(ask(self.nodes[0], "SENTINEL", "MASTER", "disque"))["runid"].decode()
         return next(node for node in self.nodes if self.ids[node] == master)
 
     def wait_until_whole(self):
@@ -82,6 +96,9 @@ class Cluster(contextlib.ExitStack):
     def hit(self, node, fault):
         if fault == "drain":
             ask(node, "CLUSTER", "LEAVING", "yes")
+        elif fault == "remove":
+            for other in self.others(node):
+                ask(other, "CLUSTER", "FORGET", self.ids[node])
         elif fault == "cut":
             self.network.cut(self.nodes.index(node), [self.nodes.index(other) for other in self.others(node)])
         else:
@@ -141,7 +158,6 @@ class Application:
         """Waits until all jobs have run, and returns the recipients for whom there was more than one job."""
         self.run_job()
         wait_until(lambda: set(self.added()) <= set(self.started()), "every confirmed job has run")
-        unfinished = ["JSCAN", "BUSYLOOP", "QUEUE", "emails", "STATE", "queued", "STATE", "active"]
-        wait_until(lambda: not any(ask(node, *unfinished)[1] for node in self.cluster.nodes), "all jobs have ended")
+        wait_until(lambda: not any(map(unfinished_jobs, self.cluster.nodes)), "all jobs have ended")
         jobs = collections.Counter(to for _, to in set(self.started()))
         return [to for to, count in jobs.items() if count > 1]

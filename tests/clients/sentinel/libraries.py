@@ -1,5 +1,6 @@
 """The producer and the worker of each library. All but those of redis-rs are the ones in examples/workers."""
 
+import functools
 import os
 import shutil
 import subprocess
@@ -17,13 +18,16 @@ VARIANTS = {
     "ioredis": ("node", None),
     "node-redis": ("node", ("./ioredis.mjs", "./node-redis.mjs")),
     "redis-rb": ("ruby", None),
+    "redis-client": ("ruby", ("require_relative 'redis_rb'", "require_relative 'redis_client'")),
     "predis": ("php", None),
     "phpredis": ("php", ("/predis.php", "/phpredis.php")),
     "redigo": ("go", None),
+    "go-redis": ("go", None),
 }
 LIBRARIES = [*VARIANTS, "redis-rs"]
 
 
+@functools.cache
 def commands_of(library, folder):
     """Prepares a library's programs in `folder`, and returns the command for each role."""
     if library == "redis-rs":
@@ -36,9 +40,11 @@ def commands_of(library, folder):
         connection.write_text(connection.read_text().replace(*edit))
     if language == "go":
         # Debian's packages of Go libraries are sources below /usr/share/gocode.
-        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
+        # Without cgo, a program that Debian unstable has built runs on this system too.
+        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "CGO_ENABLED": "0"}
         for role in ROLES:
-            subprocess.run(["go", "build", f"{role}.go", "connection.go"], cwd=folder, env=environment, check=True)
+            files = [f"{role}.go", "connection.go", f"{library}.go"]
+            subprocess.run(["go", "build", *files], cwd=folder, env=environment, check=True)
         return {role: [folder / role] for role in ROLES}
     if language == "node":
         (folder / "node_modules").mkdir()

@@ -81,7 +81,7 @@ def test_sigterm_finishes_the_running_job_and_starts_no_other(node, app):
     assert (app.started(), outcome(node, job)) == ([(job, "frank")], b"acknowledged")
 
 
-@pytest.mark.parametrize("library", ["redigo"])
+@pytest.mark.parametrize("library", ["redigo", "go-redis"])
 def test_the_heartbeat_keeps_a_lease_through_the_death_of_its_node(cluster, app):
     master = cluster.start()
     app.start(master)

@@ -4,8 +4,10 @@ import os
 from pathlib import Path
 
 import pytest
-from deployment import FAULTS, PROGRAMS, ask
-from processes import wait_until
+from deployment import FAULTS, PROGRAMS
+
+# These libraries ask no other node after an error reply to SENTINEL.
+STOP_AT_AN_ERROR = {"redis-py-resp2", "redis-py-resp3", "redis-rb", "predis"}
 
 
 def fail_over(cluster, app, node, fault):
@@ -35,10 +37,11 @@ def test_failover_works_over_tls(cluster, app):
     assert fail_over(cluster, app, master, "kill") == []
 
 
-def test_an_older_member_may_come_first_in_the_list(cluster, app):
-    master = cluster.start([Path(os.environ["DISQUE_OLD_PROGRAMS"]), PROGRAMS, PROGRAMS])
-    assert master is not cluster.nodes[0]
-    app.start(cluster.nodes[0])
+def test_an_older_member_may_be_in_the_list(cluster, app, library):
+    master = cluster.start([PROGRAMS, PROGRAMS, Path(os.environ["DISQUE_OLD_PROGRAMS"])])
+    newer, _, older = cluster.nodes
+    assert master is not older
+    app.start(newer if library in STOP_AT_AN_ERROR else older)
     assert fail_over(cluster, app, master, "kill") == []
 
 
@@ -50,12 +53,3 @@ def test_a_single_node_can_restart(cluster, app):
     cluster.hit(node, "stop")
     cluster.repair(node, "stop")
     assert app.finish() == []
-
-
-@pytest.mark.parametrize("library", ["ioredis", "node-redis"])
-def test_an_event_moves_a_producer_that_gets_no_error(cluster, app):
-    master = cluster.start()
-    app.start(master)
-    assert cluster.creator_of(app.run_job()) is master
-    ask(master, "CLUSTER", "LEAVING", "yes")
-    wait_until(lambda: cluster.creator_of(app.add()) is not master, "the producer has moved")

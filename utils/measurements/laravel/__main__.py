@@ -8,7 +8,7 @@ Each figure is the median of interleaved rounds, with their range. No server wri
 code in OPcache's file cache, so that a new process does not compile it, as under PHP-FPM.
 
 Needs a release build, and the Debian packages in tests/clients/php/packages.txt. Without valkey-server, micromamba
-installs it from conda-forge. For the newest Laravel, run `tests/clients/php/unstable utils/measure laravel`.
+installs it from conda-forge. For the newest Laravel, run `tests/clients/unstable utils/measure laravel`.
 """
 
 import argparse

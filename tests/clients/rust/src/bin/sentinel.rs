@@ -46,9 +46,15 @@ fn connect(nodes: Vec<ConnectionAddr>) -> RedisResult<Connection> {
 impl Cluster {
     fn send<Reply: FromRedisValue>(&mut self, command: &[&str]) -> RedisResult<Reply> {
         let mut connection = self.connection.take().map_or_else(|| connect(self.nodes.clone()), Ok)?;
-        let reply = redis::cmd(command[0]).arg(&command[1..]).query(&mut connection)?;
-        self.connection = Some(connection);
-        Ok(reply)
+        let reply: RedisResult<Reply> = redis::cmd(command[0]).arg(&command[1..]).query(&mut connection);
+        match &reply {
+            // The library asks the sentinels without a timeout, so a frozen node must not come first.
+            Err(error) if error.is_timeout() => self.nodes.rotate_left(1),
+            // The library leaves it to its caller to get a new connection for one that is lost.
+            Err(error) if error.code().is_none() => {}
+            _ => self.connection = Some(connection),
+        }
+        reply
     }
 
     /// Repeats a command until it succeeds. Returns `None` if its fencing token is stale.
@@ -57,9 +63,8 @@ impl Cluster {
             match self.send(command) {
                 Ok(reply) => return Some(reply),
                 Err(error) if error.code() == Some("STALE") => return None,
-                Err(error) => eprintln!("reconnecting: {error}"),
+                Err(error) => eprintln!("repeating: {error}"),
             }
-            self.nodes.rotate_left(1);
             std::thread::sleep(Duration::from_millis(200));
         }
     }
@@ -71,7 +76,7 @@ fn main() {
     if std::env::args().any(|word| word == "producer") {
         for to in std::io::stdin().lines().map_while(Result::ok) {
             let id: Option<String> =
-                cluster.call(&["ADDJOB", "emails", &to, "5000", "DEDUP", &to, "WINDOW", "2m"]);
+                cluster.call(&["ADDJOB", "emails", &to, "2000", "DEDUP", &to, "WINDOW", "2m"]);
             println!("added {} for {to}", id.expect("ADDJOB has no token"));
         }
         return;
@@ -80,9 +85,6 @@ fn main() {
         ["GETJOB", "TIMEOUT", "1000", "LEASE", &setting("DISQUE_LEASE"), "WITHTOKEN", "FROM", "emails"];
     loop {
         let jobs: Vec<[String; 5]> = cluster.call(&fetch).unwrap_or_default();
-        if jobs.is_empty() {
-            cluster.call::<()>(&["SENTINEL", "MASTER", "disque"]);
-        }
         for [_, id, to, _, token] in jobs {
             println!("sending {id} to {to}");
             cluster.call::<()>(&["ACKJOB", &id, "TOKEN", &token]);
