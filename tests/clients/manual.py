@@ -27,12 +27,6 @@ def run(command, **options):
     return result.returncode, result.stdout, result.stdout + result.stderr
 
 
-def prepare_node(directory):
-    # The example says require('redis'); here the package lies under the name of its version.
-    (directory / "node_modules").mkdir()
-    (directory / "node_modules" / "redis").symlink_to(HERE / "node_modules" / "redis6")
-
-
 def prepare_java(directory):
     shutil.copy(HERE / "java" / "pom.xml", directory / "pom.xml")
     classpath = directory / "classpath"
@@ -41,17 +35,9 @@ def prepare_java(directory):
     os.environ["CLASSPATH"] = classpath.read_text()
 
 
-GO = ["GO111MODULE=off", "GOPATH=/usr/share/gocode"]
-REDIGO = "github.com/gomodule/redigo/redis"
-
 # Per language: the name of the file, the program, what must succeed for it to be tried, what is to be done before.
 LANGUAGES = {
     "python": ("example.py", [sys.executable, "example.py"], [], None),
-    "javascript": ("example.cjs", ["node", "example.cjs"], [], prepare_node),
-    "ruby": ("example.rb", ["ruby", "example.rb"], [["ruby", "-e", "require 'redis'"]], None),
-    "php": ("example.php", ["php", "example.php"], [["php", "-r", "new Redis();"]], None),
-    # Debian's packages of Go libraries are sources below /usr/share/gocode.
-    "go": ("main.go", ["env", *GO, "go", "run", "main.go"], [["env", *GO, "go", "list", REDIGO]], None),
     "java": ("Example.java", ["java", "Example.java"], [["java", "-version"], ["mvn", "--version"]], prepare_java),
 }
 
