@@ -245,6 +245,6 @@ fn attributes<'e>(extras: &'e Extras<'_>, name: &[u8]) -> impl Iterator<Item = &
 fn contains_ascii(bytes: &[u8], text: &[u8]) -> bool {
     let [first, ..] = text else { return true };
     let (lower, upper) = (first.to_ascii_lowercase(), first.to_ascii_uppercase());
-    let mut starts = bytes.windows(text.len());
-    starts.any(|part| (part[0] == lower || part[0] == upper) && part.eq_ignore_ascii_case(text))
+    memchr::memchr2_iter(lower, upper, bytes)
+        .any(|at| bytes[at..].get(..text.len()).is_some_and(|part| part.eq_ignore_ascii_case(text)))
 }
