@@ -19,7 +19,7 @@ pub(crate) const MIN_NUMBERS: usize = 16;
 const NAME: &[u8] = b"<name>";
 
 /// How many bytes of a line are read. The history of a job stores no more.
-const LINE_BYTES: usize = 256;
+pub(crate) const LINE_BYTES: usize = 256;
 /// A pattern ends after this many words, so that the lengths of its values do not decide where a long line is cut.
 const MAX_WORDS: usize = 24;
 /// This leaves space for [`NAME`] within [`LINE_BYTES`].

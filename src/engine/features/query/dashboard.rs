@@ -28,7 +28,10 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
 use crate::types::after;
-use crate::types::extras::{CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, RESULT, RUN_TIME};
+use crate::types::extras::{
+    CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, LAST_ERROR, RESULT, RUN_TIME,
+};
+use crate::types::failure::{self, LastFailure};
 use crate::types::ownership::Stage;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
 use crate::types::search::Search;
@@ -225,11 +228,14 @@ fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads
     Answer::last(Page::Jobs(Matches { count: u64::from(job.is_some()), jobs: job.into_iter().collect() }))
 }
 
-/// Lists the state and queue of each job in `ids` that this node knows, without bodies and results.
+/// Lists the state and queue of each job in `ids` that this node knows, without bodies and results. A dead letter
+/// also has the line of its last failure, which decides its failure group.
 fn page_of_states(store: &Store, ids: &[JobId]) -> Answer {
     let only = |extras: &Extras<'_>| {
         let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
-        Extras::of(&kept.collect::<Vec<_>>())
+        let failure = extras.get(DEAD_LETTER).and_then(|_| LastFailure::of(extras));
+        let line = failure.map(|last| (LAST_ERROR, error_text::start_of(last.line, failure::LINE_BYTES)));
+        Extras::of(&kept.chain(line).collect::<Vec<_>>())
     };
     let state_of = |id: JobId| {
         if let Some(outcome) = store.outcomes.get(&id) {
