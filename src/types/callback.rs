@@ -2,7 +2,8 @@
 
 use super::JobId;
 
-const START: &[u8] = br#"{"$after":["#;
+/// How the body of a callback begins.
+pub(crate) const START: &[u8] = br#"{"$after":["#;
 /// A queue's name cannot contain this, because its quotes are escaped.
 const END_OF_MEMBERS: &[u8] = br#"],"$body":"#;
 const ONLY_IF_SUCCEEDED: &[u8] = b" only-if-succeeded";
@@ -26,4 +27,33 @@ pub(crate) fn members_of(body: &[u8]) -> impl Iterator<Item = (String, JobId)> {
         rest = rest?[values.byte_offset()..].strip_prefix(b",");
         Some((queue, JobId::parse(id.as_bytes()).ok()?))
     })
+}
+
+/// Returns whether an error, or its pattern, is the one with which the packages give up a callback because a member
+/// has failed.
+pub(crate) fn blames_member(error: &[u8]) -> bool {
+    let Some(at) = memchr::memmem::find(error, b"the member ") else { return false };
+    // Only the name of the exception's class may come first.
+    let class = error[..at].strip_suffix(b": ").unwrap_or(&error[..at]);
+    !class.contains(&b' ') && memchr::memmem::find(&error[at..], b" has not succeeded: ").is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::failure;
+
+    #[test]
+    fn only_the_error_of_the_packages_blames_a_member() {
+        let own = "the member D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1 of mail has not succeeded: dead";
+        for (error, expected) in [
+            (own.to_owned(), true),
+            (format!("GiveUp: {own}"), true),
+            (format!("RuntimeError: no report, since {own}"), false),
+            ("LookupError: the member 7 has left".to_owned(), false),
+        ] {
+            let error = error.as_bytes();
+            assert_eq!([blames_member(error), blames_member(&failure::pattern(error))], [expected; 2]);
+        }
+    }
 }

@@ -33,6 +33,11 @@ impl Criteria {
         Criteria { find: text.to_vec(), ..Criteria::default() }
     }
 
+    /// Returns the criteria that look for a text anywhere in the body, or that fetch one job with its list of members.
+    pub(crate) fn containing(text: &[u8]) -> Criteria {
+        Criteria { contains: text.to_vec(), ..Criteria::default() }
+    }
+
     /// Returns the total length of the conditions, in bytes.
     pub(crate) fn len(&self) -> usize {
         let Criteria { find, contains, filter, error, group, ids } = self;

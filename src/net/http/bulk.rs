@@ -3,20 +3,19 @@
 //! The dashboard lists the IDs of the jobs before it asks for confirmation, and then sends those IDs. A job that begins
 //! to match in between is therefore left alone, and so is one that has left the state that the confirmation named.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
 use super::caller::{Caller, source_queue_of};
-use super::json::{is_dependent, is_snoozed, name, object};
+use super::consequences::Consequences;
+use super::json::{self, is_dependent, is_snoozed, name, object};
+use super::mailbox::Unavailable;
 use super::request::Request;
 use super::response::Response;
+use super::steps::{self, Scope};
 use super::{App, actions, jobs};
-use crate::engine::internal::MAX_JOBS_PER_PAGE;
 use crate::resp::Reply;
 use crate::types::criteria::MAX_SEARCH_IDS;
 use crate::types::extras::PREPARED;
-use crate::types::pages::{Matches, Page, PageRequest};
 use crate::types::search::Search;
 use crate::types::{FoundJob, JobId};
 
@@ -26,47 +25,76 @@ const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": â€
 /// The most jobs of one action. Their IDs make a response of about 4 MB.
 const MAX_IDS: usize = 100_000;
 
-/// Lists the IDs of the jobs that match a request's search, up to [`MAX_IDS`], and counts the matches beyond those.
-/// `snoozed` repeats those of snoozed jobs, which are listed as delayed, but are retrying for commands.
-/// `dependent` repeats those that wait for other jobs or will after a redrive, the oldest first, and `prepared` the
-/// uncommitted ones.
+/// The jobs that match a search, up to [`MAX_IDS`].
+#[derive(Default)]
+struct Listing {
+    ids: Vec<JobId>,
+    /// Repeats the snoozed jobs, which are listed as delayed, but are retrying for commands.
+    snoozed: Vec<JobId>,
+    /// Repeats the jobs that wait for other jobs or will after a redrive, the oldest first.
+    dependent: Vec<JobId>,
+    /// Repeats the uncommitted jobs.
+    prepared: Vec<JobId>,
+    /// How many further jobs match.
+    more: u64,
+}
+
+impl Listing {
+    /// The jobs of a node that does not answer are not listed, so no action applies to them.
+    async fn of(search: Search, caller: &Caller, app: &App) -> Result<Listing, Unavailable> {
+        let (mut listing, mut dependent) = (Listing::default(), Vec::new());
+        let take = |found: &FoundJob<'_>| {
+            if caller.user.may_read(source_queue_of(found)) {
+                let id = found.job.id;
+                listing.ids.push(id);
+                listing.snoozed.extend(is_snoozed(found).then_some(id));
+                listing.prepared.extend(found.job.extras.get(PREPARED).map(|_| id));
+                dependent.extend(is_dependent(found).then_some((found.job.ctime, id)));
+            }
+            listing.ids.len() < MAX_IDS
+        };
+        let (matches, _) = app.scan_matches(search, take).await?;
+        let more = if listing.ids.len() < MAX_IDS { 0 } else { matches.saturating_sub(MAX_IDS as u64) };
+        dependent.sort_unstable();
+        Ok(Listing { dependent: dependent.into_iter().map(|(_, id)| id).collect(), more, ..listing })
+    }
+
+    fn to_json(&self) -> Value {
+        let [ids, snoozed, dependent, prepared] = [&self.ids, &self.snoozed, &self.dependent, &self.prepared]
+            .map(|ids| ids.iter().map(JobId::to_string).collect::<Value>());
+        json!({ "ids": ids, "snoozed": snoozed, "dependent": dependent, "prepared": prepared, "more": self.more })
+    }
+}
+
+/// Lists the IDs of the jobs that match a request's search.
 pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..jobs::search_of(request, app).await? };
+    let search = jobs::search_of(request, app).await?;
     caller.check_queue(search.queue.as_deref())?;
     let _permit = app.searches.begin(caller).await;
-    let (mut ids, mut snoozed, mut seen, mut matches) = (Vec::new(), Vec::new(), BTreeSet::new(), 0);
-    let (mut dependent, mut prepared) = (Vec::new(), Vec::new());
-    let take = |_, asked: &PageRequest, page: Page, next: &mut Option<PageRequest>| {
-        let PageRequest::Jobs { search, .. } = asked else { return *next = None };
-        let Matches { count, jobs } = page.into_matches();
-        matches += if search.after.is_none() { count } else { 0 };
-        let listed = jobs.iter().filter(|found| caller.user.may_read(source_queue_of(found)));
-        let room = MAX_IDS - ids.len();
-        for found in listed.filter(|found| seen.insert(found.job.id)).take(room) {
-            ids.push(found.job.id);
-            snoozed.extend(is_snoozed(found).then_some(found.job.id));
-            dependent.extend(is_dependent(found).then_some((found.job.ctime, found.job.id)));
-            prepared.extend(found.job.extras.get(PREPARED).map(|_| found.job.id));
-        }
-        // A full page may have omitted matches, so ask for the rest of it before the next page.
-        let has_rest = jobs.len() == MAX_JOBS_PER_PAGE && ids.len() < MAX_IDS;
-        if has_rest {
-            *next = Some(asked.clone());
-        }
-        if let Some(search) = next.as_mut().and_then(PageRequest::search_mut) {
-            search.after = jobs.last().map(FoundJob::place).filter(|_| has_rest);
-            // Once the list is full, the remaining pages are only counted.
-            search.most = if ids.len() < MAX_IDS { search.most } else { 0 };
-        }
-    };
-    // The jobs of a node that does not answer are not listed, so no action applies to them.
-    app.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
-    let more = if ids.len() < MAX_IDS { 0 } else { matches.saturating_sub(MAX_IDS as u64) };
-    dependent.sort_unstable();
-    let dependent: Vec<JobId> = dependent.into_iter().map(|(_, id)| id).collect();
-    let [ids, snoozed, dependent, prepared] =
-        [ids, snoozed, dependent, prepared].map(|ids| ids.iter().map(JobId::to_string).collect::<Value>());
-    Ok(json!({ "ids": ids, "snoozed": snoozed, "dependent": dependent, "prepared": prepared, "more": more }))
+    Ok(Listing::of(search, caller, app).await?.to_json())
+}
+
+/// Lists the dead letters that match a request's search and wait for no other dead letter. `later` has the steps to
+/// redrive after them, in order, and `held` counts the later steps that must stay dead letters.
+pub(super) async fn ids_to_resume(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
+    let search = Search { dead: true, states: 0, ..jobs::search_of(request, app).await? };
+    caller.check_queue(search.queue.as_deref())?;
+    let _permit = app.searches.begin(caller).await;
+    let mut listing = Listing::of(search, caller, app).await?;
+    // The cache could miss a step that has just failed.
+    let (steps, _) = app.scan_steps(steps::callbacks(Scope::Dead)).await?;
+    let consequences = Consequences::new(&steps, caller);
+    listing.ids.retain(|id| !steps.position(id).is_some_and(|at| consequences.is_blocked(at)));
+    let plan = consequences.plan(listing.ids.iter().filter_map(|id| steps.position(id)).collect());
+    let later = plan.resumed.chunk_by(|a, b| steps.queue(*a) == steps.queue(*b)).map(|run| {
+        let ids: Value = run.iter().map(|at| steps[*at].id.to_string()).collect();
+        json!({ "queue": json::bytes(steps.queue(run[0])), "ids": ids })
+    });
+    let mut answer = listing.to_json();
+    answer["later"] = later.collect();
+    answer["held"] = (plan.waiting.len() - plan.resumed.len()).into();
+    answer["truncated"] = steps.is_truncated.into();
+    Ok(answer)
 }
 
 /// Runs a bulk action, and returns the number of jobs that it has changed. With `ids`, a job for which the outcome is

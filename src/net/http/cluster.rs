@@ -286,30 +286,30 @@ impl App {
     pub(super) async fn replicas(
         &self,
         criteria: Criteria,
-        caller: &Caller,
+        is_shown: impl Fn(&FoundJob<'_>) -> bool,
     ) -> Result<Replicas, Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
         let (search, mut jobs) = (Search { criteria, most: 1, ..Search::default() }, Vec::new());
         let take = |node, _: &_, page: Page, _: &mut _| {
             jobs.extend(
-                page.into_matches().jobs.into_iter().filter(|job| caller.sees(job)).map(|job| (node, job)),
+                page.into_matches().jobs.into_iter().filter(|job| is_shown(job)).map(|job| (node, job)),
             )
         };
         let (sources, now) = self.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take).await?;
         Ok(Replicas { jobs, sources, now })
     }
 
-    /// Returns the state of each job in `ids` that some node knows and that the caller may see.
+    /// Returns the state of each job in `ids` that some node knows and that `is_shown` accepts.
     pub(super) async fn states(
         &self,
         ids: &[JobId],
-        caller: &Caller,
+        is_shown: impl Fn(&FoundJob<'_>) -> bool,
     ) -> Result<BTreeMap<JobId, FoundJob<'static>>, Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
         let mut states = BTreeMap::new();
         for ids in ids.chunks(MAX_JOBS_PER_PAGE) {
             let take = |_, _: &_, page: Page, _: &mut _| {
-                for found in page.into_matches().jobs.into_iter().filter(|found| caller.sees(found)) {
+                for found in page.into_matches().jobs.into_iter().filter(|found| is_shown(found)) {
                     if states.get(&found.job.id).is_none_or(|known| state(known).1 < state(&found).1) {
                         states.insert(found.job.id, found);
                     }
@@ -318,6 +318,35 @@ impl App {
             self.scan_nodes(PageRequest::States(ids.to_vec()), take).await?;
         }
         Ok(states)
+    }
+
+    /// Passes the matches of a search to `take`, each once and in no order, until it returns false. Returns the number
+    /// of all matches. `take` must check the caller's permissions.
+    pub(super) async fn scan_matches(
+        &self,
+        search: Search,
+        mut take: impl FnMut(&FoundJob<'static>) -> bool,
+    ) -> Result<(u64, Sources), Unavailable> {
+        let search = Search { most: MAX_JOBS_PER_PAGE as u32, ..search };
+        let (mut seen, mut matches, mut wants_more) = (HashSet::new(), 0, true);
+        let take_page = |_, asked: &PageRequest, page: Page, next: &mut Option<PageRequest>| {
+            let PageRequest::Jobs { search, .. } = asked else { return *next = None };
+            let Matches { count, jobs } = page.into_matches();
+            matches += if search.after.is_none() { count } else { 0 };
+            wants_more = wants_more && jobs.iter().filter(|found| seen.insert(found.job.id)).all(&mut take);
+            // A full page may have omitted matches, so ask for the rest of it before the next page.
+            let has_rest = jobs.len() == MAX_JOBS_PER_PAGE && wants_more;
+            if has_rest {
+                *next = Some(asked.clone());
+            }
+            if let Some(search) = next.as_mut().and_then(PageRequest::search_mut) {
+                search.after = jobs.last().map(FoundJob::place).filter(|_| has_rest);
+                // The remaining pages are only counted.
+                search.most = if wants_more { search.most } else { 0 };
+            }
+        };
+        let (sources, _) = self.scan_nodes(PageRequest::Jobs { search, slot: 0 }, take_page).await?;
+        Ok((matches, sources))
     }
 
     /// Fetches all pages from `first` on, from all nodes in parallel. `take` gets each page with its node and request,

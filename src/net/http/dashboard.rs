@@ -15,15 +15,15 @@ use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
 use super::traffic::Interval;
-use super::{App, actions, batches, bulk, edits, failures, jobs, json, policy, reports, schedules};
+use super::{
+    App, actions, batches, bulk, causes, edits, failures, jobs, json, policy, reports, schedules, workflow,
+};
 use crate::types::pages::Report;
 use crate::types::{EndReason, QueueFigures};
 
 /// Default and maximum page sizes.
 const QUEUES_SHOWN: usize = 100;
 const MAX_QUEUES_SHOWN: usize = 1000;
-/// How many queues with failed jobs the overview names.
-const FAILING_SHOWN: usize = 6;
 
 macro_rules! script {
     ($name:literal) => {
@@ -65,8 +65,8 @@ fn command_of_view(path: &str) -> Option<&'static str> {
     Some(match path {
         "/api/overview" | "/api/nodes" => "info",
         "/api/queues" | "/api/queue" | "/api/plots" => "qstat",
-        "/api/jobs" | "/api/job-ids" | "/api/failures" => "jscan",
-        "/api/job" | "/api/batch" | "/api/workers" => "show",
+        "/api/jobs" | "/api/job-ids" | "/api/failures" | "/api/causes" | "/api/resume" => "jscan",
+        "/api/job" | "/api/batch" | "/api/workflow" | "/api/workers" => "show",
         "/api/policy" => "qconf|get",
         "/api/topics" => "qbindings",
         "/api/schedules" => "cron|list",
@@ -104,6 +104,9 @@ pub(super) async fn respond(
         "/api/job" => jobs::one(request, caller, app).await?,
         "/api/batch" => batches::progress(request, caller, app).await?,
         "/api/failures" => failures::list(request, caller, app).await?,
+        "/api/causes" => causes::list(request, caller, app).await?,
+        "/api/resume" => bulk::ids_to_resume(request, caller, app).await?,
+        "/api/workflow" => workflow::around_job(request, caller, app).await?,
         "/api/schedules" => schedules::list(caller, app).await?,
         "/api/pause" => actions::run(request, caller, app, json::pause, json::PAUSE_USAGE).await?,
         "/api/order" => bulk::run(request, caller, app).await?,
@@ -163,7 +166,7 @@ async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, 
     let totals =
         json::queue_with_rates(&all.totals, interval.total(|name| caller.user.may_read(name)), interval);
     let mut answer = json::queues(&all, shown.collect(), totals, rows.len());
-    answer["failing"] = failing(&all.rows);
+    answer["failing"] = causes::failing_queues(&all.rows, |_| 0);
     Ok(answer)
 }
 
@@ -184,18 +187,6 @@ fn sort_key(sort: &[u8], queue: &QueueFigures, interval: &Interval) -> Reverse<(
         b"out" => (interval.of(&queue.name).delivered, queue.jobs_out),
         _ => (0, 0),
     })
-}
-
-/// Names the queues with the most dead letters and retrying jobs, whatever the list is sorted by.
-fn failing(queues: &[QueueFigures]) -> Value {
-    let mut failing: Vec<&QueueFigures> =
-        queues.iter().filter(|queue| queue.dead + queue.retrying > 0).collect();
-    failing.sort_by_key(|queue| Reverse(queue.dead + queue.retrying));
-    let shown = failing.iter().take(FAILING_SHOWN);
-    let shown = shown.map(
-        |queue| json!({ "name": json::bytes(&queue.name), "dead": queue.dead, "retrying": queue.retrying }),
-    );
-    json!({ "total": failing.len(), "queues": shown.collect::<Value>() })
 }
 
 /// Returns the parameter `name`, if the caller may read that queue.

@@ -40,6 +40,13 @@ impl Causes {
         self.0.iter().map(|(pattern, cause)| (&pattern[..], cause))
     }
 
+    /// Returns the pattern of the cause that has the jobs with `pattern`.
+    pub(super) fn group_of(&self, pattern: &[u8]) -> Option<&[u8]> {
+        let known = |pattern: &[u8]| self.0.get_key_value(pattern).map(|(known, _)| known);
+        let general = || self.0.keys().find(|known| failure::covers(known, pattern));
+        known(pattern).or_else(general).or_else(|| known(b"")).map(Vec::as_slice)
+    }
+
     pub(super) fn add(&mut self, pattern: Vec<u8>, group: FailureGroup) {
         if let Some(cause) = self.0.get_mut(&pattern) {
             return cause.group.add(&group);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::cluster::Sources;
-use super::failure_groups::Causes;
+use super::failure_groups::{Cause, Causes};
 use super::mailbox::Unavailable;
 use super::request::Request;
 use super::response::Response;
@@ -20,14 +20,14 @@ use crate::types::UnixMillis;
 use crate::types::failure::{self, FailureGroup, FailureKey};
 use crate::types::pages::{Page, PageRequest};
 
-/// A scan is cached for this multiple of its duration. Scans run only while someone views failures or schedules.
+/// A scan is cached for this multiple of its duration. Scans run only while someone has the dashboard open.
 const CACHE_FACTOR: u32 = 4;
 /// The default and the largest number of groups in a response.
 const GROUPS_SHOWN: usize = 100;
 const MAX_GROUPS_SHOWN: usize = 1000;
 
 /// Identifies a set of failed jobs: whether they are dead letters, and the name of their queue.
-type Scope = (bool, Vec<u8>);
+pub(super) type Scope = (bool, Vec<u8>);
 
 /// The result of a scan for failures.
 #[derive(Default)]
@@ -37,6 +37,22 @@ pub(super) struct Failures {
     schedules: BTreeMap<Vec<u8>, BTreeMap<Scope, FailureGroup>>,
     sources: Sources,
     now: UnixMillis,
+}
+
+/// One group of the cluster.
+pub(super) struct Group<'a> {
+    pub(super) scope: &'a Scope,
+    pub(super) pattern: &'a [u8],
+    pub(super) cause: &'a Cause,
+}
+
+impl Group<'_> {
+    pub(super) fn to_json(&self, caller: &Caller) -> Value {
+        let mut row = row(self.scope, self.pattern, &self.cause.group);
+        row["names"] = self.cause.names.iter().map(|name| json::bytes(name)).collect();
+        row["may"] = caller.actions_on(&self.scope.1);
+        row
+    }
 }
 
 impl Failures {
@@ -51,6 +67,39 @@ impl Failures {
                 .or_insert_with(|| group.clone());
         }
         self.queues.entry(scope).or_default().add(key.pattern, group);
+    }
+
+    /// Returns the groups of the queues that `is_shown` accepts.
+    pub(super) fn groups(&self, is_shown: impl Fn(&[u8]) -> bool) -> Vec<Group<'_>> {
+        let scopes = self.queues.iter().filter(|((_, name), _)| is_shown(name));
+        scopes
+            .flat_map(|(scope, causes)| {
+                causes.iter().map(move |(pattern, cause)| Group { scope, pattern, cause })
+            })
+            .collect()
+    }
+
+    /// Returns the pattern of the group that has the dead letters of `queue` with `pattern`.
+    pub(super) fn dead_group_of(&self, queue: &[u8], pattern: &[u8]) -> Option<&[u8]> {
+        self.queues.get(&(true, queue.to_vec()))?.group_of(pattern)
+    }
+
+    /// Builds a response with as many of `rows` as the request asks for.
+    pub(super) async fn response(
+        &self,
+        rows: impl ExactSizeIterator<Item = Value>,
+        request: &Request,
+        app: &App,
+    ) -> Result<Value, Unavailable> {
+        let limit = request.number("limit").unwrap_or(GROUPS_SHOWN).min(MAX_GROUPS_SHOWN);
+        Ok(json!({
+            "now": self.now.0,
+            "nodes": self.sources.nodes,
+            "silent": self.sources.silent,
+            "total": rows.len(),
+            "groups": rows.take(limit).collect::<Value>(),
+            "lacks_older_nodes": app.has_older_member().await?,
+        }))
     }
 
     /// Returns the failed jobs of a schedule that the caller may see, one entry for each queue and state.
@@ -92,27 +141,10 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     let failures = app.cluster_failures().await?;
     let is_shown =
         |name: &[u8]| queue.as_deref().map_or_else(|| caller.user.may_read(name), |queue| queue == name);
-    let scopes = failures.queues.iter().filter(|((_, name), _)| is_shown(name));
-    let mut groups: Vec<_> = scopes
-        .flat_map(|(scope, causes)| causes.iter().map(move |(pattern, cause)| (scope, pattern, cause)))
-        .filter(|(_, pattern, _)| wanted.as_ref().is_none_or(|wanted| failure::covers(pattern, wanted)))
-        .collect();
-    groups.sort_by_key(|(_, _, cause)| Reverse(cause.group.count));
-    let shown = groups.iter().take(request.number("limit").unwrap_or(GROUPS_SHOWN).min(MAX_GROUPS_SHOWN));
-    let shown = shown.map(|(scope, pattern, cause)| {
-        let mut row = row(scope, pattern, &cause.group);
-        row["names"] = cause.names.iter().map(|name| json::bytes(name)).collect();
-        row["may"] = caller.actions_on(&scope.1);
-        row
-    });
-    Ok(json!({
-        "now": failures.now.0,
-        "nodes": failures.sources.nodes,
-        "silent": failures.sources.silent,
-        "total": groups.len(),
-        "groups": shown.collect::<Value>(),
-        "lacks_older_nodes": app.has_older_member().await?,
-    }))
+    let mut groups = failures.groups(is_shown);
+    groups.retain(|group| wanted.as_ref().is_none_or(|wanted| failure::covers(group.pattern, wanted)));
+    groups.sort_by_key(|group| Reverse(group.cause.group.count));
+    Ok(failures.response(groups.iter().map(|group| group.to_json(caller)), request, app).await?)
 }
 
 fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value {

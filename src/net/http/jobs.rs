@@ -136,7 +136,7 @@ pub(super) fn unknown_job() -> Response {
 }
 
 pub(super) async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, Response> {
-    Ok(app.replicas(Criteria::finding(&id.text()), caller).await?)
+    Ok(app.replicas(Criteria::finding(&id.text()), |found| caller.sees(found)).await?)
 }
 
 /// Follows an ended or unknown job through dead-lettering and redrives, and returns its latest successor.

@@ -12,11 +12,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::batches;
 use super::caller::queue_of;
 use super::cluster::{Jobs, Queues, Replicas};
 use super::gather::Overview;
 use super::history::{Chart, Point};
+use super::members;
 use super::traffic::{Counters, Interval};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
@@ -224,7 +224,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         "failure": failure,
         "is_waiting_for_jobs": after::has_members(&job.extras),
         "is_dependent": is_dependent(found),
-        "has_members": batches::has_members(found),
+        "has_members": members::has_members(found),
         "callback_data": callback_data.map(bytes),
         "run_time": job.extras.number(RUN_TIME),
         "extras": extras.collect::<Vec<_>>(),

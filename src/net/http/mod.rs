@@ -10,6 +10,8 @@
 //! * Authentication and browser protections: `caller`, `access`.
 //! * Endpoints: `routes`, `health`, `scaling`, `commands`, `dashboard` with `json`, `jobs`, `failures`,
 //!   `failure_groups`, `policy` and `schedules`.
+//! * Workflows: `members` and `steps` find their jobs, and `consequences` relates their failures. `batches`, `workflow`
+//!   and `causes` are the endpoints.
 //! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
 //!   `traffic` and `history`. `searches` limits and cancels job searches.
 
@@ -21,9 +23,11 @@ mod budget;
 mod bulk;
 mod call;
 mod caller;
+mod causes;
 mod cluster;
 mod commands;
 mod connection;
+mod consequences;
 mod dashboard;
 mod durations;
 mod edits;
@@ -35,6 +39,7 @@ mod history;
 mod jobs;
 mod json;
 mod mailbox;
+mod members;
 mod policy;
 mod replies;
 mod reports;
@@ -46,7 +51,9 @@ mod schedules;
 mod searches;
 mod session;
 mod socket;
+mod steps;
 mod traffic;
+mod workflow;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -139,6 +146,7 @@ struct App {
     budget: budget::Budget,
     queue_cache: cluster::Cache<cluster::Queues>,
     failure_cache: cluster::Cache<failures::Failures>,
+    step_caches: steps::Caches,
     history: RefCell<history::History>,
     searches: searches::Searches,
     dashboard_scans: Semaphore,
@@ -216,6 +224,7 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
         budget: budget::Budget::default(),
         queue_cache: cluster::Cache::default(),
         failure_cache: cluster::Cache::default(),
+        step_caches: steps::Caches::default(),
         history: RefCell::default(),
         searches: searches::Searches::default(),
         dashboard_scans: Semaphore::new(DASHBOARD_SCANS),

@@ -31,7 +31,7 @@ pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> 
     let with_letter = |id: JobId| [id].into_iter().chain(id.later_ids().take(1));
     let ids: Vec<JobId> =
         schedules.iter().filter_map(|(schedule, _)| schedule.last_job).flat_map(with_letter).collect();
-    let states = app.states(&ids, caller).await?;
+    let states = app.states(&ids, |found| caller.sees(found)).await?;
     let rows = schedules.iter().map(|(schedule, job)| {
         let mut row = row(schedule, job.as_ref());
         let last =

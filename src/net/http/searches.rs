@@ -40,7 +40,7 @@ impl Searches {
 }
 
 pub(super) fn is_search(request: &Request) -> bool {
-    matches!(request.path(), "/api/jobs" | "/api/job-ids")
+    matches!(request.path(), "/api/jobs" | "/api/job-ids" | "/api/resume")
 }
 
 /// Runs a search, and abandons it soon after its client has closed the connection. Returns `None` in that case.

@@ -294,6 +294,32 @@ fn a_batch_counts_its_members_by_outcome() {
 }
 
 #[test]
+fn later_steps_are_counted_under_their_cause_and_resumed_after_it() {
+    let [node, other] = Http::cluster(&["--http-page", "yes"]);
+    let mut worker = other.server.connect();
+    let mut add_dead = |queue: &str, members: &[&String], error: &str| {
+        let members = Vec::from_iter(members.iter().map(|id| json!(["q", id])));
+        worker.run(&format!("ADDJOB {queue} {} 0", json!({ "$after": members, "$body": {} })));
+        fail(&mut worker, queue, &["DEAD"], error)
+    };
+    let blame = |id: &str| format!("GiveUp: the member {id} of q has not succeeded: dead");
+    let (left, right) = (add_dead("left", &[], "OSError"), add_dead("right", &[], "KeyError"));
+    let second = add_dead("second", &[&left], &blame(&left));
+    add_dead("last", &[&left, &second], &blame(&left));
+    add_dead("both", &[&left, &right], &blame(&left));
+    wait_for(&node, "/api/failures", "/total", json!(5));
+    let groups = wait_for(&node, "/api/causes", "/total", json!(2))["groups"].take();
+    let counts = |at: usize| {
+        json!([groups[at]["queue"], groups[at]["later"]["waiting"], groups[at]["later"]["resumed"]])
+    };
+    assert_eq!([counts(0), counts(1)], [json!(["left", 3, 2]), json!(["right", 1, 0])]);
+    let plan = node.get("/api/resume?queue=left").json();
+    let queues = Vec::from_iter(plan["later"].as_array().expect("a list").iter().map(|run| &run["queue"]));
+    assert_eq!((json!(queues), &plan["held"]), (json!(["second", "last"]), &json!(1)));
+    assert_eq!(node.get("/api/resume?queue=both").json()["ids"], json!([]), "a blocked step is no cause");
+}
+
+#[test]
 fn an_autoscaler_gets_the_counts_of_the_cluster_without_the_dashboard() {
     let [node, other] = Http::cluster(&[]);
     let counts = |name, waiting, in_flight, delayed| json!({ "name": name, "waiting": waiting, "in_flight": in_flight, "delayed": delayed, "backlog": waiting + in_flight, "silent": 0 });
