@@ -62,12 +62,15 @@ test('failing jobs show why and since when, and are retried', async ({ page }) =
   await open(page, `${urls[2]}#state=retrying`);
   await shows(page, '#jobs .bad', "KeyError: 'to' | TypeError: no address");
   await shows(page, '#jobs .when', /^retry in (59|5\d) min.* \| retry in 1 h 5\d min$/);
+  await click(page, '#jobs .row');
+  await shows(page, '#job-state, #exception', /^retrying retry in .* \| KeyError: 'to'$/);
   await go(page, '#state=dead');
   await shows(page, '#jobs .about > :not(.since)', "mail | 1 failed attempt | KeyError: 'to'");
   await shows(page, '#jobs .since', /^first failed \d+ (ms|s|min).* ago$/);
   await shows(page, '#jobs .when', /^dead-lettered \d+ (ms|s|min).* ago$/);
   await click(page, '#jobs .row');
   await shows(page, '#attempts dt, #attempts div', /^Attempt 1 \| KeyError: 'to' \| 20\d\d-.* UTC, .* ago$/);
+  await click(page, '#job-facts summary');
   await shows(
     page,
     '#detail .facts > *',

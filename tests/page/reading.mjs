@@ -46,7 +46,8 @@ for (const [size, jobs] of [
     await click(page, '#jobs .row');
     await shows(page, '#alike', /failed like this/);
     await shows(page, '#detail pre', /^\{ "order": 0, /);
-    expect(await visible(page, '#detail pre:not(.trace)')).toBe(1);
+    expect(await visible(page, '#detail pre')).toBe(1);
+    await click(page, '#job-facts summary');
     await shows(page, '#detail .facts > *', /\| Lease \| 30 s for each delivery/);
   });
 }

@@ -37,7 +37,7 @@ test('a callback shows its arguments, and a filter finds them', async ({ page })
   await shows(page, '#jobs .mono', '{"day":2} | {"day":3}');
   await click(page, '#jobs .job:last-child .row');
   await shows(page, '#detail pre', '{ "day": 3 }');
-  await shows(page, '#batch li:nth-child(n+10)', 'load waiting | and 1,490 more');
+  await shows(page, '.step', 'load waiting | load waiting | load 1,498 unfinished | merge waits for others');
 });
 
 test('a callback whose body is on disk shows its arguments', async ({ page }) => {
@@ -146,7 +146,7 @@ test('a prepared job is counted once, and left to its producer', async ({ page }
   await shows(page, '#detail dd', /^waiting, /);
 });
 
-test('members form a tree with the failed ones first, which follows a redrive', async ({ page }) => {
+test('the graph of a callback has its members and theirs, and follows a redrive', async ({ page }) => {
   const members = [];
   for (const queue of ['users', 'prices', 'stock']) members.push(...(await addMembers(queue, 1, 'KEEP', '1h')));
   members.push(['convert', await add('convert', 'x', ...after(await addMembers('rates', 1)))]);
@@ -156,16 +156,16 @@ test('members form a tree with the failed ones first, which follows a redrive', 
   await fail('stock', "KeyError: 'sku'", 'DEAD');
   await page.setViewportSize(PHONE);
   await openJob(page, id);
+  await shows(page, '.column:nth-child(1) .step', 'rates waiting');
   await shows(
     page,
-    '#batch li > div',
-    "stock dead KeyError: 'sku' | prices retrying API answered 503 | convert waits for other jobs | rates waiting | users succeeded",
+    '.column:nth-child(3) .step',
+    "stock dead KeyError: 'sku' | prices retrying API answered 503 | convert waits for others | users succeeded",
   );
-  await shows(page, '#batch li li', 'rates waiting');
   await run('ENQUEUE IN stock STATE dead');
   await run('ACKJOB', await fetchJob(run, 'stock'));
   await shows(page, '#batch p', 'Ended: 2 of 4 members; 2 succeeded, 0 failed.');
-  await click(page, '#batch a');
+  await click(page, '.step.warn');
   await shows(page, '#detail-title', 'Job in prices');
 });
 
@@ -176,7 +176,7 @@ test("a dead callback lists its members, but not the errors of another tenant's"
   for (const queue of ['shop.load', 'bank', 'shop.merge']) await fail(queue, 'OSError', 'DEAD');
   await logIn(page, 'shop:secret');
   await open(page, `${nodes[1].url}#job=${encodeURIComponent(id)}`);
-  await shows(page, '#batch li', 'shop.load dead OSError | bank no longer known');
+  await shows(page, '.step', 'shop.load dead OSError | bank no longer known | shop.merge dead OSError');
 });
 
 test('an open job follows its run to the end, and keeps the selected text', async ({ page, errors }) => {

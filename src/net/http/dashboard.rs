@@ -52,12 +52,16 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("plots.js"),
     script!("policy.js"),
     script!("queues.js"),
+    script!("resume.js"),
     script!("schedules.js"),
     script!("search.js"),
     script!("selection.js"),
+    script!("slow.js"),
     script!("tables.js"),
+    script!("traces.js"),
     script!("words.js"),
     script!("workers.js"),
+    script!("workflow.js"),
 ];
 
 /// The command whose permission a view needs.

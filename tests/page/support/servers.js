@@ -7,6 +7,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 
 import Redis from 'ioredis';
 
@@ -46,13 +47,22 @@ function scratchFolder() {
 }
 
 /** Starts a program, and waits until `isReady` accepts its output. */
-async function startProgram(program, args, isReady) {
-  const child = spawn(program, args.map(String));
+async function startProgram(program, args, isReady, env = {}) {
+  const child = spawn(program, args.map(String), { env: { ...process.env, ...env } });
   const closed = once(child, 'close');
   cleanups.push(() => (child.kill('SIGKILL'), closed));
   let output = '';
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (output += data));
   await eventually(() => isReady(output) || `${program} is not ready: ${output}`).toBe(true);
+  return { output: () => output, stop: () => (child.kill('SIGKILL'), closed) };
+}
+
+/** Starts a script of this folder that uses the Node.js package, and waits until it prints `ready`. */
+export function startApplication(script, ...args) {
+  const path = (relative) => fileURLToPath(new URL(relative, import.meta.url));
+  // The package finds its dependency among those of the tests.
+  const env = { NODE_PATH: path('../node_modules') };
+  return startProgram(process.execPath, [path(script), ...args], (output) => output.includes('ready'), env);
 }
 
 /** Returns a function that runs commands on one connection. It splits its first argument at spaces. */

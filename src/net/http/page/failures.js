@@ -1,8 +1,10 @@
-// Dead letters and retrying jobs, grouped by queue and exception.
+// Dead letters and retrying jobs, grouped by queue and exception. The later steps of a workflow appear under their cause.
 
 import { matchingJobs, orderButtons } from './orders.js';
 import { patch } from './patch.js';
-import { addressOfList } from './search.js';
+import { heldSteps, resumeButton, stepsWait } from './resume.js';
+import { addressOfList, jobIdIn, onTyped } from './search.js';
+import { slowView } from './slow.js';
 import { cell, fill, queueLink, setText } from './tables.js';
 import { ask, clock, coded, count, counted, decoded, el, make, shown, span } from './words.js';
 
@@ -19,10 +21,80 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
  * @property {number} first
  * @property {number} last
  * @property {{ queue: boolean }} may
+ * @property {boolean} blames_member Whether the jobs are callbacks that were given up because of a member.
+ * @property {import('./resume.js').Later & { queues: { name: Name, count: number }[] }} later
  */
+/**
+ * @typedef {object} List
+ * @property {number} now
+ * @property {number} total
+ * @property {number} silent
+ * @property {Group[]} groups
+ * @property {boolean} lacks_older_nodes
+ * @property {boolean} truncated
+ * @property {boolean} [isBrief] Whether the later steps are still in their own groups.
+ */
+/** @typedef {{ total: number, later?: number, queues: { name: Name, dead: number, retrying: number }[] }} Failing */
 
-/** @type {(queue: string | null) => string} */
-export const path = (queue) => `api/failures?limit=200${queue === null ? '' : `&queue=${queue}`}`;
+/** What the page shows. The queue is percent-encoded. @type {{ queue: string | null, find: Name }} */
+const view = { queue: null, find: '' };
+const [slowList, slowAlike, slowFailing] = [slowView(), slowView(), slowView()];
+
+const searchField = () => /** @type {HTMLInputElement} */ (el('failures-find'));
+
+/** @returns {string} */
+export const currentAddress = () =>
+  `#${view.queue === null ? '' : `queue=${view.queue}&`}failures${view.find ? `&find=${coded(view.find)}` : ''}`;
+
+/** @param {Record<string, string | undefined>} address Its parts, percent-encoded. */
+export function show(address) {
+  Object.assign(view, { queue: address.queue ?? null, find: decoded(address.find ?? '') });
+  searchField().value = view.find ? shown(view.find) : '';
+}
+
+/** @param {() => void} refresh */
+export function begin(refresh) {
+  onTyped(searchField(), () => {
+    // Enter opens the job of an ID, which must stay in the address.
+    if (jobIdIn(searchField().value) !== undefined || location.hash.startsWith('#job=')) return;
+    view.find = searchField().value.trim();
+    history.replaceState(null, '', currentAddress());
+    refresh();
+  });
+}
+
+/**
+ * Loads groups. While the server is still looking for their later steps, it returns them without.
+ * @param {ReturnType<typeof slowView>} slow
+ * @param {string} query
+ * @returns {Promise<List>}
+ */
+async function loadGroups(slow, query) {
+  const path = `api/causes?${query}`;
+  const list = await slow(path);
+  if (list !== undefined) return list;
+  /** @type {List} */
+  const brief = await ask(`${path}&brief=yes`);
+  // Most of these jobs cannot be redriven without their causes.
+  for (const group of brief.groups) group.may.queue &&= !group.blames_member;
+  return { ...brief, isBrief: true };
+}
+
+/** @returns {Promise<List>} */
+export const load = () =>
+  loadGroups(slowList, `limit=200&find=${coded(view.find)}${view.queue === null ? '' : `&queue=${view.queue}`}`);
+
+/**
+ * Returns the failing queues, without the steps that only failed because of others if that is known.
+ * @param {{ totals: { dead: number }, failing: Failing }} figures
+ * @param {boolean} mayList
+ * @returns {Promise<Failing>}
+ */
+export async function loadFailing({ totals, failing }, mayList) {
+  if (!mayList || totals.dead === 0) return failing;
+  const answer = await slowFailing('api/causes?brief=yes&limit=0').catch(() => undefined);
+  return answer?.failing.later > 0 ? answer.failing : failing;
+}
 
 /** @type {(group: Pick<Group, 'count' | 'state'>) => string} */
 export const jobsOf = (group) => counted(group.count, group.state === 'dead' ? 'dead letter' : 'retrying job');
@@ -34,20 +106,51 @@ const addressOf = (group, error) => addressOfList(coded(group.queue), group.stat
 const ago = (time, now) => make('span', { title: clock(time) }, `${span(Math.max(0, now - time))} ago`);
 
 /**
- * Returns the button that redrives or retries a group, if the user may do that.
+ * Returns the button that resumes, redrives or retries a group, if the user may do that.
  * @param {Group} group
- * @param {string} suffix
+ * @param {'' | 'all '} all
  * @param {() => void} refresh
  * @returns {Element[]}
  */
-function redriveButton(group, suffix, refresh) {
-  const { queue, state, error, may } = group;
+function redriveButton(group, all, refresh) {
+  const { queue, state, error, may, later } = group;
   // A search would take such a name for a pattern.
-  if (error === null || shown(queue).endsWith('*')) return [];
+  if (error === null || shown(queue).endsWith('*') || !may.queue) return [];
   /** @type {(number: number) => string} */
   const describe = (number) => `${jobsOf({ count: number, state })} of ${shown(queue)} failing with “${shown(error)}”`;
-  const target = matchingJobs(queue, `queue=${coded(queue)}&state=${state}&error=${coded(error)}`, suffix, describe);
-  return orderButtons(state, target, refresh, { queue: may.queue });
+  const [query, suffix] = [`queue=${coded(queue)}&state=${state}&error=${coded(error)}`, all + count(group.count)];
+  if (state !== 'dead')
+    return orderButtons(state, matchingJobs(queue, query, suffix, describe), refresh, { queue: true });
+  const label = later.resumed > 0 ? `Resume ${all}${counted(group.count + later.resumed, 'job')}` : `Redrive ${suffix}`;
+  return [make('div', { class: 'actions' }, resumeButton(label, later, { queue, query, describe }, refresh))];
+}
+
+/**
+ * Describes the later steps that wait for a group.
+ * @param {Group} group
+ * @returns {Element[]}
+ */
+function laterSteps({ count: jobs, later: { waiting, resumed, queues } }) {
+  if (waiting === 0) return [];
+  const links = queues.map(({ name, count: steps }) =>
+    make(
+      'a',
+      { class: 'chip', href: addressOfList(coded(name), 'dead') },
+      `${shown(name)} `,
+      make('b', {}, count(steps)),
+    ),
+  );
+  const others = waiting - queues.reduce((sum, queue) => sum + queue.count, 0);
+  return [
+    make(
+      'div',
+      { class: 'later' },
+      make('span', {}, `${count(jobs)} failed, and ${stepsWait(waiting)} for ${jobs === 1 ? 'it' : 'them'}`),
+      ...links,
+      ...(others > 0 ? [make('span', { class: 'soft' }, `and ${count(others)} more`)] : []),
+      ...(resumed < waiting ? [make('span', { class: 'soft held' }, heldSteps(waiting - resumed))] : []),
+    ),
+  ];
 }
 
 /**
@@ -69,22 +172,23 @@ function row(group, now, refresh) {
       'name wrap',
       title,
       ...notes.flatMap((note) => (note ? [make('div', { class: 'soft example' }, note)] : [])),
+      ...laterSteps(group),
     ),
     cell('queue', 'wrap', queueLink(queue)),
     cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
     cell('first', 'number', ago(group.first, now)),
     cell('last', 'number', ago(group.last, now)),
-    cell('', 'buttons', ...redriveButton(group, count(group.count), refresh)),
+    cell('', 'buttons', ...redriveButton(group, '', refresh)),
   );
 }
 
 /**
- * @param {{ now: number, total: number, silent: number, groups: Group[], lacks_older_nodes: boolean }} list
- * @param {string | null} queue Percent-encoded.
+ * @param {List} list
  * @param {() => void} refresh
  */
-export function draw({ now, total, silent, groups, lacks_older_nodes: isPartial }, queue, refresh) {
-  setText('failures-title', queue === null ? 'Failures by exception' : `Failures of ${shown(decoded(queue))}`);
+export function draw({ now, total, silent, groups, lacks_older_nodes, truncated, isBrief }, refresh) {
+  const { queue, find } = view;
+  setText('failures-title', queue === null ? 'Failures by cause' : `Failures of ${shown(decoded(queue))}`);
   const emptyText =
     silent > 0
       ? 'The nodes that answered have no failed job. The others may have some.'
@@ -92,24 +196,31 @@ export function draw({ now, total, silent, groups, lacks_older_nodes: isPartial 
   fill(
     'failures',
     groups.map((group) => row(group, now, refresh)),
-    emptyText,
+    find ? `No error or queue matches “${shown(find)}”.` : emptyText,
   );
-  const summary =
+  const sentences = [
     groups.length < total
       ? `The ${count(groups.length)} largest of ${counted(total, 'group')}.`
-      : `${counted(total, 'group')}.`;
-  setText(
-    'failures-shown',
-    `${summary} A * or <name> stands for a value that differs.${isPartial ? ' Jobs on nodes of an older release are missing.' : ''}`,
+      : `${counted(total, 'group')}.`,
+    'A * or <name> stands for a value that differs.',
+    lacks_older_nodes && 'Jobs on nodes of an older release are missing.',
+    isBrief && groups.some((group) => group.blames_member) && 'Looking for the causes of later steps…',
+    truncated && 'There are too many later steps to count them all under their causes.',
+  ];
+  const inJobs = make(
+    'a',
+    { href: addressOfList(queue, 'dead', { find }) },
+    'Search the bodies and traces of dead letters',
   );
+  patch(el('failures-shown'), `${sentences.filter(Boolean).join(' ')} `, ...(find ? [inJobs] : []));
 }
 
 /**
  * Names the queues with the most failed jobs, above the overview.
- * @param {{ total: number, queues: { name: Name, dead: number, retrying: number }[] }} failing
+ * @param {Failing} failing
  * @param {boolean} mayList
  */
-export function drawFailingQueues({ total, queues }, mayList) {
+export function drawFailingQueues({ total, queues, later = 0 }, mayList) {
   const links = queues.map(({ name, dead, retrying }) => {
     const counts = [dead > 0 && `${count(dead)} dead`, retrying > 0 && `${count(retrying)} retrying`]
       .filter(Boolean)
@@ -128,7 +239,9 @@ export function drawFailingQueues({ total, queues }, mayList) {
     total > queues.length
       ? [make('a', mayList ? { href: '#failures' } : {}, `and ${count(total - queues.length)} more`)]
       : [];
-  el('failing')?.toggleAttribute('hidden', total === 0);
+  const steps = `${total > 0 ? 'and ' : ''}${counted(later, 'later step')} that did not run`;
+  if (later > 0) more.push(make('a', { href: '#failures', class: 'soft', 'data-key': '' }, steps));
+  el('failing')?.toggleAttribute('hidden', total + later === 0);
   patch(el('failing'), make('span', { class: 'soft' }, 'Failing:'), ...links, ...more);
 }
 
@@ -139,10 +252,9 @@ export function drawFailingQueues({ total, queues }, mayList) {
  * @returns {Promise<Element[]>}
  */
 export async function alikeSection({ queue, state, error }, refresh) {
-  /** @type {{ now: number, groups: Group[] }} */
-  const { now, groups } = await ask(`api/failures?queue=${coded(queue)}&error=${coded(error)}`);
+  const { now, groups } = await loadGroups(slowAlike, `queue=${coded(queue)}&error=${coded(error)}`);
   return groups
-    .filter((group) => group.state === state)
+    .filter((group) => group.state === state && coded(group.queue) === coded(queue))
     .flatMap((group) => [
       make(
         'p',
@@ -152,8 +264,8 @@ export async function alikeSection({ queue, state, error }, refresh) {
         ago(group.first, now),
         ` (${clock(group.first)}) and the last `,
         ago(group.last, now),
-        '.',
+        group.count > 1 && group.later.waiting > 0 ? `. ${stepsWait(group.later.waiting)} for them.` : '.',
       ),
-      ...(group.count > 1 ? redriveButton(group, `all ${count(group.count)}`, refresh) : []),
+      ...(group.count > 1 ? redriveButton(group, 'all ', refresh) : []),
     ]);
 }

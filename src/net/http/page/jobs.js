@@ -13,7 +13,9 @@ import { cards, healthCards, pauseWords } from './queues.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
 import { setText } from './tables.js';
+import { errorSection, errorText } from './traces.js';
 import { ask, clock, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
+import { blamesMember, graphSection, loadWorkflow, recoverySection, showCurrentStep } from './workflow.js';
 
 const { view } = search;
 
@@ -208,12 +210,15 @@ let opened = null;
 /** Opens the details of a job, or of the dead letter or redriven job that has replaced it. */
 export async function open(codedId) {
   const mine = opened = { codedId, isShown: false };
-  const { title, parts } = await details(codedId).catch((error) => ({ title: 'Job', parts: [fault(error)] }));
+  const { title, parts, loading } = await details(codedId).catch((error) => ({ title: 'Job', parts: [fault(error)], loading: [] }));
   if (mine !== opened) return;
   mine.isShown = true;
   el('detail-title').textContent = title;
   el('detail-body').replaceChildren(...parts);
   if (!el('detail').open) el('detail').showModal();
+  el('detail').scrollTop = 0;
+  await Promise.all(loading);
+  if (mine === opened) showCurrentStep();
 }
 
 /** Updates the open details in place. If that fails, what is known stays, but without its actions. */
@@ -242,21 +247,35 @@ async function details(codedId) {
   const { now, job, nodes } = answer.successor ?? answer;
   const [state, parts, loading] = [stateOf(job), [], []];
   const later = (id, content) => {
-    const section = make('div', { id }, make('p', { class: 'soft' }, 'Loading…'));
+    const section = make('div', { id });
     loading.push(content.catch((error) => [make('p', { class: 'soft' }, error.message)]).then((children) => section.replaceChildren(...children)));
     return section;
   };
   const again = () => { el('detail').close(); lookAgain(); };
-  if (job.id !== id) parts.push(make('p', { class: 'notice warn', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
-  if (job.failure !== null) parts.push(make('p', { class: 'bad', id: 'exception' }, job.failure.line));
-  if (job.failure !== null && ['dead', 'retrying'].includes(state)) {
-    parts.push(later('alike', alikeSection({ queue: addressed(job, state).queue, state, error: job.failure.error }, again)));
+  if (job.id !== id) parts.push(make('p', { class: 'soft', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
+  const { queue } = addressed(job, state);
+  const workflow = loadWorkflow(job);
+  if (job.failure !== null) {
+    // The error must not suggest that the job is dead, since its state is folded below.
+    if (state !== 'dead') parts.push(make('p', { id: 'job-state' }, make('span', { class: 'badge warn' }, state), ` ${when(job, now)}`));
+    const error = errorSection(job.failure.line, snoozeReason(job) === undefined ? extra(job, 'last-error') : undefined);
+    error.classList.toggle('consequence', blamesMember(job.failure.line));
+    parts.push(error);
+  }
+  if (state === 'dead') {
+    parts.push(later('recovery', workflow.then((found) => (found ? recoverySection(found, { id: job.id, queue, mayRedrive: job.may.queue }, again) : []), () => [])));
+  }
+  if (job.failure !== null && ['dead', 'retrying'].includes(state) && !blamesMember(job.failure.line)) {
+    parts.push(later('alike', alikeSection({ queue, state, error: job.failure.error }, again)));
   }
   if (!isPrepared(job)) parts.push(...orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may));
+  // Most jobs are no part of a workflow, and need no note that it is missing.
+  const note = (text) => (job.has_members ? [make('p', { class: 'soft' }, text)] : []);
+  parts.push(later('workflow', workflow.then((found) => (found ? graphSection(found) : note('Loading the workflow…')), (error) => note(error.message))));
   if (job.has_members || (state !== 'dead' && extra(job, 'barrier') !== undefined)) parts.push(later('batch', batchSection(job)));
   parts.push(...drawOne(job, nodes, now));
-  const queue = job.queue ?? job.ended_in;
-  return { title: queue === null ? 'Completed job' : `Job in ${shown(queue)}`, parts, loading };
+  const place = queue ?? job.ended_in;
+  return { title: place === null ? 'Completed job' : `${state === 'dead' ? 'Dead letter of' : 'Job in'} ${shown(place)}`, parts, loading };
 }
 
 /** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
@@ -307,14 +326,15 @@ function drawOne(job, nodes, now) {
   }
   const list = make('dl', { class: 'facts' });
   for (const [name, value] of pairs) list.append(make('dt', {}, name), make('dd', {}, value));
-  const parts = [...contents(job), make('p', { class: 'mono id' }, job.id), list, ...historySection(job.history, now)];
+  const facts = [make('p', { class: 'mono id' }, job.id), list];
+  const parts = [...contents(job), ...historySection(job.history, now)];
+  // The error of a failed job heads its page.
   const error = extra(job, 'last-error');
-  if (error !== undefined) {
-    // The server cuts long errors, perhaps inside a character. The rest is still text.
-    const text = typeof error === 'string' ? prettyPrint(error) : shown(error).replaceAll('\\x0a', '\n');
-    parts.push(make('h3', {}, snoozeReason(job) === undefined ? 'Last error' : 'Reason for the snooze'), make('pre', { tabindex: '0', class: text.trim().includes('\n') ? 'trace' : '' }, text));
+  if (error !== undefined && (job.failure === null || snoozeReason(job) !== undefined)) {
+    parts.push(make('h3', {}, snoozeReason(job) === undefined ? 'Last error' : 'Reason for the snooze'), make('pre', { tabindex: '0' }, errorText(error)));
   }
-  return parts;
+  const summary = make('summary', {}, 'State, replicas and lease');
+  return [...parts, make('details', { id: 'job-facts', ...(job.failure === null && { open: '' }) }, summary, ...facts)];
 }
 
 let lookAgain = async () => {};

@@ -1,5 +1,6 @@
 // What an operator can do to jobs and queues: each deed is asked about before it is done, in words that say what will happen.
 
+import { forgetAnswers } from './slow.js';
 import { ask, count, counted, el, fault, make, shown } from './words.js';
 
 /** For each state its actions: operation, button, and consequence. */
@@ -89,16 +90,20 @@ function allOf(skipsWaits, jobs, more, describe) {
 /** The target of an action on all matches of a search, if they are all on the page. */
 export const listedJobs = (jobs, suffix, describe) => ({ suffix, list: async (skipsWaits) => allOf(skipsWaits, jobs, 0, describe) });
 
+/** Converts the server's list of IDs to the jobs of an action. */
+export function listedIds(queue, answer) {
+  const [snoozed, prepared] = [new Set(answer.snoozed), new Set(answer.prepared)];
+  // Only the order of creation matters.
+  const created = new Map(answer.dependent.map((id, position) => [id, position]));
+  return answer.ids.map((id) => ({ queue, id, snoozed: snoozed.has(id), dependent: created.has(id), created: created.get(id), prepared: prepared.has(id) }));
+}
+
 /** The target of an action on all matches of a search, which has the parameters `query`. Their IDs are listed before the
  * question is asked, so that it describes exactly the jobs that are affected. */
 export function matchingJobs(queue, query, suffix, describe) {
   const list = async (skipsWaits) => {
     const answer = await ask(`api/job-ids?${query}`, { signal: AbortSignal.timeout(90000) });
-    const [snoozed, prepared] = [new Set(answer.snoozed), new Set(answer.prepared)];
-    // Only the order of creation matters.
-    const created = new Map(answer.dependent.map((id, position) => [id, position]));
-    const jobs = answer.ids.map((id) => ({ queue, id, snoozed: snoozed.has(id), dependent: created.has(id), created: created.get(id), prepared: prepared.has(id) }));
-    return allOf(skipsWaits, jobs, answer.more, describe);
+    return allOf(skipsWaits, listedIds(queue, answer), answer.more, describe);
   };
   return { suffix, list };
 }
@@ -128,7 +133,7 @@ function requestsFor(jobs, shownState) {
 }
 
 /** Applies an operation to those of `jobs` that are still in `state`, until the question is closed. Returns what to tell. */
-async function apply(order, verb, state, jobs, showProgress) {
+export async function apply(order, verb, state, jobs, showProgress) {
   const asked = el('question').firstChild;
   let [sent, done, partial] = [0, 0, undefined];
   try {
@@ -136,6 +141,7 @@ async function apply(order, verb, state, jobs, showProgress) {
       if (!el('question').open || !asked.isConnected) return `${verb}: stopped after ${counted(done, 'job')}.`;
       if (sent > 0) showProgress(`${count(sent)} of ${count(jobs.length)}…`);
       const answer = await post('api/order', { ...request, order });
+      forgetAnswers();
       [sent, done, partial] = [sent + request.ids.length, done + answer.jobs, answer.partial ?? partial];
     }
     if (partial !== undefined) throw new Error(partial);
@@ -146,6 +152,18 @@ async function apply(order, verb, state, jobs, showProgress) {
 }
 
 let isListing = false;
+
+/** Lists the jobs of an action, and passes them to `confirm`, which asks the question. */
+export async function confirmListed(list, confirm) {
+  if (isListing) return;
+  isListing = true;
+  document.body.classList.add('busy');
+  const listed = await list().catch((error) => tell(error.message));
+  isListing = false;
+  document.body.classList.remove('busy');
+  // A question that was opened meanwhile must not be replaced under the pointer.
+  if (listed !== undefined && !el('question').open) confirm(listed);
+}
 
 /** Buttons that apply to the jobs of `target`, which is from `knownJobs`, `listedJobs` or `matchingJobs`.
  * `may` has the operations that the user is allowed. */
@@ -161,16 +179,7 @@ export function orderButtons(state, target, after, may) {
       const sentences = [`${verb} ${subject}?`, consequence, skipsWaits && dependencyWarning(jobs), note];
       return question(sentences.filter(Boolean).join(' '), `${verb} ${suffix}`, act, { destroys, typed });
     };
-    button.onclick = async () => {
-      if (isListing) return;
-      isListing = true;
-      document.body.classList.add('busy');
-      const listed = await target.list(skipsWaits).catch((error) => tell(error.message));
-      isListing = false;
-      document.body.classList.remove('busy');
-      // A question that was opened meanwhile must not be replaced under the pointer.
-      if (listed !== undefined && !el('question').open) confirm(listed);
-    };
+    button.onclick = () => confirmListed(() => target.list(skipsWaits), confirm);
     return button;
   });
   return buttons.length === 0 ? [] : [make('div', { class: 'actions', role: 'group', 'aria-label': 'Actions' }, ...buttons)];

@@ -39,6 +39,7 @@ function follow() {
     const named = ['failures', 'nodes', 'schedules', 'topics', 'workers', ...('queue' in address ? ['policy'] : [])].find((view) => view in address);
     place = named ?? ('queue' in address || 'state' in address ? 'jobs' : 'queues');
     behind = location.hash || '#';
+    if (place === 'failures') failures.show(address);
     jobs.show(['jobs', 'failures', 'workers', 'policy'].includes(place) ? address : {});
   }
   for (const view of document.querySelectorAll('main > section')) view.hidden = view.id !== `${place}-view`;
@@ -105,11 +106,12 @@ async function load() {
     const path = inQueue ? `api/queue?name=${search.view.queue}` : place === 'queues' ? queues.path() : 'api/queues?limit=0';
     const drawn = (inQueue && place === 'jobs') || place === 'queues' ? lines(inQueue ? search.view.queue : null) : null;
     const wanted = {
-      failures: failures.path(search.view.queue), schedules: schedules.path, topics: policy.topicsPath,
+      schedules: schedules.path, topics: policy.topicsPath,
       workers: workers.path(search.view.queue), policy: policy.path(search.view.queue),
     }[place];
-    const listing = () => (place === 'jobs' ? search.load() : wanted ? ask(wanted) : null);
+    const listing = () => (place === 'jobs' ? search.load() : place === 'failures' ? failures.load() : wanted ? ask(wanted) : null);
     const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), listing(), drawn, ask(nodes.path)]);
+    const failing = place === 'queues' && figures !== null ? await failures.loadFailing(figures, overview.may.failures) : null;
     await pointerReleased();
     if (mine !== looking) return; // a later look is under way
     seen.overview = overview;
@@ -121,8 +123,8 @@ async function load() {
     if (figures !== null) {
       drawTabs(inQueue ? figures.queue : figures.totals);
       if (place === 'queues') queues.draw(figures, back);
-      if (place === 'queues') failures.drawFailingQueues(figures.failing, overview.may.failures);
-      if (place === 'failures') failures.draw(list, search.view.queue, look);
+      if (place === 'queues') failures.drawFailingQueues(failing, overview.may.failures);
+      if (place === 'failures') failures.draw(list, look);
       if (place === 'schedules') schedules.draw(list, figures.now, look);
       if (place === 'jobs') jobs.draw(list, figures, back, overview);
       if (place === 'workers') workers.draw(list, search.view.queue);
@@ -149,7 +151,8 @@ async function lookOn() {
 /** Refreshes the open job. Like a search, the members of a large batch may take long to look up. */
 async function watchJob() {
   const began = Date.now();
-  if (!(document.hidden || isPaused)) await jobs.refreshOpen();
+  // The scans for a workflow would delay the requests of an action.
+  if (!(document.hidden || isPaused || el('question').open)) await jobs.refreshOpen();
   setTimeout(watchJob, Math.max(PERIOD, REST_AFTER_SEARCH * (Date.now() - began)));
 }
 
@@ -184,7 +187,7 @@ function nextTheme() {
   setTheme(THEMES[(THEMES.indexOf(now) + 1) % THEMES.length]);
 }
 
-const finder = () => (place === 'jobs' ? el('jobs-find') : el('find'));
+const finder = () => el({ jobs: 'jobs-find', failures: 'failures-find' }[place] ?? 'find');
 
 document.addEventListener('keydown', (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || el('detail').open || el('question').open || event.target instanceof HTMLSelectElement) return;
@@ -200,17 +203,17 @@ document.addEventListener('keydown', (event) => {
     if (rows[at]) { event.preventDefault(); rows[at].focus(); }
   } else if (typing && event.key === 'Enter' && search.jobIdIn(event.target.value) !== undefined && event.target !== el('jobs-where')) {
     location.hash = `#job=${coded(search.jobIdIn(event.target.value))}`;
-    // An ID is no part of a queue's name, and would leave the list of queues empty.
-    if (event.target === el('find')) {
-      el('find').value = '';
-      el('find').dispatchEvent(new Event('input'));
+    // An ID would leave the list of queues or of failures empty.
+    if (event.target !== el('jobs-find')) {
+      event.target.value = '';
+      event.target.dispatchEvent(new Event('input'));
     }
   }
 });
 el('close').addEventListener('click', () => el('detail').close());
 el('detail').addEventListener('close', () => {
   // Back to what is behind it, unless a link has led elsewhere.
-  if (parts().job !== undefined) location.hash = place === 'jobs' ? search.currentAddress() : behind;
+  if (parts().job !== undefined) location.hash = place === 'jobs' ? search.currentAddress() : place === 'failures' ? failures.currentAddress() : behind;
 });
 el('theme').addEventListener('click', nextTheme);
 el('refresh').addEventListener('click', toggleRefresh);
@@ -223,6 +226,7 @@ setTheme(THEMES.includes(savedTheme()) ? savedTheme() : 'system');
 charts.begin(look);
 queues.begin(look);
 jobs.begin(look);
+failures.begin(look);
 follow();
 setTimeout(lookOn, PERIOD);
 setTimeout(watchJob, PERIOD);

@@ -41,6 +41,8 @@ export function patch(parent, ...wanted) {
  * @param {Element} wanted
  */
 function updateElement(existing, wanted) {
+  // Only the user folds and unfolds.
+  if (existing instanceof HTMLDetailsElement) wanted.toggleAttribute('open', existing.open);
   for (const name of existing.getAttributeNames()) if (!wanted.hasAttribute(name)) existing.removeAttribute(name);
   for (const { name, value } of wanted.attributes)
     if (existing.getAttribute(name) !== value) existing.setAttribute(name, value);

@@ -5,7 +5,7 @@ export const el = (id) => document.getElementById(id);
 
 /** Makes an element; children are elements or text. */
 export function make(tag, attributes = {}, ...children) {
-  const svg = ['svg', 'polyline', 'polygon', 'line', 'title'].includes(tag);
+  const svg = ['svg', 'polyline', 'polygon', 'line', 'path', 'title'].includes(tag);
   const node = svg ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
   node.append(...children);
