@@ -82,13 +82,43 @@ function load(nodes, queues) {
   return async () => { on = false; await running }
 }
 
-/** An error in the form in which the Python worker sends it. */
+/** Errors in the form in which the Python worker sends them. */
 const STACK_TRACE = `ValueError: there is no template named goodbye
 Traceback (most recent call last):
   File "tasks.py", line 21, in newsletter
     text = render(template, to)
   File "templates.py", line 9, in render
     raise ValueError(f"there is no template named {name}")`
+const LIBRARY_TRACE = `IntegrityError: null value in column "currency" violates not-null constraint
+Traceback (most recent call last):
+  File "/srv/shop/tasks.py", line 48, in price
+    save_prices(catalog, prices)
+  File "/srv/shop/prices.py", line 112, in save_prices
+    session.commit()
+${[['orm/session', 2032, 'commit'], ['orm/session', 4345, 'flush'], ['orm/unitofwork', 466, 'execute'], ['engine/base', 1416, 'execute'], ['engine/default', 941, 'do_execute']]
+    .map(([file, line, name]) => `  File "/srv/venv/lib/python3.13/site-packages/sqlalchemy/${file}.py", line ${line}, in ${name}`).join('\n')}
+sqlalchemy.exc.IntegrityError: null value in column "currency" violates not-null constraint`
+
+/** Workflows in the shape of a diamond that fail at one step, with their callbacks as the packages add and end them. */
+async function diamonds(node) {
+  for (let catalog = 1; catalog <= 10; catalog += 1) {
+    const add = async (queue, ...members) => {
+      const body = members.length === 0 ? JSON.stringify({ catalog }) : `${JSON.stringify({ $after: members, $body: { catalog } })} only-if-succeeded`
+      const after = members.length === 0 ? [] : ['AFTER', members.length, ...members.map(([, id]) => id)]
+      return [queue, (await node.run(['ADDJOB', queue, body, 0, 'KEEP', '1h', 'REPLICATE', 1, ...after])).match(/D-\S+/)[0]]
+    }
+    const end = async ([queue, id], reason) => {
+      while (!(await node.run(['GETJOB', 'NOHANG', 'FROM', queue])).includes(id)) await pause(50)
+      await node.run(reason === undefined ? ['ACKJOB', id] : ['NACK', id, 'DEAD', 'REASON', reason])
+    }
+    const blame = ([queue, id]) => `GiveUp: the member ${id} of ${queue} has not succeeded: dead`
+    const download = await add('download')
+    const [price, stock] = [await add('price', download), await add('stock', download)]
+    const merge = await add('merge', price, stock)
+    const publish = await add('publish', merge)
+    for (const step of [[download], [stock], [price, LIBRARY_TRACE], [merge, blame(price)], [publish, blame(merge)]]) await end(...step)
+  }
+}
 
 /** Adds the two jobs of docs/tutorial.md, and ends them as its Python worker does. */
 async function tutorial(node) {
@@ -176,6 +206,7 @@ try {
   const stop = load(nodes, queues)
   await pause(3000)
   await trouble(nodes[1])
+  await diamonds(nodes[1])
   await nodes[0].run(['PAUSE', 'reports:nightly', 'out', 'BCAST'])
   await pause(260000)
   workers(nodes, ['emails', 'emails', 'invoices', 'audit', 'exports', 'exports'])
@@ -185,12 +216,13 @@ try {
   const retrying = await show(url, '#state=retrying', { ...size, height: 620, scheme: 'dark' })
   for (const row of [1, 2, 3]) await retrying.locator('#jobs input').nth(row).check()
   await picture('page-retrying', retrying)
-  await picture('page-failures', await show(url, '#failures', { ...size, height: 420 }))
+  await picture('page-failures', await show(url, '#failures', { ...size, height: 480 }))
   await picture('page-workers', await show(url, '#workers', { ...size, height: 480 }))
   await picture('page-phone', await show(url, '', phone))
-  const job = await show(url, '#queue=newsletter&state=dead', { ...size, height: 1100 })
+  const job = await show(url, '#queue=price&state=dead', { ...size, height: 1040 })
   await job.locator('#jobs .row').first().click()
   await job.locator('#alike button').waitFor()
+  await job.locator('.graph').waitFor()
   await picture('page-job', job)
   await stop()
 } finally {
