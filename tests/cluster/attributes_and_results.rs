@@ -84,10 +84,10 @@ fn a_result_given_at_a_node_that_does_not_hold_the_job_reaches_the_holders() {
 #[test]
 fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() {
     for (key, result, stays) in [
-        ("disque-resend:abc", " RESULT done", false),
+        ("disque-resend:abc", " RESULT sent", false),
         ("disque-resend:abc", "", true),
-        ("disque-resend:abc:label", " RESULT done", true),
-        ("order-7", " RESULT done", true),
+        ("disque-resend:abc:label", " RESULT sent", true),
+        ("order-7", " RESULT sent", true),
     ] {
         let mut net = Net::cluster(2);
         net.enable_aof(&[0, 1]);
@@ -103,7 +103,7 @@ fn an_outcome_loses_a_generated_key_after_its_window_unless_somebody_reads_it() 
         net.run(Millis(3000));
         for place in [0, restarted] {
             let shown = net.call_ok(place, &format!("SHOW {job}"));
-            assert_eq!((shown.contains(key), shown.contains("done")), (stays, !result.is_empty()), "{shown}");
+            assert_eq!((shown.contains(key), shown.contains("sent")), (stays, !result.is_empty()), "{shown}");
         }
     }
 }
