@@ -56,7 +56,7 @@ class Round:
 
 
 class Loop(threading.Thread):
-    """Repeats `step` with a client of its own, and reconnects after each error."""
+    """Repeats `step` with a client of its own, and leaves reconnecting to the library."""
 
     def __init__(self, sentinels: list[tuple[str, int]], step: Callable[[Any], None]) -> None:
         super().__init__(daemon=True)
@@ -71,8 +71,6 @@ class Loop(threading.Thread):
             try:
                 self.step(self.client)
             except redis.RedisError:
-                self.client.connection_pool.disconnect()
-                self.sentinel.sentinels.append(self.sentinel.sentinels.pop(0))
                 time.sleep(0.2)
 
     def stop(self) -> None:
