@@ -183,7 +183,8 @@ impl Delivery {
         });
         if is_empty {
             self.ask_legacy_nodes(local, queue_id, Need::ReachedZero, out);
-        } else if is_pull_due {
+        }
+        if is_pull_due {
             self.pull(local, queue_id, out);
         }
         // Have the queue's supply and demand re-evaluated at the end of the step.

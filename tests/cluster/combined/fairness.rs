@@ -82,6 +82,24 @@ fn a_busy_worker_gets_the_jobs_of_a_node_without_workers() {
 }
 
 #[test]
+fn a_job_that_keeps_returning_to_its_worker_does_not_hide_those_of_another_node() {
+    each(["NACK ID DELAY 0", "ACKJOB ID THEN ADDJOB q local 0"], |end| {
+        let mut net = cluster(3);
+        fill(&mut net, 0, "q", "remote", 3);
+        fill(&mut net, 1, "q", "local", 1);
+        let is_remote = |_: &u32| {
+            let reply = net.call(1, "GETJOB FROM q");
+            let id = reply.split(' ').find(|word| word.starts_with("D-")).expect("a job");
+            let is_remote = reply.ends_with("remote");
+            net.run(Millis(20));
+            net.call_ok(1, &if is_remote { "ACKJOB ID" } else { end }.replace("ID", id));
+            is_remote
+        };
+        assert_eq!((0..100).filter(is_remote).count(), 3);
+    });
+}
+
+#[test]
 fn a_pattern_serves_each_limited_queue_at_its_rate() {
     each(pairs(&[0, 1], &[(4, 5), (40, 1)]), |(place, (queues, rate))| {
         let mut net = cluster(3);

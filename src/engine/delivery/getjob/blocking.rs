@@ -185,6 +185,12 @@ impl Delivery {
                 continue;
             }
             let waiter = self.unblock(local, key.slot);
+            // Beside a backlog, the worker has only waited for a permit or a vote.
+            let queue = local.store.queues.queue_mut(queue_id);
+            let drained = queue.filter(|queue| queue.len() as u64 <= u64::from(waiter.batch_size).max(1));
+            if let Some(traffic) = drained.and_then(|queue| queue.traffic.as_mut()) {
+                traffic.pulls.worker_has_waited();
+            }
             let mark = out.rows_mark();
             match local.store.queues.queue(queue_id).filter(|_| waiter.batch_size > 1) {
                 Some(queue) => {

@@ -15,13 +15,15 @@ const BACKOFF: ExpBackoff = ExpBackoff::new(PERIOD, Millis(4000));
 /// The pulls of one queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pulls {
-    /// `None` until a worker finds a backlog here, or passes over the empty queue.
+    /// `None` until a worker finds a backlog here, or one job after another, or passes over the empty queue.
     next_at: Option<UnixMillis>,
     /// How many pulls were made since a job last arrived.
     unanswered: u8,
     /// How many jobs workers have taken since the last pull, and when they took the last.
     taken: u32,
     taken_at: UnixMillis,
+    /// Whether that job has left the queue empty, and no worker has waited since.
+    was_last: bool,
 }
 
 impl Pulls {
@@ -30,12 +32,19 @@ impl Pulls {
     #[inline]
     pub(crate) fn job_taken(&mut self, is_last: bool, now: UnixMillis) -> bool {
         (self.taken, self.taken_at) = (self.taken.saturating_add(1), now);
+        let was_last = std::mem::replace(&mut self.was_last, is_last);
         if is_last {
-            self.next_at = None;
-            return false;
+            // Normally the worker waits next. But it did not after the previous job, if that was the last one too.
+            return was_last && self.is_due(now);
         }
         // A pull brings a limited number of jobs, so fast workers pull early.
         self.is_due(now) || (self.unanswered == 0 && self.taken >= 2 * MAX_JOBS)
+    }
+
+    /// Stops the timer, because a worker has waited for a job, and so has reported its demand. An empty queue does not
+    /// prove that: a job may add the next one before its worker returns.
+    pub(crate) fn worker_has_waited(&mut self) {
+        (self.next_at, self.was_last) = (None, false);
     }
 
     /// Returns whether it is time to pull, starting the timer if necessary. Call this while a worker of this queue is
