@@ -168,7 +168,18 @@ test("a trace marks the application's frames, and the search of Failures finds i
   const library = (name) => `  File "/venv/lib/python3.13/site-packages/orm/${name}.py", line 7, in run\n    step()\n`;
   const own = (line, code) => `  File "/srv/shop/tasks.py", line ${line}, in save\n    ${code}\n`;
   const error = 'IntegrityError: order 17 exists';
-  const frames = [own(9, 'store(order)'), own(31, 'commit("<b>")'), library('session'), '  ...\n', library('engine')];
+  // SQLAlchemy 2.0 and 2.1 have these in each commit.
+  const generated = ['<string>', '<sqlalchemy generated _go() wrapper>'].map(
+    (file) => `  File "${file}", line 2, in commit\n`,
+  );
+  const frames = [
+    own(9, 'store(order)'),
+    own(31, 'commit("<b>")'),
+    library('session'),
+    ...generated,
+    '  ...\n',
+    library('engine'),
+  ];
   const job = await add('orders');
   await fail(job, `${error}\nTraceback (most recent call last):\n${frames.join('')}orm.${error}`);
   await open(page, `${url}#failures`);
@@ -180,7 +191,7 @@ test("a trace marks the application's frames, and the search of Failures finds i
   await page.keyboard.press('Enter');
   await shows(page, '#origin', '/srv/shop/tasks.py:31 in save commit("<b>")');
   await expect(page.locator('.trace .application')).toHaveCount(2);
-  await shows(page, '.trace summary', '2 library frames, and some that were omitted');
+  await shows(page, '.trace summary', '4 library frames, and some that were omitted');
   await expect(page.locator('#job-facts dl')).toBeHidden();
   await click(page, '.trace summary');
   // The count of the group shows that the page has refreshed.

@@ -16,7 +16,9 @@ const OTHER_FRAME = /^\s+at \S|^#\d+ /;
 const GAP = /^[\s|]+\.\.\.( \d+ more)?$/;
 const LIBRARY = [
   /[/\\]((site|dist)-packages|node_modules|vendor|\.cargo|rustc)[/\\]/,
-  /[/\\]lib(64)?[/\\](python|pypy)\d|[/\\]Python\d+[/\\]Lib[/\\]|"<frozen /,
+  /[/\\]lib(64)?[/\\](python|pypy)\d|[/\\]Python\d+[/\\]Lib[/\\]/,
+  // Python code without a file is frozen or generated, as by SQLAlchemy and dataclasses.
+  /File "<.*>", line /,
   /[ (]node:|\((<anonymous>|native|index \d+)\)$/,
   /^\s+at (java|javax|jdk|sun|System|Microsoft)\.|^#\d+ (\{main\}|\[internal function\])/,
 ];
