@@ -72,6 +72,16 @@ class LongTraces(Failures):
             ["sqlite3.IntegrityError", "sqlalchemy.exc.IntegrityError"],
         )
 
+    def test_generated_code_counts_as_a_library(self):
+        generated = {}
+        exec("def a(n, f): return b(n - 1, f) if n else f()\ndef b(n, f): return a(n, f)", generated)
+
+        def middle():
+            generated["a"](100, lambda: 1 / 0)
+
+        [error] = self.errors_of(lambda: generated["a"](100, middle))
+        self.assertIn("in middle\n", error)
+
     def test_a_long_trace_of_the_application_keeps_both_ends_and_a_short_one_everything(self):
         def deep():
             ping(200)

@@ -16,7 +16,8 @@ LONGEST_ENTRY = 500
 _FRAME = re.compile(r'[ |]*  File "(.*)", line \d+')
 _MARGIN = re.compile(r"(?: *\| )?")
 _OWN_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
-_STANDARD_LIBRARY = (os.path.dirname(functools.__file__) + os.sep, "<frozen ")
+#: Code without a file, such as `<string>`, is frozen or generated, as by SQLAlchemy and dataclasses.
+_LIBRARY_PREFIXES = (os.path.dirname(functools.__file__) + os.sep, "<")
 _INSTALLED = re.compile(r"[/\\](site|dist)-packages[/\\]")
 
 
@@ -52,7 +53,7 @@ def _kind(entry: str) -> int:
         return 0
     if frame[1].startswith(_OWN_PACKAGE):
         return 2
-    return int(frame[1].startswith(_STANDARD_LIBRARY) or bool(_INSTALLED.search(frame[1])))
+    return int(frame[1].startswith(_LIBRARY_PREFIXES) or bool(_INSTALLED.search(frame[1])))
 
 
 def _join(entries: Sequence[str], omitted: Collection[int]) -> str:
