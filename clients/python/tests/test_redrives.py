@@ -4,10 +4,12 @@ import asyncio
 import json
 import threading
 import urllib.request
+from unittest import mock
 
 import disque
 from disque import asyncio as aio
 from disque._client import _ids
+from disque._connection._pool import Pool
 from servers import PATIENCE, eventually, free_port
 from support import ServerTest
 from workers import WorkerTest
@@ -138,6 +140,13 @@ class Handles(ServerTest):
             self.redrive()
         eventually(lambda: handle.status().state == "waiting", "it is found")
         self.assertRaises(TimeoutError, handle.result, 0.01)
+
+    def test_the_search_for_redrives_of_a_forgotten_job_takes_one_round_trip_to_each_node(self):
+        handle = self.task.handle(_ids.of_moved_job(self.task.enqueue().id))
+        with mock.patch.object(Pool, "exchange", autospec=True, side_effect=Pool.exchange) as exchange:
+            self.assertEqual(handle.status().state, "unknown")
+        # The job, its dead letter and the redrives are each looked up on the usual node, and then on all three.
+        self.assertLessEqual(exchange.call_count, 3 * 4)
 
     def test_it_cancels_the_redriven_job(self):
         for cancel in (lambda handle: handle.cancel(), lambda handle: asyncio.run(handle.acancel())):

@@ -76,10 +76,27 @@ def look(core: Core, id: str) -> Call[Snapshot]:
 def _following_redrives(core: Core, id: str, ask: Callable[[str], Call[Snapshot]]) -> Call[Snapshot]:
     job = yield from ask(id)
     while job.state in ("failed", "unknown") and job.reason in ("dead", "") and _ids.is_id(id):
+        if job.state == "unknown" and not (yield from _may_be_redriven(core, id)):
+            break
         if (latest := (yield from follow_redrives(core, id)).id) == id:
             break
         job = replace((yield from ask(id := latest)), redriven_as=latest)
     return job
+
+
+def _may_be_redriven(core: Core, id: str) -> Call[bool]:
+    """Ask each node in one pipeline for all that `follow_redrives` could find. Most unknown jobs are merely old."""
+    ids = []
+    for _ in range(MAX_UNKNOWN_REDRIVES):
+        ids += [letter_id := _ids.of_dead_letter(id), id := _ids.of_moved_job(letter_id)]
+    for node in _nodes(core):
+        if node and core.pool.topology.is_avoided(node):
+            continue
+        requests = [Request(["SHOW", each], core.pool.reply_timeout, is_repeatable=True) for each in ids]
+        yield from core.pool.exchange(requests, node)
+        if any(each.reply or each.error for each in requests):
+            return True
+    return False
 
 
 def follow_redrives(core: Core, id: str) -> Call[Latest]:
