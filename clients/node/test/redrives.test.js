@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
+import { CLUSTER } from '../src/internal.js';
 import { cluster, eventually } from './servers.js';
 import { client } from './setup.js';
 
@@ -39,6 +40,23 @@ describe('a handle', { concurrency: true, timeout: 120_000 }, () => {
     for (let n = 0; n < 3; n++) await fail('bug').then(redrive);
     await eventually(async () => (await handle.status()).state === 'waiting', 'it is found');
     await assert.rejects(handle.result({ timeout: 10 }), { name: 'TimedOut' });
+  });
+
+  test('looks for all possible redrives of a forgotten job at once, and for each only once', async (t) => {
+    const { disque } = await setUp(t);
+    const cluster = disque[CLUSTER];
+    const exchange = cluster.exchange.bind(cluster);
+    const [asked, rounds] = [[], []];
+    let open = 0;
+    t.mock.method(cluster, 'exchange', (build, options) => {
+      asked.push(build()[1]);
+      if (open++ === 0) rounds.push(build()[1]);
+      return exchange(build, options).finally(() => open--);
+    });
+    const handle = disque.task('q').handle(`D-00000000-${'A'.repeat(24)}-ffff`);
+    assert.equal((await handle.status()).state, 'unknown');
+    assert.equal(rounds.length, 3, 'the job, its dead letter, and the rest');
+    assert.deepEqual(asked, [...new Set(asked)]);
   });
 
   test('cancels the redriven job', async (t) => {

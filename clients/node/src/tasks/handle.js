@@ -11,7 +11,7 @@ const { NO_RESULT, parseData } = require('../markers.js');
 const { refuseUnknown, withCall } = require('../options.js');
 const { fields, isOutage } = require('../replies.js');
 const { atMost, sleep } = require('../timing.js');
-const { hasEnded, latestJob } = require('./latest-job.js');
+const { hasEnded, laterIds, latestJob } = require('./latest-job.js');
 
 /** The server keeps the first and the last four failed attempts of a job. */
 const MAX_HISTORY = 5;
@@ -99,11 +99,10 @@ class TaskHandle {
       if (shown || !hasAllAnswers) throw new TimedOut(`job ${this.id} has not ended yet`);
     }
     // An outage must not hide a failure that is already known.
-    const latest = await this.#latest(id, deadline).catch((error) =>
+    const { id: latest, letter } = await this.#afterEnd(id, Boolean(reason), deadline).catch((error) =>
       isOutage(error) && reason ? { id, letter: undefined } : Promise.reject(error),
     );
-    if (latest.id !== id) return this.#result(latest.id, until, deadline);
-    const letter = latest.letter ?? (await this.#deadLetter(id, deadline, reason ? DEAD_LETTER_PAUSES : []));
+    if (latest !== id) return this.#result(latest, until, deadline);
     if (letter || reason) throw new JobFailed(this.id, 'dead', errorOf(letter));
     throw new ResultExpired(
       `no node remembers job ${this.id}; a result is stored for the task's keep time, unless it is evicted at maxmemory`,
@@ -137,9 +136,8 @@ class TaskHandle {
     const reason = shown?.ended;
     if (reason && reason !== 'dead')
       return { state: FINAL_STATES[reason] ?? 'failed', progress: null, attempt: 0, error: null };
-    const latest = await this.#latest(id, deadline);
-    if (latest.id !== id) return this.#status(latest.id, deadline);
-    const letter = latest.letter ?? (await this.#deadLetter(id, deadline, reason ? DEAD_LETTER_PAUSES : []));
+    const { id: latest, letter } = await this.#afterEnd(id, Boolean(reason), deadline);
+    if (latest !== id) return this.#status(latest, deadline);
     const attempt = Number(fields(letter?.['dead-letter'] ?? [])?.deliveries ?? 0);
     return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
   }
@@ -171,6 +169,29 @@ class TaskHandle {
         if (!isOutage(error) || !(left > 0) || signal?.aborted) throw error;
       }
     }
+  }
+
+  /**
+   * Finds what has become of a dead or unknown job: the ID of its latest redrive, or else its own ID and dead letter.
+   *
+   * @param {string} id
+   * @param {boolean} isDead
+   * @param {Deadline} deadline
+   * @returns {Promise<{ id: string, letter?: Shown | null }>}
+   */
+  async #afterEnd(id, isDead, deadline) {
+    if (!isDead) {
+      const letter = await this.#deadLetter(id, deadline, []);
+      if (letter && !hasEnded(letter)) return { id, letter };
+      // Most unknown jobs are merely old, so one round of lookups rules out a redrive.
+      const later = await Promise.all(
+        laterIds(id).map((each) => showIfPermitted(this.#disque[CLUSTER], each, deadline)),
+      );
+      if (!later.some(({ shown }) => shown)) return { id, letter };
+    }
+    const latest = await this.#latest(id, deadline);
+    if (latest.id !== id || latest.letter) return latest;
+    return { id, letter: await this.#deadLetter(id, deadline, isDead ? DEAD_LETTER_PAUSES : []) };
   }
 
   /**

@@ -43,4 +43,18 @@ async function latestJob(first, show) {
   return latest;
 }
 
-module.exports = { hasEnded, latestJob };
+/**
+ * Returns the IDs that `latestJob` tries after the dead letter of `id`, if it finds nothing.
+ *
+ * @param {string} id
+ */
+function laterIds(id) {
+  const ids = [movedId(deadLetterId(id))];
+  for (let count = 1; count < MAX_UNKNOWN_REDRIVES; count++) {
+    const letter = deadLetterId(ids[ids.length - 1]);
+    ids.push(letter, movedId(letter));
+  }
+  return ids;
+}
+
+module.exports = { hasEnded, laterIds, latestJob };
