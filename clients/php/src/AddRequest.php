@@ -14,9 +14,9 @@ namespace Disque;
 final class AddRequest
 {
     /** In seconds. Longer than the second for which a node waits for a silent peer before it uses fewer replicas. */
-    private const REPLICATION_TIMEOUT = 1.5;
+    public const REPLICATION_TIMEOUT = 1.5;
     /** Seconds by which the reply may be late. This leaves a producer the time to try another node. */
-    private const REPLY_TIMEOUT = 1.5;
+    public const REPLY_TIMEOUT = 1.5;
     /** Seconds for which the key stays reserved. The connection gives a command up well before. */
     private const KEY_WINDOW = 60;
 

@@ -78,15 +78,14 @@ final class Connection
         return $this->repeat(fn (Socket $socket): mixed => $socket->call($command, new Deadline($timeout)));
     }
 
-    /** Sends ACKJOB, and remembers the job so that the next healthy node gets the acknowledgement too. */
-    public function acknowledge(string $id): void
+    /** Remembers the job, so that the next healthy node gets its acknowledgement too. */
+    public function noteAcknowledged(string $id): void
     {
         $recent = $this->recentJobs;
         $recent->enqueue([$id, new Deadline(self::RECENT_SECONDS)]);
         while ($recent->count() > self::MOST_RECENT_JOBS || $recent->bottom()[1]->hasPassed()) {
             $recent->dequeue();
         }
-        $this->call(['ACKJOB', $id]);
     }
 
     /**

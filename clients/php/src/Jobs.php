@@ -13,6 +13,9 @@ use InvalidArgumentException;
  */
 final class Jobs
 {
+    /** The attribute in which the copy of a released job counts the earlier attempts. */
+    private const ATTEMPTS = 'earlier-attempts';
+
     private readonly Connection $connection;
 
     /** @param float $lease how long a worker may keep a job without extending its lease */
@@ -28,9 +31,7 @@ final class Jobs
      */
     public function add(string $queue, string $body, float $delay, int $maxDeliveries): string
     {
-        $options = ['MAXDELIVERIES', $maxDeliveries, 'RETRY', self::duration($this->lease)];
-        $options = [...$options, 'TTL', self::duration($this->settings->ttl + max(0, $delay))];
-        $options = $delay > 0 ? [...$options, 'DELAY', self::duration($delay)] : $options;
+        $options = $this->addOptions($delay, $maxDeliveries);
         return (new AddRequest(self::checked($queue), $body, $options))->send($this->connection);
     }
 
@@ -45,25 +46,37 @@ final class Jobs
         // The server would read `FROM pattern other` as a pattern, but not a longer list.
         $queues = strcasecmp($queues[0], 'pattern') === 0 ? [...$queues, ...$queues, ...$queues] : $queues;
         $waiting = $wait > 0 ? ['TIMEOUT', (int) ceil($wait * 1000)] : ['NOHANG'];
-        $options = [...$waiting, 'LEASE', self::duration($this->lease), 'WITHTOKEN', 'WITHATTEMPT'];
+        $options = [...$waiting, 'LEASE', self::duration($this->lease), 'WITHTOKEN', 'WITHATTEMPT', 'WITHATTRS'];
         $job = $this->connection->fetch(['GETJOB', ...$options, 'FROM', ...$queues], $wait)[0] ?? null;
         if ($job === null) {
             return null;
         }
         $fields = self::fields(array_slice($job, 3));
-        return new Delivery($job[0], $job[1], $job[2], $fields['token'], $fields['attempt']);
+        $earlierAttempts = (int) (self::fields($fields['attributes'] ?? [])[self::ATTEMPTS] ?? 0);
+        return new Delivery($job[0], $job[1], $job[2], $fields['token'], $earlierAttempts + $fields['attempt']);
     }
 
     /** Ends the job. This sends no token, so that a job that has outlived its lease does not run yet again. */
     public function acknowledge(Delivery $job): void
     {
-        $this->connection->acknowledge($job->id);
+        $this->connection->noteAcknowledged($job->id);
+        $this->connection->call(['ACKJOB', $job->id]);
     }
 
-    /** Returns the job to its queue after `$delay`, and counts the attempt. */
+    /**
+     * Replaces the job by a copy at the back of its queue, which is due after `$delay`, and counts the attempt.
+     *
+     * NACK returns a job to the front, where one that is released again and again holds up all others. So it serves
+     * only while the cluster accepts no copy, as when it is full.
+     */
     public function release(Delivery $job, float $delay, ?string $reason): void
     {
-        $this->nack($job, ['DELAY', self::duration(max(0, $delay)), ...($reason === null ? [] : ['REASON', $reason])]);
+        $options = [...$this->addOptions($delay, maxDeliveries: 0), 'ATTR', self::ATTEMPTS, $job->attempt];
+        $options = $reason === null ? $options : [...$options, 'ATTR', 'last-error', $reason];
+        if (!(new ReplaceRequest($job, $options))->send($this->connection)) {
+            $options = ['DELAY', self::duration(max(0, $delay))];
+            $this->nack($job, $reason === null ? $options : [...$options, 'REASON', $reason]);
+        }
     }
 
     public function deadLetter(Delivery $job, string $reason): void
@@ -86,6 +99,14 @@ final class Jobs
     public function purge(string $queue): void
     {
         $this->connection->call(['QPURGE', self::checked($queue)]);
+    }
+
+    /** @return list<string|int> */
+    private function addOptions(float $delay, int $maxDeliveries): array
+    {
+        $options = ['MAXDELIVERIES', $maxDeliveries, 'RETRY', self::duration($this->lease)];
+        $options = [...$options, 'TTL', self::duration($this->settings->ttl + max(0, $delay))];
+        return $delay > 0 ? [...$options, 'DELAY', self::duration($delay)] : $options;
     }
 
     /** @param list<string> $options */

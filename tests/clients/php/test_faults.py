@@ -54,6 +54,20 @@ def test_no_confirmed_job_is_lost_and_no_waiting_job_fails(request, nodes, frame
     assert framework != "laravel" or app.failures() == []
 
 
+@pytest.mark.parametrize("victims", [[0], [1, 2]])
+def test_a_job_is_released_after_nodes_have_died(laravel, nodes, victims):
+    laravel.use(url_of(*nodes))
+    laravel.dispatch(["a"], "waits: true, failures: 2, tries: 9")
+    worker = laravel.work()
+    laravel.wait_for(1)
+    for victim in victims:
+        hit(nodes[victim], "kill")
+    laravel.open_gate()
+    wait_until(lambda: any(run["attempt"] == 3 for run in laravel.runs()), "the job has succeeded")
+    laravel.stop(worker)
+    assert ([run["attempt"] for run in laravel.runs()], laravel.failures()) == ([1, 2, 3], [])
+
+
 @pytest.mark.parametrize("fault", SIGNALS)
 def test_an_extended_lease_survives_its_node(laravel, nodes, fault):
     laravel.use(url_of(*nodes) + "?retry_after=3")

@@ -63,10 +63,23 @@ def test_a_job_runs_although_its_lease_cannot_be_extended(laravel, node):
 
 def test_laravel_counts_the_tries_whatever_the_queues_policy_says(laravel, node):
     node.ask("QCONF", "SET", "default", "max-deliveries", 1, "backoff", "1h..2h", "retry", 0, "ttl", 1)
-    job = push(laravel, "'a', failures: 9, tries: 9, backoff: [0, 0, 3600]")
-    laravel.work()
+    push(laravel, "'a', failures: 9, tries: 9, backoff: [0, 0, 3600]")
+    worker = laravel.work()
     assert [run["attempt"] for run in laravel.wait_for(3)] == [1, 2, 3]
-    assert fields(node.ask("SHOW", job))["last-error"] == b"RuntimeException: a is broken"
+    laravel.stop(worker)
+    [job] = node.unfinished("default")
+    assert fields(fields(node.ask("SHOW", job))["attributes"])["last-error"] == b"RuntimeException: a is broken"
+
+
+@pytest.mark.parametrize("obstacle", [("CONFIG", "SET", "maxmemory", 1), ("PAUSE", "default", "in")])
+def test_a_release_counts_although_the_node_accepts_no_new_job(laravel, node, obstacle):
+    push(laravel, "'a'")
+    laravel.php("Queue::pop()->release(); $job = Queue::pop()")
+    node.ask(*obstacle)
+    laravel.php("$job->release()")
+    node.ask("PAUSE", "default", "none")
+    assert wait_until(lambda: laravel.php("return Queue::pop()?->attempts()"), "the job is back") == 3
+    assert len(node.unfinished("default")) == 1
 
 
 def test_the_ttl_counts_from_the_end_of_the_delay(laravel, node):

@@ -45,6 +45,19 @@ def test_a_failing_job_follows_its_backoff_list_until_its_last_try(app):
     assert runs[2]["at"] >= int(runs[1]["at"]) + 2
 
 
+def test_a_released_job_returns_behind_the_waiting_jobs(app):
+    app.dispatch(["broken"], "failures: 2, tries: 3")
+    app.dispatch(["a", "b"])
+    app.work()
+    runs = [(run["name"], run["attempt"]) for run in app.wait_for(5)]
+    assert runs == [("broken", 1), ("a", 1), ("b", 1), ("broken", 2), ("broken", 3)]
+
+
+def test_the_size_includes_a_job_in_its_backoff(app):
+    app.dispatch(["a"])
+    assert app.php("Queue::pop()->release(3600); return [Queue::pop(), Queue::size()]") == [None, 1]
+
+
 def test_a_timeout_kills_the_worker_and_fails_the_job_on_its_last_try(app):
     app.dispatch(["slow"], "waits: true, timeout: 1")
     assert app.work().wait(PATIENCE) == -signal.SIGKILL

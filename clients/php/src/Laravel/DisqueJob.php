@@ -19,6 +19,8 @@ final class DisqueJob extends Job implements JobContract
 {
     /** Seconds by which a lease outlasts the job's timeout, so that the worker can still report the timeout. */
     private const LEASE_MARGIN = 10;
+    /** In bytes. The reason becomes an attribute, and the server refuses long ones. */
+    private const LONGEST_REASON = 1024;
 
     private ?string $reason = null;
 
@@ -82,7 +84,7 @@ final class DisqueJob extends Job implements JobContract
      */
     public function noteException(Throwable $exception): void
     {
-        $this->reason = $exception::class . ': ' . $exception->getMessage();
+        $this->reason = mb_strcut($exception::class . ': ' . $exception->getMessage(), 0, self::LONGEST_REASON);
     }
 
     private function extendLease(int $timeout): void

@@ -1,0 +1,42 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque;
+
+/**
+ * One ACKJOB … THEN, which atomically replaces a leased job by a copy. The server recognizes a resend.
+ *
+ * @internal
+ */
+final class ReplaceRequest
+{
+    /** @param list<string|int> $options the copy's options for ADDJOB */
+    public function __construct(private readonly Delivery $job, private readonly array $options)
+    {
+    }
+
+    /** Returns false if the server has refused the copy. */
+    public function send(Connection $connection): bool
+    {
+        $isReplaced = $connection->repeat($this->attempt(...));
+        if ($isReplaced) {
+            $connection->noteAcknowledged($this->job->id);
+        }
+        return $isReplaced;
+    }
+
+    private function attempt(Socket $socket, Deadline $deadline): bool
+    {
+        $copy = ['ADDJOB', $this->job->queue, $this->job->body, (int) (AddRequest::REPLICATION_TIMEOUT * 1000)];
+        $command = ['ACKJOB', $this->job->id, 'TOKEN', $this->job->token, 'THEN', ...$copy, ...$this->options];
+        try {
+            $socket->call($command, $deadline->within(AddRequest::REPLICATION_TIMEOUT + AddRequest::REPLY_TIMEOUT));
+            return true;
+        } catch (Refused $refusal) {
+            // A lack of nodes or of disk space can last long, and the worker must go on meanwhile.
+            $mayLast = $refusal->startsWith('NOREPL Not enough') || $refusal->startsWith('MISCONF');
+            return $refusal->isTemporary() && !$mayLast ? throw $refusal : false;
+        }
+    }
+}
