@@ -115,8 +115,8 @@ final class Jobs
         try {
             $this->connection->call(['NACK', $job->id, ...$options, 'TOKEN', $job->token]);
         } catch (Refused $refusal) {
-            // After STALE, the job has ended or another worker has it, so there is nothing to return.
-            if (!$refusal->startsWith('STALE')) {
+            // The job has ended or another worker has it, so there is nothing to return.
+            if (!$refusal->startsWith('STALE') && !$refusal->startsWith('CANCELLED')) {
                 throw $refusal;
             }
         }

@@ -82,6 +82,12 @@ def test_a_release_counts_although_the_node_accepts_no_new_job(laravel, node, ob
     assert len(node.unfinished("default")) == 1
 
 
+def test_a_release_does_not_undo_queue_clear(laravel, node):
+    push(laravel, "'a'")
+    laravel.php("$job = Queue::pop(); Queue::clear('default'); $job->release()")
+    assert node.unfinished("default") == []
+
+
 def test_the_ttl_counts_from_the_end_of_the_delay(laravel, node):
     day = 86400
     job = fields(node.ask("SHOW", laravel.php(f"return Queue::later({40 * day}, new Job('a'))")))
