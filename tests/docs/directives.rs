@@ -11,6 +11,7 @@ fn directives(line: &str) -> Option<Vec<String>> {
     let (_, arguments) = line.split_once("disque-server ").filter(|_| !line.contains(['|', '<']))?;
     let end = |text: &str| text.find(['`', '&']).or(text.find(" #")).unwrap_or(text.len());
     let arguments = arguments[..end(arguments)].replace(['"', ',', '[', ']'], " ");
+    let arguments = arguments.replace("$port", "7711").replace("$(mktemp -d)", "/tmp");
     let words: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
     let first = words.iter().position(|word| word.starts_with("--"))?;
     Some(words[first..].to_vec())
