@@ -339,7 +339,7 @@ fn last_argument_comes_from_standard_input_byte_for_byte() {
 fn command_is_repeated_as_often_as_asked() {
     let server = FakeServer::resp3(b"+PONG\r\n");
     assert_eq!(server.shown(&["-r", "3", "-i", "0.001", "PING"]), "PONG\nPONG\nPONG\n");
-    assert_eq!(server.requests(), ["HELLO 3", "PING", "PING", "PING"]);
+    assert_eq!(server.requests(), ["HELLO 3", "HELLO", "PING", "PING", "PING"]);
     assert_eq!(server.shown(&["-r", "0", "PING"]), "");
 }
 
