@@ -371,6 +371,15 @@ impl Client {
         was_blocked
     }
 
+    /// Whether the client has nothing to run, and no end of input to handle, until its socket reports more.
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        let has_input =
+            self.readable || self.read_closed || !self.input.is_empty() || self.reader.has_begun();
+        let is_in_exec = !self.details.executing.is_empty() || self.details.has_lost_replies;
+        self.input_state == InputState::Ready && !has_input && !is_in_exec
+    }
+
     /// Returns the client's address.
     pub(in crate::net) fn peer(&self) -> &str {
         &self.details.peer

@@ -400,8 +400,8 @@ impl Connections {
         self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text));
     }
 
-    /// Writes the reply to request `id` in request order, and resumes the client if it was waiting for it. `writer`
-    /// looks at the client, and returns the function that encodes the reply.
+    /// Writes the reply to request `id` in request order, and resumes the client if it was waiting for it and has
+    /// more to run. `writer` looks at the client, and returns the function that encodes the reply.
     #[inline]
     fn answer<W: FnOnce(&mut Output)>(
         &mut self,
@@ -418,7 +418,7 @@ impl Connections {
             if client.answer_awaited(id, write) {
                 let should_resume =
                     client.awaiting.is_empty() || client.input_state == InputState::BehindReplies;
-                if should_resume && Some(slot) != cause.requester {
+                if should_resume && Some(slot) != cause.requester && !client.is_idle() {
                     self.mark_resume(slot);
                 }
                 self.mark_dirty(slot);
@@ -432,7 +432,9 @@ impl Connections {
         // The requester is still running, so it needs no resuming, and `end_command` calls `end_skip` for it.
         if was_blocked && Some(slot) != cause.requester {
             client.end_skip();
-            self.mark_resume(slot);
+            if !client.is_idle() {
+                self.mark_resume(slot);
+            }
         }
         self.mark_dirty(slot);
     }
