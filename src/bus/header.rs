@@ -325,6 +325,7 @@ pub(super) fn ip_field(ip: Option<IpAddr>) -> [u8; IP_LEN] {
 
 /// Parses an address, which must end with a zero byte. The bytes after that are ignored.
 pub(super) fn read_ip(field: &[u8]) -> Option<IpAddr> {
-    let end = field.iter().position(|byte| *byte == 0)?;
+    // Most nodes announce no address, and the parser takes long to refuse an empty one.
+    let end = field.iter().position(|byte| *byte == 0).filter(|end| *end > 0)?;
     std::str::from_utf8(&field[..end]).ok()?.parse().ok()
 }

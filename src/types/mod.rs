@@ -20,6 +20,7 @@ mod decimal;
     allow(dead_code, reason = "tools and tasks derive only the IDs of dead letters")
 )]
 mod derived_id;
+mod digits;
 mod duration;
 #[cfg(feature = "server")]
 mod durations;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::digits::{NO_DIGIT, hex_from, hex_into};
+
 /// A node's identity: 20 bytes, written as 40 lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId([u8; 20]);
@@ -29,29 +31,14 @@ impl NodeId {
     pub fn parse(text: &[u8]) -> Option<NodeId> {
         let text: &[u8; 40] = text.try_into().ok()?;
         let mut bytes = [0; 20];
-        for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
-            *byte = hex_value(pair[0])? << 4 | hex_value(pair[1])?;
-        }
-        Some(NodeId(bytes))
+        (hex_into(&mut bytes, text) & NO_DIGIT == 0).then_some(NodeId(bytes))
     }
 
     /// The text form.
     pub fn text(&self) -> [u8; 40] {
         let mut text = [0; 40];
-        for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(self.0) {
-            *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]];
-        }
+        hex_from(&mut text, &self.0);
         text
-    }
-}
-
-pub(super) const HEX: &[u8; 16] = b"0123456789abcdef";
-
-pub(super) const fn hex_value(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        _ => None,
     }
 }
 

@@ -131,7 +131,7 @@ fn write_escaped(text: &mut String, bytes: &[u8]) {
     let is_plain = |byte: &u8| {
         byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b':' | b'*' | b'+' | b'=')
     };
-    let digit = |value: u8| char::from(super::node::HEX[usize::from(value)]);
+    let digit = |value: u8| char::from(super::digits::HEX[usize::from(value)]);
     // Each run is plain bytes followed by at most one byte to escape.
     for run in bytes.split_inclusive(|byte| !is_plain(byte)) {
         let (plain, other) = run.split_at(run.len() - usize::from(!run.last().is_some_and(is_plain)));
