@@ -35,7 +35,10 @@ pub(super) const TOKEN: ArgDoc = ArgDoc {
 
 /// Parses the value of TOKEN.
 pub(super) fn token(text: &[u8]) -> Result<u64, CommandError> {
-    arguments::integer(text).ok().and_then(|number| u64::try_from(number).ok()).ok_or(CommandError::TokenForm)
+    match arguments::integer(text) {
+        Ok(number @ 0..) => Ok(number.cast_unsigned()),
+        _ => Err(CommandError::TokenForm),
+    }
 }
 
 /// Builds a request that takes effect only if the worker's fencing token is current.
@@ -45,19 +48,19 @@ pub(super) fn fenced<'a>(
     act: FencedAct<'a>,
     attempt: Attempt,
 ) -> Result<Request<'a>, CommandError> {
-    let id = arguments::job_id(id)?.ok_or(CommandError::BadJobId)?;
+    let Some(id) = arguments::job_id(id)? else { return Err(CommandError::BadJobId) };
     Ok(Request::Worker(WorkerRequest::Fenced(Box::new(Fenced { id, token, act }), None, attempt)))
 }
 
 /// Parses an ACKJOB whose arguments are not all IDs. They must then be `id TOKEN token`.
-#[cold]
 fn parse_ack_with_token<'a>(
     words: ArgList<'a>,
     result: Option<&'a [u8]>,
 ) -> Result<Request<'a>, CommandError> {
     let is_token = |word: &[u8]| word.eq_ignore_ascii_case(b"TOKEN");
-    match words.iter().take(4).collect::<Vec<_>>()[..] {
-        [id, word, number] if is_token(word) => {
+    let mut rest = words.iter();
+    match [rest.next(), rest.next(), rest.next(), rest.next()] {
+        [Some(id), Some(word), Some(number), None] if is_token(word) => {
             fenced(id, token(number)?, FencedAct::Ack { result }, Attempt::Counted)
         }
         _ if words.iter().any(is_token) => Err(CommandError::TokenForm),

@@ -13,7 +13,8 @@ const TIMEOUT_MAX: i64 = Span32::MAX.0 as i64;
 
 /// Reads an integer of 64 bits with an optional sign; the empty string is zero.
 pub fn integer(text: &[u8]) -> Result<i64, CommandError> {
-    signed(text).ok_or(CommandError::NotAnInteger)
+    let Some(number) = signed(text) else { return Err(CommandError::NotAnInteger) };
+    Ok(number)
 }
 
 fn signed(text: &[u8]) -> Option<i64> {

@@ -235,7 +235,7 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         first_queue: None,
     };
     options::parse(&GETJOB_OPTIONS, &args, 1, &mut options, options::refuse)?;
-    let first_queue = options.first_queue.ok_or(CommandError::Syntax)?;
+    let Some(first_queue) = options.first_queue else { return Err(CommandError::Syntax) };
     let wait = match (options.no_hang, options.timeout) {
         (true, _) => Wait::Moment,
         (false, Millis(0)) => Wait::Forever,

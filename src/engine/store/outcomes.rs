@@ -558,9 +558,10 @@ pub(crate) fn successor_of(job: &JobId, why: Derivation) -> JobId {
 
 /// Builds the extras of an outcome for a job that ends at `now`.
 pub(crate) fn end_at(now: UnixMillis, why: EndReason, result: Option<&[u8]>) -> Extras<'static> {
-    let mut outcome = Extras::of(&[(ENDED, why.word().as_bytes()), (ENDED_AT, &now.0.to_le_bytes())]);
-    if let Some(result) = result {
-        outcome.set(RESULT, result);
-    }
-    outcome
+    let entries = [
+        (ENDED, why.word().as_bytes()),
+        (ENDED_AT, &now.0.to_le_bytes()),
+        (RESULT, result.unwrap_or_default()),
+    ];
+    Extras::of(if result.is_some() { &entries } else { &entries[..2] })
 }
