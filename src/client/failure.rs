@@ -8,9 +8,6 @@ use super::{Error, JobId, words};
 
 /// The most causes of an error that a reason lists.
 const MAX_CAUSES: usize = 16;
-/// What an error's own message keeps before its cause. The server groups failures by the first 24 words or 256 bytes.
-const START_WORDS: usize = 10;
-const START_BYTES: usize = 100;
 
 /// The error that a worker's handler returns for a failed job. Every error converts into it, so `?` is enough.
 ///
@@ -109,21 +106,15 @@ impl Failure {
     }
 }
 
-/// Adds the root cause to the first line of a message that does not name it. If the message must be shortened for that,
-/// it follows whole.
+/// Adds the root cause to the first line of a message, unless that line names it.
 fn with_root_cause(message: String, cause: Option<String>) -> String {
     let first_line = message.lines().next().unwrap_or_default();
-    let cause = cause.as_deref().and_then(|cause| cause.lines().next());
-    let Some(cause) = cause.filter(|cause| !first_line.contains(cause)) else { return message };
-    let words_end = first_line.match_indices(' ').nth(START_WORDS - 1).map_or(first_line.len(), |(at, _)| at);
-    let start = &first_line[..first_line.floor_char_boundary(words_end.min(START_BYTES))];
-    if start == message {
-        return format!("{message} (caused by {cause})");
+    match cause.as_deref().and_then(|cause| cause.lines().next()) {
+        Some(cause) if !first_line.contains(cause) => {
+            format!("{first_line} (caused by {cause}){}", &message[first_line.len()..])
+        }
+        _ => message,
     }
-    // The server would take all that follows an open quote for a value.
-    let open_quote =
-        start.rfind(['\'', '"', '`']).filter(|at| start[..*at].ends_with([' ', '(', '=', '[', '{']));
-    format!("{} ... (caused by {cause})\n{message}", start[..open_quote.unwrap_or(start.len())].trim_end())
 }
 
 // This blanket conversion is why `Failure` implements neither `Display` nor `Error`: it would overlap
@@ -144,13 +135,12 @@ mod tests {
     #[test]
     fn the_first_line_names_the_root_cause_unless_the_message_does() {
         let long = "the query has failed: select a from b where 'Mary Ann Smith'";
-        let cut = format!("the query has failed: select a from b where ... (caused by refused)\n{long}");
         for (message, cause, expected) in [
             ("no sync", None, "no sync"),
             ("no sync", Some("refused"), "no sync (caused by refused)"),
             ("no sync: refused", Some("refused"), "no sync: refused"),
-            ("no\nsync", Some("refused\ntwice"), "no ... (caused by refused)\nno\nsync"),
-            (long, Some("refused"), &cut),
+            ("no\nsync", Some("refused\ntwice"), "no (caused by refused)\nsync"),
+            (long, Some("refused"), &format!("{long} (caused by refused)")),
         ] {
             assert_eq!(with_root_cause(message.to_owned(), cause.map(str::to_owned)), expected);
         }
