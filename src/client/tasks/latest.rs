@@ -68,7 +68,10 @@ pub(super) fn of_handle(client: &mut Client, id: &JobId) -> Result<Latest, Error
         if shown.is_some() {
             found_at = Instant::now();
         }
-        is_over = !has_all_answers && found_at.elapsed() > SEARCH_IN_VAIN;
+        // A redrive ends a dead letter as `moved`, so nothing follows one that was acknowledged or removed.
+        let reason = shown.as_ref().and_then(|shown| shown.text("ended"));
+        let is_last = reason.is_some_and(|reason| reason != "dead" && reason != "moved");
+        is_over = is_last || !has_all_answers && found_at.elapsed() > SEARCH_IN_VAIN;
         Ok(shown)
     })
 }

@@ -47,3 +47,18 @@ fn a_handle_cancels_the_redriven_job_also_if_the_earlier_outcomes_are_gone() -> 
     }
     Ok(())
 }
+
+#[test]
+fn a_handle_looks_for_no_redrive_of_a_dead_letter_that_was_acknowledged() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let handle = block_on(SEND.enqueue(&disque, &mail("a")))?;
+    fail_next(&mut client, "bug");
+    let letter = client.get_jobs(&["mail.dead"], no_wait())?.remove(0);
+    client.ack(&[letter.id])?;
+    block_on(handle.cancel())?;
+    let statistics = client.command(&["INFO", "commandstats"])?;
+    let statistics = String::from_utf8_lossy(statistics.bytes().expect("text"));
+    assert!(statistics.contains("cmdstat_show:calls=2,"), "the job and its dead letter: {statistics}");
+    assert_eq!(block_on(handle.status())?.state, State::Failed);
+    Ok(())
+}
