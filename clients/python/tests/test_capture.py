@@ -195,6 +195,26 @@ class Scenarios(ServerTest):
 
 
 class Captures(ServerTest):
+    def test_a_duplicate_is_listed_but_does_not_run(self):
+        ran = []
+        task = disque.Worker(NOWHERE).task(queue="q", key="k")(lambda n: ran.append(n))
+        with capture() as tasks:
+            handles = [task.enqueue(1), task.enqueue(2)]
+            self.assertEqual(tasks.calls(task), [{"n": 1}, {"n": 2}])
+            listed = [(each.id, each.options["key"]) for each in tasks.enqueued]
+            self.assertEqual(listed, [(handles[0].id, "k")] * 2)
+            tasks.run()
+            self.assertEqual((ran, handles[1].status().state), ([1], OK))
+
+    def test_a_job_that_a_test_removes_from_the_list_releases_its_key(self):
+        task = disque.Worker(NOWHERE).task(queue="q", key="k")(lambda n: n)
+        with capture() as tasks:
+            task.enqueue(1)
+            tasks.enqueued.clear()
+            handle = task.enqueue(2)
+            tasks.run()
+            self.assertEqual(handle.result(), 2)
+
     def test_without_the_option_no_hook_of_the_worker_runs(self):
         app = Application(disque)
         with capture(eager=True):

@@ -69,6 +69,8 @@ class EnqueuedTask:
     _task: Runnable = field(repr=False)
     _job: Job = field(repr=False)
     _snapshot: Snapshot = field(repr=False)
+    #: The key that it has taken, which differs from its option for a further job of `rerun`.
+    _key: bytes | None = field(default=None, repr=False)
     #: When its `window` ends, in Unix seconds.
     _reserved_until: float = field(default=0.0, repr=False)
 
@@ -84,8 +86,6 @@ class Capture:
         #: Whether `run` calls the `on_start`, `around` and `on_stop` hooks of the tasks' workers.
         self.hooks = hooks
         self._eager = eager
-        #: By queue and key, the job that has last taken the key.
-        self._keys: dict[tuple[str, bytes], EnqueuedTask] = {}
         #: The workers whose start hooks have been called, and whether one of those hooks is running.
         self._started: list[Hooked] = []
         self._is_starting = False
@@ -174,14 +174,16 @@ class Capture:
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
         if "key" in given and (holder := self._take_key(entry)):
-            return holder.id
+            # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
+            entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
         self.enqueued.append(entry)
-        return id
+        return entry.id
 
     def _take_key(self, entry: EnqueuedTask) -> EnqueuedTask | None:
         """Give a new job its key as the server would, or return the job that keeps it from being added."""
         for key, replaces in _rerun.keys(entry.options):
-            holder = self._keys.get((entry.queue, key))
+            holders = (each for each in reversed(self.enqueued) if each._key == key and each.queue == entry.queue)
+            holder = next(holders, None)
             if holder and replaces and holder._snapshot.state == "waiting":
                 holder._snapshot = replace(holder._snapshot, state="cancelled", reason="replaced")
             elif holder and (holder._is_unfinished or time.time() < holder._reserved_until):
@@ -190,7 +192,7 @@ class Capture:
                 break
             if window := entry.options.get("window"):
                 entry._reserved_until = time.time() + seconds(window)
-            self._keys[entry.queue, key] = entry
+            entry._key = key
             return None
         return holder
 
