@@ -12,11 +12,6 @@ const MAX_REASON_BYTES = 4096;
 const MAX_LINE = 500;
 /** How many causes, and how many members of an `AggregateError`, are described. */
 const MAX_NESTED = 4;
-/** What an error's own message keeps before its cause. The server groups failures by the first 24 words or 256 bytes. */
-const START = /^\s*\S+(?:\s+\S+){0,9}/;
-const MAX_START = 100;
-/** The server would take all that follows an open quote for a value. */
-const OPEN_QUOTE = /(?<=[\s(=[{])['"`](?=\S)[^'"`]*$/;
 
 /**
  * One line, and for an unexpected error its stack trace and causes.
@@ -26,10 +21,9 @@ const OPEN_QUOTE = /(?<=[\s(=[{])['"`](?=\S)[^'"`]*$/;
 function failureText(error) {
   const lines = ['Error: a value that cannot be described'];
   try {
-    const own = (lines[0] = headline(error));
+    lines[0] = headline(error);
     const isExpected = error instanceof GiveUp || error instanceof JobAborted;
     if (!isExpected) lines[0] = headlineWithCause(error);
-    if (!lines[0].startsWith(own.trimEnd())) lines.push(own);
     for (
       let each = isExpected ? error.cause : error, depth = 0;
       each && depth < MAX_NESTED;
@@ -56,9 +50,7 @@ function headlineWithCause(error) {
   for (let depth = 1; depth < MAX_NESTED && cause?.cause; depth++) cause = cause.cause;
   const message = typeof cause === 'string' ? cause : cause?.message;
   if (cause === error || (message && own.includes(message))) return own;
-  const start = (START.exec(own)?.[0] ?? own).slice(0, MAX_START);
-  const outer = start === own.trimEnd() ? start : `${start.replace(OPEN_QUOTE, '').trimEnd()} ...`;
-  return `${outer} (caused by ${headline(cause)})`.slice(0, MAX_LINE);
+  return `${own.trimEnd()} (caused by ${headline(cause)})`.slice(0, MAX_LINE);
 }
 
 /**

@@ -61,7 +61,7 @@ test('the first line names the root cause, unless the message does', async (t) =
     [new Error('no sync', { cause: 'busy' }), 'Error: no sync (caused by Error: busy)'],
     [new Error('no sync: refused', { cause: refused }), 'Error: no sync: refused'],
     [new GiveUp('no address', { cause: refused }), 'Error: no address'],
-    [new Error(query, { cause: refused }), `Error: ${query.slice(0, -17)} ... (caused by Error: refused)`],
+    [new Error(query, { cause: refused }), `Error: ${query} (caused by Error: refused)`],
   ];
   const statuses = await failures(
     t,
@@ -71,7 +71,6 @@ test('the first line names the root cause, unless the message does', async (t) =
     statuses.map(({ error }) => error.split('\n')[0]),
     cases.map(([, line]) => line),
   );
-  assert.equal(statuses.at(-1).error.split('\n')[1], `Error: ${query}`);
 });
 
 test('the server tells failures of fetch apart by their causes', async (t) => {

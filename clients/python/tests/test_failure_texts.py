@@ -153,9 +153,7 @@ class FirstLines(Failures):
             raising(RuntimeError("no sync: refused"), middle): "RuntimeError: no sync: refused",
             raising(TimeoutError(), asyncio.CancelledError()): "TimeoutError: ",
             raising(disque.GiveUp("no address"), KeyError("to")): "GiveUp: no address",
-            raising(query, middle): (
-                "RuntimeError: the query has failed: select a where name ... (caused by OSError: refused)"
-            ),
+            raising(query, middle): f"RuntimeError: {query} (caused by OSError: refused)",
         }
         self.assertEqual(self.lines_of(*cases), list(cases.values()))
 

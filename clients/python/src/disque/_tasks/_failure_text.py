@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import traceback
 
 from .._work import GiveUp, TryAgain
@@ -14,11 +13,6 @@ from . import _exception_groups, _traces
 LONGEST_REASON = 4096
 #: So many causes of an error are followed.
 MAX_CAUSES = 16
-#: What an error's own message keeps before its cause. The server groups failures by the first 24 words or 256 bytes.
-_START = re.compile(r"\s*\S+(?:\s+\S+){0,9}")
-_LONGEST_START = 100
-#: The server would take all that follows an open quote for a value.
-_OPEN_QUOTE = re.compile(r"""(?<=[\s(=\[{])(['"`])(?=\S)[^'"`]*$""")
 
 
 def describe(error: BaseException, hung_at: str = "") -> str:
@@ -41,7 +35,7 @@ def headline(error: BaseException) -> str:
         by_type = {type(leaf).__name__: leaf for leaf in reversed(_exception_groups.leaves(error))}
         named = "; ".join(_with_cause(by_type[name]) for name in sorted(by_type))
         message = getattr(error, "message", "")  # Unlike `str`, it does not count the members.
-        return f"{_start_of(f'{type(error).__name__}: {message}')} [{named}]"
+        return f"{type(error).__name__}: {message} [{named}]"
     return _with_cause(error)
 
 
@@ -58,7 +52,7 @@ def _with_cause(error: BaseException) -> str:
     message = _message_of(cause)
     if (message or type(cause).__name__) in own:
         return own
-    return f"{_start_of(own)} (caused by {type(cause).__name__}: {message})"
+    return f"{own.rstrip()} (caused by {type(cause).__name__}: {message})"
 
 
 def _message_of(error: BaseException) -> str:
@@ -66,11 +60,6 @@ def _message_of(error: BaseException) -> str:
         return str(error)
     except Exception:
         return "<exception str() failed>"  # As in a traceback.
-
-
-def _start_of(text: str) -> str:
-    start = match[0][:_LONGEST_START] if (match := _START.match(text)) else text
-    return text.rstrip() if start == text.rstrip() else _OPEN_QUOTE.sub("", start).rstrip() + " ..."
 
 
 def one_line(text: str) -> str:
