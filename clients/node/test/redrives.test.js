@@ -59,6 +59,21 @@ describe('a handle', { concurrency: true, timeout: 120_000 }, () => {
     assert.deepEqual(asked, [...new Set(asked)]);
   });
 
+  test('looks for no redrive of a dead letter that was acknowledged', async (t) => {
+    const { task, disque, fail } = await setUp(t);
+    const { id } = await task.enqueue();
+    await fail('bug');
+    const [letter] = await disque.fetch('q.dead', { timeout: 20_000 });
+    await letter.ack();
+    const handle = disque.task('q').handle(id);
+    await assert.rejects(handle.result(), { name: 'JobFailed' });
+    const exchange = t.mock.method(disque[CLUSTER], 'exchange');
+    assert.equal((await handle.status()).state, 'failed');
+    await handle.cancel();
+    const asked = exchange.mock.calls.map(({ arguments: [build] }) => build()).filter(([name]) => name === 'SHOW');
+    assert.deepEqual(new Set(asked.map(([, each]) => each)), new Set([id, letter.id]));
+  });
+
   test('cancels the redriven job', async (t) => {
     const { task, fail, redrive } = await setUp(t);
     const handle = await task.enqueue();

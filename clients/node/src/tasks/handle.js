@@ -204,7 +204,9 @@ class TaskHandle {
       if (isOver) return null;
       const { shown, hasAllAnswers } = await showIfPermitted(this.#disque[CLUSTER], each, deadline);
       if (shown) foundAt = performance.now();
-      isOver = !hasAllAnswers && performance.now() - foundAt > SEARCH_IN_VAIN;
+      // A redrive ends a dead letter as `moved`, so nothing follows one that was acknowledged or removed.
+      const isLast = Boolean(shown?.ended) && !['dead', 'moved'].includes(shown?.ended);
+      isOver = isLast || (!hasAllAnswers && performance.now() - foundAt > SEARCH_IN_VAIN);
       return shown;
     });
   }
