@@ -1,6 +1,7 @@
 """A task's hook `on_final_failure`."""
 
 import asyncio
+import functools
 import threading
 import uuid
 from unittest import mock
@@ -97,6 +98,26 @@ class Threads(WorkerTest):
         self.start()
         eventually(lambda: len(self.calls) == 2, "the worker stops")
         self.assertEqual(self.calls, ["hook", "stop"])
+
+    def test_a_stopping_worker_gives_up_on_it_after_the_grace_period(self):
+        def hang(arguments, error):
+            self.calls.append("hook")
+            release.wait()
+
+        # Neither limit may be what ends the wait.
+        self.enter(mock.patch("disque._tasks._final_failure.TIMEOUT", 10 * PATIENCE))
+        client = functools.partial(self.package.Disque, self.node.address, reply_timeout=10 * PATIENCE)
+        self.worker = self.package.Worker(client=client, grace=0.05)
+        self.failing("q", disque.GiveUp(), on_final_failure=hang)
+        self.disque.add("q", f'{{"order": "{ORDER}"}}')
+        release = threading.Event()
+        self.worker.on_stop(lambda: self.calls.append("stop"))
+        self.start()
+        self.addCleanup(release.set)
+        eventually(lambda: self.calls, "the hook runs")
+        self.worker.stop()
+        eventually(lambda: "stop" in self.calls, "the worker stops")
+        self.assertTrue(self.has_logged("on_final_failure has not ended in time"))
 
 
 class Asyncio(Threads):

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
-from .._work import _current_job, log, new_job_context
+from .._work import POLL, _current_job, log, new_job_context
 from ..jobs import Job
 from . import _handlers
 from ._threads import threads
@@ -41,19 +43,24 @@ class FinalFailure:
     def run_here(self) -> None:
         new_job_context().run(self._call_blocking)
 
-    def run_in_thread(self) -> None:
+    def run_in_thread(self, deadline: Callable[[], float]) -> None:
+        """Wait for `TIMEOUT` seconds at most. `deadline` may set an earlier end meanwhile, on the monotonic clock."""
+        until = time.monotonic() + TIMEOUT
         thread = threading.Thread(target=self.run_here, name="disque-final-failure", daemon=True)
         thread.start()
-        thread.join(TIMEOUT)
+        while thread.is_alive() and time.monotonic() < min(until, deadline()):
+            thread.join(POLL)
         if thread.is_alive():
             self._log_timeout()
 
-    async def run_in_task(self) -> None:
+    async def run_in_task(self, deadline: Callable[[], float] = lambda: math.inf) -> None:
+        until = time.monotonic() + TIMEOUT
         task = new_job_context().run(asyncio.create_task, self._call())
         _unfinished.add(task)
         task.add_done_callback(_unfinished.discard)
         try:
-            await asyncio.wait([task], timeout=TIMEOUT)
+            while not task.done() and time.monotonic() < min(until, deadline()):
+                await asyncio.wait([task], timeout=POLL)
         finally:
             # `wait_for` would go on waiting for a thread, which cannot be cancelled.
             if task.cancel():

@@ -105,7 +105,8 @@ class AsyncSlots:
             delivery.abort("shutdown")
         try:
             if self._tasks:
-                await asyncio.wait(self._tasks, timeout=CLEANUP + 2 * self._core.pool.reply_timeout)
+                with self._functions._closing():
+                    await asyncio.wait(self._tasks, timeout=CLEANUP + 2 * self._core.pool.reply_timeout)
         finally:
             for delivery in self._unsettled:
                 delivery.warn_unrecorded()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -16,7 +17,7 @@ from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._rules import TaskRules
 from .._tasks._task_options import TaskOptions, check_concurrency
-from .._work import log
+from .._work import CLEANUP, log
 from ..cancellation import Cancellation
 from ..jobs import Job
 from ..tasks import Task, TaskDecorator
@@ -83,6 +84,7 @@ class Functions(Generic[F]):
         self._schedules: dict[str, Periodic] = {}
         self._excluded: set[str] = set()
         self._task_producer = Producer(lambda: self._open())
+        self._final_hooks_deadline = math.inf
 
     def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
         """Makes the function below do the jobs of these queues. Queues that were named first are served first.
@@ -260,7 +262,17 @@ class Functions(Generic[F]):
 
     def _after_dead_letter(self, job: Job, error: BaseException) -> Call[None]:
         if (task := self._tasks.get(job.queue)) and (failure := task._final_failure(job, error)):
-            yield "call", failure.run_in_task if self._is_async else failure.run_in_thread
+            run = failure.run_in_task if self._is_async else failure.run_in_thread
+            yield "call", lambda: run(lambda: self._final_hooks_deadline)
+
+    @contextmanager
+    def _closing(self) -> Iterator[None]:
+        """Surrounds the end of a run, after its grace period. `on_final_failure` then gets only `CLEANUP` seconds."""
+        self._final_hooks_deadline = time.monotonic() + CLEANUP
+        try:
+            yield
+        finally:
+            self._final_hooks_deadline = math.inf
 
     def _fetch_order(self) -> list[str]:
         """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""

@@ -132,8 +132,9 @@ class Slots:
                 self._abandon(delivery, "time-limit" if delivery.is_overdue else "shutdown")
         # A thread may still be fetching or settling. If its node does not answer, the job's lease runs out.
         until = time.monotonic() + WAIT + 2 * self._core.pool.reply_timeout
-        for thread in self._threads:
-            thread.join(max(0, until - time.monotonic()))
+        with self._functions._closing():
+            for thread in self._threads:
+                thread.join(max(0, until - time.monotonic()))
         for delivery in self._settling.copy():
             delivery.warn_unrecorded()
 
