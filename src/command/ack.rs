@@ -53,15 +53,12 @@ pub(super) fn fenced<'a>(
 }
 
 /// Parses an ACKJOB whose arguments are not all IDs. They must then be `id TOKEN token`.
-fn parse_ack_with_token<'a>(
-    words: ArgList<'a>,
-    result: Option<&'a [u8]>,
-) -> Result<Request<'a>, CommandError> {
+fn parse_ack_with_token(words: ArgList<'_>) -> Result<Request<'_>, CommandError> {
     let is_token = |word: &[u8]| word.eq_ignore_ascii_case(b"TOKEN");
     let mut rest = words.iter();
     match [rest.next(), rest.next(), rest.next(), rest.next()] {
         [Some(id), Some(word), Some(number), None] if is_token(word) => {
-            fenced(id, token(number)?, FencedAct::Ack { result }, Attempt::Counted)
+            fenced(id, token(number)?, FencedAct::Ack { result: None }, Attempt::Counted)
         }
         _ if words.iter().any(is_token) => Err(CommandError::TokenForm),
         _ => Err(CommandError::BadJobId),
@@ -173,20 +170,18 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if (2..args.len()).any(|at| is_word(at, b"THEN") && !is_word(at - 1, b"RESULT")) {
         return Err(CommandError::ThenForm);
     }
-    // `ACKJOB id RESULT data TOKEN token`.
-    if then == 6 && args.len() == 6 && is_word(2, b"RESULT") {
-        if args.at(3).len() > MAX_RESULT {
+    // `ACKJOB id TOKEN token RESULT data`, with the two options in either order.
+    if then == 6 && args.len() == 6 {
+        let (result_at, token_at) = if is_word(2, b"RESULT") { (3, 5) } else { (5, 3) };
+        if args.at(result_at).len() > MAX_RESULT {
             return Err(CommandError::ResultTooLong);
         }
-        let words: Vec<&[u8]> = args.list_from(1).iter().collect();
-        return fenced(
-            words[0],
-            token(words[4])?,
-            FencedAct::Ack { result: Some(words[2]) },
-            Attempt::Counted,
-        );
+        let token = token(args.at(token_at))?;
+        let words = args.list_from(0);
+        let word = |at: usize| words.iter().nth(at).expect("there are six");
+        return fenced(word(1), token, FencedAct::Ack { result: Some(word(result_at)) }, Attempt::Counted);
     }
-    // The remaining forms are `ACKJOB id… [RESULT data]` and `ACKJOB id TOKEN token [RESULT data]`.
+    // The remaining forms are `ACKJOB id… [RESULT data]` and `ACKJOB id TOKEN token`.
     let count = args.len();
     let has_result = count >= 3 && args.at(count - 2).eq_ignore_ascii_case(b"RESULT");
     let list = args.list_from(1);
@@ -196,7 +191,7 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         return Err(CommandError::ResultTooLong);
     }
     if !ids.iter().all(JobId::is_well_shaped) {
-        return parse_ack_with_token(ids, result);
+        return parse_ack_with_token(ids);
     }
     Ok(Request::AckJob { ids, result })
 }
