@@ -30,6 +30,9 @@ pub struct SentinelView {
     pub available: Vec<HelloNode>,
     /// The best guess at the master, for a node that `is_cut_off`. It is never this node.
     pub likely_master: Option<HelloNode>,
+    /// The node that would be the master if none were at `maxclients`. Such a node still serves the clients that it has, so
+    /// they are not told to leave it. They would only fill the next one.
+    master_of_connected: HelloNode,
     /// If this node can no longer be the master of a cluster that is used in Sentinel mode: the time by which the other
     /// nodes know that too.
     deposed_at: Option<UnixMillis>,
@@ -45,13 +48,15 @@ impl SentinelView {
         let mut available = nodes.sentinel_candidates();
         available.set(NodeIndex::MYSELF, !nodes.is_leaving());
 
-        let mut full = nodes.last_resort_masters();
+        let (mut full, mut refusing) = (nodes.full_masters(), nodes.last_resort_masters());
         let is_full = engine.header().features.is_some_and(|own| own.contains(Features::FULL));
-        full.set(NodeIndex::MYSELF, is_full || nodes.is_at_maxclients());
+        full.set(NodeIndex::MYSELF, is_full);
+        refusing.set(NodeIndex::MYSELF, is_full || nodes.is_at_maxclients());
         let stable = available.intersection(local.coordinators.candidates());
         let key = RendezvousKey::of_queue(MASTER_NAME.as_bytes());
         let first_of = |set: NodeSet| nodes.coordinator_of(key, set);
-        let master = [stable.without(full), stable, available].into_iter().find_map(first_of);
+        let best_without = |last| [stable.without(last), stable, available].into_iter().find_map(first_of);
+        let master = best_without(refusing);
 
         let (now, is_minority) = (local.store.now, nodes.is_in_minority(local.store.now));
         let is_outsider = nodes.is_refused() || nodes.expected_by().is_some();
@@ -63,7 +68,7 @@ impl SentinelView {
         } else {
             // Full memory is no reason, because the other nodes have the same jobs, and are usually as full.
             let lacks_disk = local.store.disk.fails || local.store.disk.budget.is_low;
-            (lacks_disk && !stable.without(full).is_empty())
+            (lacks_disk && !stable.without(refusing).is_empty())
                 .then(|| now + nodes.ping_interval() + Millis(ROUND_TRIP))
         };
         let describe = |node| nodes.hello_node(node, &local.rt.settings);
@@ -72,6 +77,7 @@ impl SentinelView {
             is_cut_off: is_minority || is_outsider || monitoring.lacks_seeds(),
             available: nodes.ranked(key, available).into_iter().map(describe).collect(),
             likely_master: nodes.likely_masters(now).into_iter().find_map(first_of).map(describe),
+            master_of_connected: describe(best_without(full).unwrap_or(NodeIndex::MYSELF)),
             deposed_at: deposed_at.filter(|_| nodes.is_sentinel_in_use()),
             replaced: nodes.members().without(nodes.returnable_members()).len(),
         }
@@ -96,7 +102,7 @@ pub struct Failover {
 /// Turns successive views into events.
 #[derive(Debug)]
 pub struct FailoverDetector {
-    /// The master that subscribers were last told of.
+    /// The master of the connected clients at the last event.
     master: HelloNode,
     is_cut_off: bool,
     /// The nodes that subscribers may have moved to since then, on any node's advice. Jedis leaves a node only
@@ -110,7 +116,7 @@ impl FailoverDetector {
     /// Starts from a view that subscribers already know.
     pub fn new(view: &SentinelView) -> FailoverDetector {
         FailoverDetector {
-            master: view.master.clone(),
+            master: view.master_of_connected.clone(),
             is_cut_off: view.is_cut_off,
             maybe_in_use: view.possible_masters().cloned().collect(),
             next_optional_switch: UnixMillis(0),
@@ -130,7 +136,7 @@ impl FailoverDetector {
             }
         }
         let is_lost = |node: &&HelloNode| node.id != view.master.id && !contains(&view.available, node);
-        let is_replaced = view.master.id != self.master.id && self.next_optional_switch <= now;
+        let is_replaced = view.master_of_connected.id != self.master.id && self.next_optional_switch <= now;
         let lost = self.maybe_in_use.iter().find(is_lost);
         // A node that has restarted with an empty directory names itself until a member has pinged it.
         let may_be_misled = std::mem::replace(&mut self.replaced, view.replaced) < view.replaced;

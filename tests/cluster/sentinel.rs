@@ -150,6 +150,19 @@ fn a_full_node_is_named_only_if_all_are_full() {
 }
 
 #[test]
+fn a_master_at_maxclients_keeps_its_clients_until_it_is_lost() {
+    let (mut net, [first, second, third]) = cluster();
+    let mut subscriber = Subscriber::at(&net, third);
+    for (is_at_maxclients, named) in [(true, second), (false, first), (true, second)] {
+        net.control(first, Control::AtMaxClients(is_at_maxclients));
+        assert_eq!(subscriber.listen(&mut net, 3000), []);
+        assert_eq!(answer(&net, third), Some(me(&net, named)));
+    }
+    net.freeze(first);
+    assert_eq!(subscriber.listen(&mut net, 5000), [Some(me(&net, second))]);
+}
+
+#[test]
 fn a_node_at_its_memory_limit_switches_once_in_ten_seconds() {
     let (mut net, [first, _, _]) = cluster();
     let mut subscriber = Subscriber::at(&net, first);

@@ -141,10 +141,15 @@ impl Cluster {
         2 * (self.peers_on_this_side().len() + 1) < may_be_running.len() + 1
     }
 
+    /// Returns the members that clients are moved away from while another is left, because they may refuse jobs.
+    pub(crate) fn full_masters(&self) -> NodeSet {
+        self.with(Capacity::AnnouncedFull)
+    }
+
     /// Returns the members that are named as the master only if no other is left. Such a node may refuse jobs or
     /// connections, and its clients would be sent back to it.
     pub(crate) fn last_resort_masters(&self) -> NodeSet {
-        self.with(Capacity::AnnouncedFull).union(self.with(Capacity::AtMaxClients))
+        self.full_masters().union(self.with(Capacity::AtMaxClients))
     }
 
     /// Returns the members among which the others have probably chosen the master, for a node that cannot speak for them.
