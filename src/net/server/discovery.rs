@@ -12,7 +12,8 @@ impl Server {
         match command {
             Discovery::Sentinel => {
                 // Load balancers and direct clients send SENTINEL MASTER as a health check.
-                if !args.at(1).eq_ignore_ascii_case(b"master") {
+                let of_libraries = ["get-master-addr-by-name", "masters", "sentinels", "replicas", "slaves"];
+                if of_libraries.iter().any(|name| args.at(1).eq_ignore_ascii_case(name.as_bytes())) {
                     self.step(Input::Control(Control::SentinelUsed));
                 }
                 let (view, peers) = (self.sentinel_view(), self.engine.cluster_info().size - 1);
