@@ -4,7 +4,7 @@
 use super::client::Closing;
 use super::{Client, Connections};
 use crate::engine::ClientId;
-use crate::engine::internal::{Demotion, SentinelView};
+use crate::engine::internal::{Demotion, Engine, SentinelView};
 
 #[derive(Debug, Default)]
 pub(super) struct Dismissal {
@@ -32,6 +32,17 @@ impl Client {
             && (handles_jobs || !self.details.has_sent_cluster)
     }
 
+    /// Whether the client is a worker that has only to finish the jobs that it has. One that asks for anything else would be
+    /// refused, and so is better off at the new master.
+    fn is_finishing_jobs(&self, engine: &Engine) -> bool {
+        let is_working = match self.last_command.map(|spec| spec.name) {
+            // A delivery is unconfirmed until the next command, so this GETJOB has returned jobs.
+            Some("getjob") => !self.delivered.is_empty(),
+            name => matches!(name, Some("ackjob" | "fastack" | "nack" | "working")),
+        };
+        is_working && self.delivered.latest_first().any(|(job, _)| engine.monitoring().is_leased(&job))
+    }
+
     /// Whether the client waits for something that may never come, or for replicas that a cut-off node cannot get.
     fn waits_in_vain(&self, is_cut_off: bool) -> bool {
         let waits_in = |names: &[&str]| {
@@ -44,7 +55,7 @@ impl Client {
 
 impl Connections {
     /// Disconnects the clients if that is due, each after its replies. Returns the requests that nobody waits for any more.
-    pub(in crate::net) fn dismiss_clients(&mut self, view: &SentinelView) -> Vec<ClientId> {
+    pub(in crate::net) fn dismiss_clients(&mut self, view: &SentinelView, engine: &Engine) -> Vec<ClientId> {
         if self.dismissal.demotion.update(view, self.now) {
             let clients = self.iter().filter(|(_, client)| client.may_follow_master());
             self.dismissal.remaining = clients.map(|(slot, client)| (slot, client.details.serial)).collect();
@@ -53,6 +64,9 @@ impl Connections {
                 clients,
                 "this node can no longer be the master; its clients are disconnected once"
             );
+        }
+        if self.dismissal.demotion == Demotion::None {
+            self.dismissal.remaining.clear();
         }
         let mut withdrawn = Vec::new();
         for (slot, serial) in std::mem::take(&mut self.dismissal.remaining) {
@@ -64,7 +78,10 @@ impl Connections {
             if !is_in_exec && client.waits_in_vain(view.is_cut_off) {
                 withdrawn.extend(self.withdraw(slot));
                 self.close(slot, Closing::Now);
-            } else if is_in_exec || client.is_blocked() {
+            } else if is_in_exec
+                || client.is_blocked()
+                || !view.is_cut_off && client.is_finishing_jobs(engine)
+            {
                 self.dismissal.remaining.push((slot, serial));
             } else {
                 self.close(slot, Closing::AfterReply);

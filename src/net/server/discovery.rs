@@ -38,7 +38,7 @@ impl Server {
             let addresses =
                 Addresses { me: self.engine.me(), members: self.peers.members(), config: &self.config };
             self.connections.publish_failover(&view, addresses);
-            let withdrawn = self.connections.dismiss_clients(&view);
+            let withdrawn = self.connections.dismiss_clients(&view, &self.engine);
             self.cancel(withdrawn);
         }
     }

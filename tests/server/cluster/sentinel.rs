@@ -189,6 +189,23 @@ fn a_drained_node_disconnects_its_clients_once_and_lets_the_drain_finish() {
 }
 
 #[test]
+fn a_worker_may_acknowledge_its_job_before_a_drained_node_disconnects_it() {
+    let [master, _second, _third] = cluster();
+    let jobs = [(); 2].map(|()| text(&master.connect().run("ADDJOB q x 0")));
+    let [mut worker, mut fetching, mut idle] = [(); 3].map(|()| master.connect());
+    worker.run("GETJOB FROM q");
+    fetching.run("GETJOB FROM q");
+    idle.run("PING");
+    master.connect().run("CLUSTER LEAVING yes");
+    assert_eq!(idle.rest(), b"");
+    assert!(text(&fetching.run("GETJOB FROM q")).starts_with("LEAVING"));
+    assert_eq!(fetching.rest(), b"", "a library that runs several jobs must not wait for the longest");
+    assert!(matches!(worker.run(&format!("WORKING {}", jobs[0])), Value::Int(_)));
+    assert_eq!(worker.run(&format!("ACKJOB {}", jobs[0])), Value::Int(1));
+    assert_eq!(worker.rest(), b"");
+}
+
+#[test]
 fn a_transaction_runs_to_its_end_before_its_client_is_disconnected() {
     let [master, other] = cluster();
     let (mut client, mut idle) = (master.connect(), master.connect());
