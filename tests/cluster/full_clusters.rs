@@ -277,6 +277,28 @@ fn a_keyed_add_beside_full_peers_waits_in_order_and_leaves_no_job_at_its_timeout
 }
 
 #[test]
+fn a_keyed_add_that_waits_beside_full_peers_can_be_cancelled_and_purged() {
+    let removals = [(1, "CANCEL KEY q k"), (0, "QPURGE q"), (1, "QPURGE q*"), (0, "QPURGE q WHERE kind=old")];
+    for (place, removal) in removals {
+        let mut net = Net::cluster(3);
+        (1..3).for_each(|peer| net.set_short_of_memory(peer, true));
+        net.run(Millis(300));
+        let producer = net.send(0, "ADDJOB q x 0 DEDUP k ATTR kind old");
+        let bystander = net.send(0, "ADDJOB other x 0 DEDUP k ATTR kind old");
+        net.run(Millis(100));
+        let answer = net.call_within(place, removal, Millis(1000));
+        assert!([":1", "+OK"].contains(&&*answer), "{removal}: {answer}");
+        net.run(Millis(100));
+        (1..3).for_each(|peer| net.set_short_of_memory(peer, false));
+        net.run(Millis(2000));
+        assert!(net.answer(0, producer).is_some(), "{removal}");
+        assert_eq!(net.take(0, "q"), None, "{removal}");
+        let job = net.answer(0, bystander).expect("a reply");
+        assert_eq!(net.take(0, "other").as_deref(), Some(&job[1..]), "{removal}");
+    }
+}
+
+#[test]
 fn tentative_jobs_take_a_bounded_share_of_memory() {
     let mut run = Run::new(0, Shortage::Memory, vec![2], (100, 8));
     run.net.call(0, "CRON DEL tick");

@@ -127,7 +127,10 @@ impl Engine {
             Event::Dependency(event) => {
                 features.waiting_jobs.on_event(local, replicator, &features.bulk, event, out)
             }
-            Event::Purged(name) => features.queues_were_purged(local, replicator, &name, out),
+            Event::Purged(name) => {
+                searches.refuse_purged(local, out);
+                features.queues_were_purged(local, replicator, &name, out)
+            }
             Event::QueuePurged(queue) => features.purges.queue_was_purged(local, replicator, queue, out),
             Event::PurgedJobSkipped(job) => purge::end_skipped(local, replicator, job, out),
             Event::Evicted(job) => _ = replicator.end_by_id(local, job, EndReason::Evicted, out),

@@ -98,7 +98,7 @@ impl Engine {
             }
             Message::AskEnd { job } => features.end_waits.ask_end(local, sender, job, out),
             Message::AskKey { key, question, job, adds } => {
-                searches.ask_key(local, sender, key, question, (job, adds), out);
+                searches.ask_key(local, replicator, sender, (key, question), (job, adds), out);
             }
             Message::KeyIs { key, question, answer, job } => {
                 searches.key_is(local, replicator, sender, key, question, (answer, job.as_deref()), out);

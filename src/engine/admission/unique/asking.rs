@@ -88,14 +88,17 @@ impl Searches {
     /// `job` is the ID that the sender's new job must have, or `NO_JOB`. `adds`
     /// says that the sender wants to give the key to a job, and not only to show or cancel one.
     pub(crate) fn ask_key(
-        &self,
+        &mut self,
         local: &mut Local,
+        replicator: &mut Replicator,
         sender: NodeIndex,
-        key: KeyMark,
-        request_id: u64,
+        (key, request_id): (KeyMark, u64),
         (job, adds): (JobId, bool),
         out: &mut Effects,
     ) {
+        if !adds {
+            self.end_wait_for_capacity(local, replicator, key, out);
+        }
         let (answer, found) = if adds && self.wins_tie_break(local, sender, key) {
             (KeyAnswer::Wait, None)
         } else {

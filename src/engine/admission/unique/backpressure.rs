@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 
 use super::{KeyOperation, SearchStage, Searches, Waiter};
 use crate::engine::admission::admit;
-use crate::engine::api::Effects;
+use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::types::{KeyMark, Millis, UnixMillis};
+use crate::types::{Ctime, KeyMark, Millis, UnixMillis};
 
 /// How often the first waiting request is checked.
 const POLL_INTERVAL: Millis = Millis(10);
@@ -57,6 +57,33 @@ impl Searches {
         local.store.agenda.work_by(*self.backlog.poll_at.get_or_insert(local.store.now + POLL_INTERVAL));
         self.schedule_search(local, key, deadline);
         true
+    }
+
+    /// Creates the job of a waiting request at once, so that another node's SHOW KEY or CANCEL KEY finds it.
+    pub(super) fn end_wait_for_capacity(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        out: &mut Effects,
+    ) {
+        if self.by_key.get(&key).is_some_and(|search| search.stage == SearchStage::AwaitingCapacity) {
+            self.key_is_free(local, replicator, key, out);
+        }
+    }
+
+    /// Refuses the waiting requests whose jobs a purge would have removed, had they been created on arrival.
+    pub(crate) fn refuse_purged(&mut self, local: &mut Local, out: &mut Effects) {
+        for (key, _) in self.backlog.searches.clone() {
+            let search = self.by_key.get(&key).filter(|search| search.stage == SearchStage::AwaitingCapacity);
+            if let Some(search) = search
+                && let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = search.waiters.front()
+                && let policy = local.store.queues.policy_named(&search.queue)
+                && policy.has_purged(Ctime::at(search.began), |filter| filter.admits(&addition.job.extras))
+            {
+                self.refuse_front(local, key, Refusal::NotReplicated, out);
+            }
+        }
     }
 
     /// Creates the jobs of the waiting requests for which there is capacity now, if a check is due.
