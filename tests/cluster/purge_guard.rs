@@ -76,8 +76,7 @@ fn a_purge_passes_over_members_that_cannot_answer() {
     let mut net = after_an_unwritten_hand_off(HAND_OFFS[0]);
     net.freeze(0);
     assert_eq!(net.call_within(1, "QPURGE a.from", Millis(600)), "+OK");
-    net.run(Millis(3000));
-    assert_eq!(net.call_within(1, "QPURGE a.from", Millis(5)), "+OK");
+    assert_eq!(net.call_within(1, "QPURGE a.from", Millis(5)), "+OK", "only the first one waits");
 
     let mut net = Net::cluster(3);
     net.nodes[0].announces = Some(Features::from_bits(Features::ALL.bits() & !(1 << 15)));

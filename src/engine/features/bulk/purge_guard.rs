@@ -123,6 +123,7 @@ impl PurgeGuard {
                 local.nodes.send_all(NodeSet::only(sender), &answer, out);
             }
             Message::Unwritten { question, is_writing, is_failing } => {
+                local.nodes.note_answer(sender);
                 let state = match (is_failing, is_writing) {
                     (true, _) => HandOffs::Unwritable,
                     (false, true) => HandOffs::BeingWritten,
@@ -142,7 +143,11 @@ impl PurgeGuard {
     /// Continues one purge whose time has come. `Purges` takes only one in each step.
     pub(crate) fn continue_due(&mut self, local: &mut Local, purges: &mut Purges, out: &mut Effects) {
         let now = local.store.now;
-        if let Some(Gathered::Complete(held) | Gathered::Partial(held, _)) = self.rounds.pop_overdue(now) {
+        if let Some(round) = self.rounds.pop_overdue(now) {
+            if let Gathered::Partial(_, silent) = round {
+                local.nodes.note_timeout(silent, now - ANSWER_TIMEOUT, now);
+            }
+            let (Gathered::Complete(held) | Gathered::Partial(held, _)) = round;
             self.finish_round(local, purges, held, out);
         } else if let Some((_, held)) = self.delayed.pop_front_if(|(at, _)| *at <= now) {
             self.ask(local, purges, held, out);
