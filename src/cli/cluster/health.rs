@@ -148,14 +148,15 @@ pub(super) fn count_staying(nodes: &[Node]) -> usize {
     nodes.iter().filter(|node| !node.is_leaving()).count()
 }
 
-/// Returns a warning if drains have left fewer than two nodes that keep replicas.
+/// Returns a warning if drains have left fewer than two nodes that keep replicas. One leaving node of two is no reason,
+/// because that is how a cluster is scaled down to one.
 pub(super) fn too_few_stay_warning(nodes: &[Node]) -> Option<String> {
     let commands = Vec::from_iter(nodes.iter().filter(|node| node.is_leaving()).map(Node::command_to_stay));
-    (!commands.is_empty() && count_staying(nodes) < 2).then(|| {
+    (commands.len() > 1 && count_staying(nodes) < 2).then(|| {
         format!(
-            "{} of {} leaving, so no job has a second replica. To make a node stay: {}",
+            "{} of {} running nodes are leaving, so no job has a second replica. To make a node stay: {}",
             commands.len(),
-            counted(nodes.len(), "running node is", "running nodes are"),
+            nodes.len(),
             commands.join("; ")
         )
     })

@@ -83,7 +83,7 @@ fn find_faults(nodes: &mut [Node], missing: &[(Member, String)]) -> Result<Vec<S
     let mut faults =
         Vec::from_iter(missing.iter().map(|(member, reason)| unreachable(nodes, member, reason)));
     faults.extend(stranded_jobs_warning(nodes, missing));
-    faults.extend(too_few_stay_warning(nodes).filter(|_| nodes.len() > 1));
+    faults.extend(too_few_stay_warning(nodes));
     nodes.iter().for_each(|node| views(node, nodes, &mut faults));
     // Absent nodes are listed above, once each.
     let conditions = nodes

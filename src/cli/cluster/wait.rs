@@ -55,8 +55,8 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
     let conclusion = if caveats.is_empty() { " One node can be taken away." } else { "" };
     writeln!(
         stdout,
-        "{} are up, and every job has its replicas.{conclusion}",
-        counted(count_staying(&nodes), "node", "nodes")
+        "{} up, and every job has its replicas.{conclusion}",
+        counted(count_staying(&nodes), "node is", "nodes are")
     )?;
     Ok(Exit::Success)
 }
@@ -78,11 +78,14 @@ fn caveats(nodes: &[Node]) -> Vec<String> {
             node.unreplicated_note()
         }
     };
-    let too_few = (count_staying(nodes) == 2).then(|| {
-        "while one of two nodes is away, the other refuses new jobs, unless default-replicate-min is 1"
-            .to_owned()
-    });
-    nodes.iter().filter_map(about_node).chain(too_few).collect()
+    let too_few = match count_staying(nodes) {
+        1 => Some("only one node stays, so no job has a second replica. Do not take that node away"),
+        2 => Some(
+            "while one of two nodes is away, the other refuses new jobs, unless default-replicate-min is 1",
+        ),
+        _ => None,
+    };
+    nodes.iter().filter_map(about_node).chain(too_few.map(str::to_owned)).collect()
 }
 
 /// Returns the reason why it is not yet safe to stop a node, if there is one.

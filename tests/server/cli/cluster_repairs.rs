@@ -133,3 +133,14 @@ fn wait_and_check_count_only_the_nodes_that_stay() {
     let (code, output) = cluster(&["wait", "--wait", "60", &last]);
     assert!(code == Some(0) && output.contains("One node can be taken away"), "{output}");
 }
+
+#[test]
+fn wait_and_check_let_two_nodes_be_scaled_down_to_one() {
+    let servers: [Server; 2] = start();
+    created(&servers);
+    servers[1].connect().run("ADDJOB q x 0");
+    cluster(&["drain", &address(&servers[1])]);
+    let (code, output) = cluster(&["wait", "--wait", "60", &address(&servers[0])]);
+    assert!(code == Some(0) && output.contains("Do not take that node away"), "{output}");
+    assert_eq!(cluster(&["check", &address(&servers[0])]).0, Some(0));
+}
