@@ -82,6 +82,8 @@ pub(crate) struct ClientDetails {
     pub(super) has_sent_cluster: bool,
     /// Whether it has asked for the list of nodes, with HELLO without arguments. No Redis library does.
     pub(super) knows_nodes: bool,
+    /// Whether it has got an error since this node began to disconnect its clients (`dismissal.rs`).
+    pub(super) was_refused: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: FetchedQueues,
     pub(super) subscriptions: Option<Box<Subscriptions>>,

@@ -32,15 +32,10 @@ impl Client {
             && (handles_jobs || !self.details.has_sent_cluster)
     }
 
-    /// Whether the client is a worker that has only to finish the jobs that it has. One that asks for anything else would be
-    /// refused, and so is better off at the new master.
+    /// Whether the client is a worker with unfinished jobs, whose commands this node still serves.
     fn is_finishing_jobs(&self, engine: &Engine) -> bool {
-        let is_working = match self.last_command.map(|spec| spec.name) {
-            // A delivery is unconfirmed until the next command, so this GETJOB has returned jobs.
-            Some("getjob") => !self.delivered.is_empty(),
-            name => matches!(name, Some("ackjob" | "fastack" | "nack" | "working")),
-        };
-        is_working && self.delivered.latest_first().any(|(job, _)| engine.monitoring().is_leased(&job))
+        !self.details.was_refused
+            && self.delivered.latest_first().any(|(job, _)| engine.monitoring().is_leased(&job))
     }
 
     /// Whether the client waits for something that may never come, or for replicas that a cut-off node cannot get.
@@ -54,11 +49,22 @@ impl Client {
 }
 
 impl Connections {
+    /// Records that a command has got an error, after which a worker is better off at the new master.
+    #[cold]
+    pub(super) fn note_refusal(&mut self, slot: u32) {
+        if let Some(client) = self.get_mut(slot) {
+            client.details.was_refused = true;
+        }
+    }
+
     /// Disconnects the clients if that is due, each after its replies. Returns the requests that nobody waits for any more.
     pub(in crate::net) fn dismiss_clients(&mut self, view: &SentinelView, engine: &Engine) -> Vec<ClientId> {
         if self.dismissal.demotion.update(view, self.now) {
             let clients = self.iter().filter(|(_, client)| client.may_follow_master());
             self.dismissal.remaining = clients.map(|(slot, client)| (slot, client.details.serial)).collect();
+            for (slot, _) in self.dismissal.remaining.clone() {
+                self.client_mut(slot).details.was_refused = false;
+            }
             let clients = self.dismissal.remaining.len();
             tracing::info!(
                 clients,

@@ -333,8 +333,10 @@ impl Connections {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
             move |output: &mut Output| encode_reply(reply, effects, &context, output)
         });
-        if let Reply::Jobs { rows, .. } = reply {
-            self.record_deliveries(id, effects.rows(*rows));
+        match reply {
+            Reply::Jobs { rows, .. } => self.record_deliveries(id, effects.rows(*rows)),
+            Reply::Refused(_) => self.note_refusal(slot_of(id)),
+            _ => {}
         }
     }
 
@@ -398,6 +400,7 @@ impl Connections {
     /// Sends an error in place of the engine's reply, because an effect that preceded the reply has failed.
     pub(in crate::net) fn reply_failure(&mut self, id: ClientId, text: &[u8], cause: Cause) {
         self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text));
+        self.note_refusal(slot_of(id));
     }
 
     /// Writes the reply to request `id` in request order, and resumes the client if it was waiting for it and has
@@ -472,6 +475,7 @@ impl Connections {
         if client.replies == ReplyMode::On {
             client.answer_in_order(|output| write::error(output.bytes_mut(), text));
         }
+        self.note_refusal(slot);
         self.mark_dirty(slot);
     }
 

@@ -195,11 +195,13 @@ fn a_worker_may_acknowledge_its_job_before_a_drained_node_disconnects_it() {
     let [mut worker, mut fetching, mut idle] = [(); 3].map(|()| master.connect());
     worker.run("GETJOB FROM q");
     fetching.run("GETJOB FROM q");
+    worker.run("NOSUCHCOMMAND");
     idle.run("PING");
     master.connect().run("CLUSTER LEAVING yes");
     assert_eq!(idle.rest(), b"");
     assert!(text(&fetching.run("GETJOB FROM q")).starts_with("LEAVING"));
     assert_eq!(fetching.rest(), b"", "a library that runs several jobs must not wait for the longest");
+    assert!(text(&worker.run("ADDJOB children x 0")).starts_with("D-"));
     assert!(matches!(worker.run(&format!("WORKING {}", jobs[0])), Value::Int(_)));
     assert_eq!(worker.run(&format!("ACKJOB {}", jobs[0])), Value::Int(1));
     assert_eq!(worker.rest(), b"");
