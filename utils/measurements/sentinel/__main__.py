@@ -7,9 +7,10 @@ server and a Sentinel, with a quorum of 2. The event hits the master's machine, 
   drain                CLUSTER LEAVING yes; for Valkey, SENTINEL FAILOVER with COORDINATED
   cut                  packets between that machine and the other two are dropped, and clients still reach it
 
-The clients have the timeouts of examples/workers, and repeat a failed command on a new connection after 0.2 s. The
-producer adds a job every 10 ms. A pause is the longest time between two successes, in seconds: the median of the
-rounds, and their range. `lost` counts confirmed jobs that never ran, and `repeated` further runs, over all rounds.
+The clients have the timeouts of examples/workers, and repeat a failed command after 0.2 s. Only the library reconnects.
+The producer adds a job every 10 ms. A pause is the longest time between two successes, in seconds: the median of the
+rounds, and their range. It is `inf` if the client has not resumed after 30 s. `lost` counts confirmed jobs that never
+ran, and `repeated` further runs, over all rounds. The exit code is 1 if disque loses a job or a client does not resume.
 
 Needs root, nft, redis-py and a release build. Without valkey-server, micromamba installs it from conda-forge.
 """
@@ -17,6 +18,7 @@ Needs root, nft, redis-py and a release build. Without valkey-server, micromamba
 import argparse
 import contextlib
 import itertools
+import math
 import statistics
 import subprocess
 import sys
@@ -42,6 +44,8 @@ from .products import NAME, Disque, Valkey, ask
 EVENTS = ["stop", "drain", "kill", "freeze", "cut"]
 # The load continues at least this long after the event, so that a late pause is seen too.
 OBSERVED_SECONDS = 12
+# How long after the event the clients may take to resume.
+RESUME_SECONDS = 30
 PATIENCE_SECONDS = 120
 # How long the worker may take for the last jobs. It is longer than a lease.
 LINGER_SECONDS = 10
@@ -64,13 +68,15 @@ class Loop(threading.Thread):
         self.sentinel = redis.Sentinel(sentinels, sentinel_kwargs=options | {"socket_timeout": 1})
         self.client = self.sentinel.master_for(NAME, socket_timeout=4, **options)
         self.step, self.is_stopping = step, False
+        self.last_error: redis.RedisError | None = None
         self.start()
 
     def run(self) -> None:
         while not self.is_stopping:
             try:
                 self.step(self.client)
-            except redis.RedisError:
+            except redis.RedisError as error:
+                self.last_error = error
                 time.sleep(0.2)
 
     def stop(self) -> None:
@@ -109,6 +115,8 @@ class Load:
 
 
 def longest_pause(times: list[float], since: float, until: float) -> float:
+    if times[-1] <= until:
+        return math.inf
     return max(end - start for start, end in itertools.pairwise(times) if end > since and start < until)
 
 
@@ -142,7 +150,13 @@ def measure(product: Disque | Valkey, network: Network, event: str, cleanup: con
         for process in product.machines[target]:
             getattr(process, event)()
     end = begin + OBSERVED_SECONDS
-    wait_for(lambda: min(load.add_times[-1], load.run_times[-1]) > end, PATIENCE_SECONDS)
+
+    def have_resumed() -> bool:
+        return min(load.add_times[-1], load.run_times[-1]) > end
+
+    wait_for(lambda: have_resumed() or time.monotonic() > begin + RESUME_SECONDS, PATIENCE_SECONDS)
+    if not have_resumed():
+        print(f"not resumed; producer: {producer.last_error}; worker: {worker.last_error}", file=sys.stderr)
     producer.stop()
     deadline = time.monotonic() + LINGER_SECONDS
     wait_for(lambda: not load.missing() or time.monotonic() > deadline)
@@ -189,7 +203,8 @@ def main() -> int:
                 results.setdefault((event, name), []).append(measure(product, network, event, cleanup))
             print(event, name, results[event, name][-1], file=sys.stderr)
     print_table(results)
-    return int(any(each.lost for event in options.events for each in results[event, "disque"]))
+    rounds = [each for event in options.events for each in results[event, "disque"]]
+    return int(any(each.lost or math.inf in (each.producer, each.worker) for each in rounds))
 
 
 if __name__ == "__main__":
