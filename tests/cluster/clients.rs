@@ -35,16 +35,30 @@ impl Net {
 
     /// The same for a command that may have wrong arguments.
     pub fn try_send(&mut self, place: NodeNumber, line: &str) -> Result<ClientId, String> {
-        self.submit(place, line, false)
+        let client = self.new_client();
+        self.submit(place, client, line, false)
+    }
+
+    /// Sends a command on one fixed connection, without awaiting its earlier replies.
+    pub fn send_pipelined(&mut self, place: NodeNumber, line: &str) -> ClientId {
+        let client = ClientId(self.new_client().0 << 24);
+        self.submit(place, client, line, false).expect("the arguments are right")
     }
 
     /// A command as EXEC runs it, and its answer.
     pub fn call_in_transaction(&mut self, place: NodeNumber, line: &str) -> String {
-        let client = self.submit(place, line, true).expect("the arguments are right");
+        let client = self.new_client();
+        self.submit(place, client, line, true).expect("the arguments are right");
         self.answer(place, client).expect("a transaction does not wait")
     }
 
-    fn submit(&mut self, place: NodeNumber, line: &str, is_in_transaction: bool) -> Result<ClientId, String> {
+    fn submit(
+        &mut self,
+        place: NodeNumber,
+        client: ClientId,
+        line: &str,
+        is_in_transaction: bool,
+    ) -> Result<ClientId, String> {
         // A last argument in quotes may have blanks.
         let (plain, quoted) = line.strip_suffix('"').and_then(|line| line.split_once(" \"")).unzip();
         let words: Vec<&[u8]> = plain.unwrap_or(line).split(' ').chain(quoted).map(str::as_bytes).collect();
@@ -66,7 +80,6 @@ impl Net {
         {
             fetch.wait = Wait::No;
         }
-        let client = self.new_client();
         self.step(place, Input::Request { client, request });
         Ok(client)
     }

@@ -45,6 +45,7 @@ mod net;
 mod networks;
 mod node_changes;
 mod patterns;
+mod pipelines;
 mod policy;
 mod policy_space;
 mod prepared;

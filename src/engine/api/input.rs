@@ -19,6 +19,15 @@ pub struct ClientId(pub u64);
 impl ClientId {
     /// A placeholder for requests and replies that belong to no connection.
     pub const NOBODY: ClientId = ClientId(u64::MAX);
+
+    /// How many low bits name the connection. The ADDJOBs of one pipeline have IDs that differ only in the others.
+    pub(crate) const CONNECTION_BITS: u32 = 24;
+
+    /// Returns the number of the connection. A later connection may get the same one.
+    #[inline]
+    pub(crate) fn connection(self) -> u32 {
+        (self.0 & ((1 << ClientId::CONNECTION_BITS) - 1)) as u32
+    }
 }
 
 /// A link that this node opened to another. Numbered by the engine, never reused.

@@ -97,7 +97,7 @@ impl Replicator {
         }
         batch_parts::mark(local, &jobs);
         for index in jobs {
-            self.wait_for_replicas(local, index, wait, replication, out);
+            self.wait_for_replicas(local, index, wait, replication, None, out);
             // If no other node can be asked, the first job completes or fails the whole batch.
             if !self.batches.by_number.contains_key(&number) {
                 break;

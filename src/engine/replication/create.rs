@@ -5,12 +5,19 @@
 use super::images::ownership_of;
 use super::pending::{ReplicaWait, Requester};
 use super::{Replicator, batch_parts, replica_wait};
-use crate::engine::api::{Effects, Hold, Refusal, Replication, Reply};
+use crate::engine::api::{ClientId, Effects, Hold, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Draft, MemoryLevel, Phase};
 use crate::types::JobId;
 use crate::types::extras::GROUP;
+
+/// How a job waits for its replicas, beyond what its draft says.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WaitOptions {
+    /// The client with whose other jobs this one keeps its order (`pipelines.rs`).
+    pub(crate) pipeline_of: Option<ClientId>,
+}
 
 impl Replicator {
     /// Creates a job and replicates it. It becomes deliverable when it has its replicas, or at once if the producer
@@ -25,13 +32,27 @@ impl Replicator {
         requester: Requester,
         out: &mut Effects,
     ) -> JobId {
+        let pipeline_of = if let Requester::Client(client) = requester { Some(client) } else { None };
+        self.create_with(local, draft, requester, WaitOptions { pipeline_of }, out)
+    }
+
+    /// Like [`Replicator::create`], with options for the job's wait.
+    #[inline(always)]
+    pub(crate) fn create_with(
+        &mut self,
+        local: &mut Local,
+        draft: Draft,
+        requester: Requester,
+        options: WaitOptions,
+        out: &mut Effects,
+    ) -> JobId {
         let Draft { replicate, replication, is_stored_locally, .. } = draft;
         let wait = (needs_others(local, &draft) && replication != Replication::Async)
             .then(|| replica_wait::new_wait(&local.store, requester, &draft));
         let index = local.make(draft);
         let id = local.store.jobs[index].id;
         if let Some(wait) = wait {
-            self.wait_for_replicas(local, index, wait, replication, out);
+            self.wait_for_replicas(local, index, wait, replication, options.pipeline_of, out);
             return id;
         }
         if replication == Replication::OnDisk {

@@ -38,7 +38,7 @@ impl Replicator {
                 self.pending.end_tentative(index);
             }
             if self.has_enough_replicas(local, index) {
-                self.on_replicated(local, index, out);
+                self.activate_in_order(local, index, out);
             }
         } else if transfer::awaits_reservation(&local.store, index) {
             // An at-most-once job is being transferred. Its receiver now has the replica, and may become the

@@ -5,6 +5,7 @@
 use super::batch_parts::BatchParts;
 use super::bootstrap::Bootstrap;
 use super::outcome_transfer::OutcomeTransfer;
+use super::pipelines::Pipelines;
 use super::repair::Repairs;
 use super::resync::Resync;
 use super::sequence::Sequencer;
@@ -65,6 +66,7 @@ impl Replicator {
             }
             Lifecycle::Flushed => {
                 self.pending.clear();
+                self.pipelines = Pipelines::default();
                 self.batches.clear();
                 self.batch_parts = BatchParts::default();
                 self.bids.clear(&mut local.store);

@@ -26,7 +26,7 @@
 //! # Reading order
 //!
 //! 1. Adding a job: `create.rs`, `pending.rs`, `replica_wait.rs`, `replica_sender.rs`, `placement.rs`, `images.rs`,
-//!    `replica_receiver.rs`, `holders.rs` and `removed_bindings.rs`.
+//!    `replica_receiver.rs`, `holders.rs`, `pipelines.rs` and `removed_bindings.rs`.
 //! 2. Ending it: `ends/`, then `cancel.rs`, `outcome.rs` and `responsibility.rs`.
 //! 3. Changing its owner: `ownership/`.
 //! 4. Replacing it by a successor: `handoff.rs`.
@@ -62,6 +62,7 @@ pub(crate) mod outcome_transfer;
 pub(crate) mod ownership;
 mod patience;
 pub(crate) mod pending;
+mod pipelines;
 pub(crate) mod placement;
 pub(crate) mod quorum;
 pub(crate) mod recovery;
@@ -89,6 +90,7 @@ use ownership::bids::Bids;
 use ownership::resign::Resignation;
 use ownership::takeover::Takeovers;
 use pending::Pending;
+use pipelines::Pipelines;
 use recovery::Recovery;
 use repair::Repairs;
 use resync::Resync;
@@ -102,6 +104,7 @@ pub(crate) struct Replicator {
     /// The last confirmation of each node.
     confirmations: patience::Confirmations,
     pending: Pending,
+    pipelines: Pipelines,
     batches: Batches,
     batch_parts: BatchParts,
     bids: Bids,

@@ -18,7 +18,7 @@ use super::holders::become_holder;
 use super::pending::{ReplicaWait, Requester};
 use super::replica_sender::{Demand, Resend, replication_of, send_replicas};
 use super::{Replicator, create, offers, patience, placement};
-use crate::engine::api::{Effects, Hold, Refusal, Replication};
+use crate::engine::api::{ClientId, Effects, Hold, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, WaitsFor};
 use crate::engine::store::derived::is_resend_key;
@@ -31,18 +31,23 @@ use rules::{NextStep, WaitStatus};
 const ASYNC_PLACEMENT_TIMEOUT: Millis = Millis(1000);
 
 impl Replicator {
-    /// Starts the wait of a job that was just inserted, and whose producer waits for its replicas.
+    /// Starts the wait of a job that was just inserted, and whose producer waits for its replicas. The job keeps its
+    /// order with the other jobs of the connection of `pipeline_of`.
     pub(super) fn wait_for_replicas(
         &mut self,
         local: &mut Local,
         index: JobIndex,
         wait: ReplicaWait,
         replication: Replication,
+        pipeline_of: Option<ClientId>,
         out: &mut Effects,
     ) {
         debug_assert_ne!(replication, Replication::Async);
         if replication == Replication::OnDisk {
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::ON_DISK);
+        }
+        if let Some(client) = pipeline_of {
+            self.pipelines.push(&local.store, index, client, wait.min_replicas);
         }
         self.begin_replication(local, index, wait, out);
     }
@@ -98,7 +103,7 @@ impl Replicator {
         let needed = needed_replicas(local, index, wait, local.store.jobs[index].holders());
         send_replicas(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
         if self.has_enough_replicas(local, index) {
-            self.on_replicated(local, index, out);
+            self.activate_in_order(local, index, out);
         } else {
             schedule_next_attempt(local, index, wait);
         }
@@ -107,6 +112,7 @@ impl Replicator {
     /// Unregisters a job's wait. Returns who must be notified of the result.
     pub(super) fn end_wait(&mut self, local: &mut Local, index: JobIndex) -> Requester {
         offers::settle_offer(&mut local.store, index);
+        self.pipelines.remove(&mut local.store, index);
         let requester = self.pending.remove(&mut local.store, index);
         if let Requester::Client(client) = requester {
             local.rt.blocked.remove(client);
@@ -157,7 +163,7 @@ impl Replicator {
         let attempts = job.replication_attempts().max(2);
         job.set_replication_attempts(attempts);
         if self.has_enough_replicas(local, index) {
-            self.on_replicated(local, index, out);
+            self.activate_in_order(local, index, out);
         }
     }
 
@@ -217,7 +223,7 @@ impl Replicator {
             has_enough_replicas: self.has_enough_replicas(local, index),
         };
         match rules::next_step(status) {
-            NextStep::Activate => self.on_replicated(local, index, out),
+            NextStep::Activate => self.activate_in_order(local, index, out),
             NextStep::Keep(key) => {
                 local.store.emit(Event::KeyedJobLate { key, job: local.store.jobs[index].id });
                 if is_tentative {

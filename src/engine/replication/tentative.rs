@@ -42,6 +42,7 @@ impl Replicator {
         if !local.store.jobs[index].holders().contains(NodeIndex::MYSELF) {
             become_holder(local, index, out);
         }
+        self.pipelines.remove(&mut local.store, index);
         let wait = ReplicaWait {
             requester: Requester::Nobody,
             deadline: UnixMillis::NEVER,

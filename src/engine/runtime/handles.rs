@@ -5,7 +5,7 @@
 pub(crate) struct JobIndex(pub(crate) u32);
 
 /// An interned queue name. The queue table stores each name once, with a reference count.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub(crate) struct QueueId(pub(crate) u32);
 
 impl QueueId {

@@ -142,14 +142,12 @@ pub(in crate::net) enum Action {
     Close,
 }
 
-/// How many low bits of a `ClientId` hold the slot.
-const SLOT_BITS: u32 = 24;
 const READ_BUFFER: usize = 64 * 1024;
 
 /// Returns the slot of the connection that a request belongs to.
 #[inline]
 pub(in crate::net) fn slot_of(id: ClientId) -> u32 {
-    (id.0 & ((1 << SLOT_BITS) - 1)) as u32
+    id.connection()
 }
 
 impl Connections {
@@ -216,7 +214,7 @@ impl Connections {
     /// time no request with the same ID can still be pending.
     fn new_id(&mut self, slot: u32) -> ClientId {
         self.last_id += 1;
-        ClientId(self.last_id << SLOT_BITS | u64::from(slot))
+        ClientId(self.last_id << ClientId::CONNECTION_BITS | u64::from(slot))
     }
 
     /// Moves the client's blocked ADDJOB, which waits for replicas, into its reply queue, so that its next request

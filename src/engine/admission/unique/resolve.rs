@@ -21,6 +21,7 @@ use crate::engine::api::{AddJob, ClientId, Effects, Hold, OnceAdded, Refusal, Re
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
+use crate::engine::replication::create::WaitOptions;
 use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::Suspension;
@@ -245,7 +246,8 @@ impl Searches {
             return drop(self.abandon_front(local, key));
         }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
-        let Some(Waiter { operation: KeyOperation::Add(addition), .. }) = search.waiters.front_mut() else {
+        let Some(Waiter { operation: KeyOperation::Add(addition), client, .. }) = search.waiters.front_mut()
+        else {
             return;
         };
         let origin = match (&addition.unique.once_added, search.suspension) {
@@ -261,6 +263,7 @@ impl Searches {
         };
         let is_replacement = addition.is_prepared() && addition.unique.replace;
         let may_withdraw = addition.may_be_withdrawn();
+        let options = WaitOptions { pipeline_of: *client };
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
         if is_replacement {
             // Until the commit the old job stays as it is.
@@ -283,7 +286,7 @@ impl Searches {
                 if may_withdraw && draft.replicate_min > 1 && draft.replication != Replication::Async {
                     draft.flags.insert(JobFlags::TENTATIVE);
                 }
-                replicator.create(local, draft, Requester::KeyLookup(key), out);
+                replicator.create_with(local, draft, Requester::KeyLookup(key), options, out);
             }
             Err(why) => replicator.notify_not_created(local, Requester::KeyLookup(key), why, out),
         }
