@@ -1,5 +1,6 @@
 //! A peer that stalls again and again, as a throttled container does, and the slow peers that must not be mistaken for one.
 
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::budget::sample;
@@ -175,4 +176,26 @@ fn a_peer_that_stalls_halfway_through_a_pipeline_is_not_waited_for() {
     net.run(Millis(6));
     net.stall(2);
     assert!(net.await_answer(0, producer, Millis(200)).is_some());
+}
+
+#[test]
+fn little_waits_for_an_overdue_peer_and_repair_sends_it_the_rest() {
+    const BODY: usize = 20_000;
+    each(["ADDJOB q # 0", "ADDJOBS q 0 BODIES #"], |line| {
+        let mut net = Net::cluster(3);
+        net.nodes[0].settings.maxmemory = 32 << 20;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        net.stall(2);
+        let began = net.now;
+        (0..100).for_each(|_| _ = net.call(0, &line.replace('#', &"x".repeat(BODY))));
+        assert!(net.now.since(began) < Millis(300), "the producer goes on");
+        net.thaw(2);
+        let buffered = net.nodes[2].engine.job_count() * BODY;
+        assert!((BODY..300_000).contains(&buffered), "{buffered}");
+        net.run(Millis(700));
+        let reported = net.nodes[0].engine.monitoring().replica_shortage().jobs;
+        assert_eq!(reported as usize, 100 - buffered / BODY);
+        let adds = add_jobs(&mut net, 4, 100, |_, _| false);
+        assert_eq!((adds[1].1, net.jobs()), (3, 3 * (100 + adds.len())));
+    });
 }

@@ -33,6 +33,8 @@ pub(in crate::engine) enum Connection {
 pub(in crate::engine) enum Pace {
     /// It has answered no replica for a moment, although another member has. It may be in a garbage collection.
     Overdue,
+    /// It is overdue, and as many replicas wait for it as this node will buffer.
+    Backlogged,
     /// It lags, keeps stalling, is in a crash loop, or was recently too slow to confirm a replica.
     Slow,
     /// It has let a ping or another request time out, and has not answered in time since.
@@ -125,6 +127,7 @@ impl Condition for Pace {
         let (lag, members) = (&cluster.lag, cluster.members());
         match self {
             Pace::Overdue => lag.overdue,
+            Pace::Backlogged => lag.backlogged,
             Pace::Slow => lag.avoided,
             Pace::Lagging => lag.lagging,
             Pace::Unanswering(now) => lag.lagging.intersection(members).filter(|node| {

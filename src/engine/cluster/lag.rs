@@ -100,6 +100,7 @@ pub(super) struct Lag {
     pub(super) lagging: NodeSet,
     pub(super) avoided: NodeSet,
     pub(super) overdue: NodeSet,
+    pub(super) backlogged: NodeSet,
     /// The members that have not confirmed their last trial replica.
     pub(super) on_trial: NodeSet,
     /// The members that have left a ping unanswered for [`LAG_TIMEOUT`].
@@ -133,6 +134,7 @@ impl Default for Lag {
             lagging: NodeSet::EMPTY,
             avoided: NodeSet::EMPTY,
             overdue: NodeSet::EMPTY,
+            backlogged: NodeSet::EMPTY,
             on_trial: NodeSet::EMPTY,
             unheard: NodeSet::EMPTY,
             full: NodeSet::EMPTY,

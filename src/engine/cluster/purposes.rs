@@ -30,7 +30,7 @@ impl Cluster {
     /// Returns the members that get a replica only if a job would otherwise have too few.
     #[inline]
     pub(crate) fn avoided_targets(&self) -> NodeSet {
-        self.with(Pace::Slow)
+        self.with(Pace::Slow).union(self.with(Pace::Backlogged))
     }
 
     /// Returns the members that will probably refuse a replica. They are asked after the others, but

@@ -53,6 +53,8 @@ impl Total {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stalls {
     behind_since: Option<UnixMillis>,
+    /// The bytes of the replicas that were placed while it has been overdue.
+    backlog: u64,
     confirmations: Total,
     /// By how much its PONGs have exceeded the shortest round trip.
     pub(super) pongs: Total,
@@ -93,6 +95,7 @@ impl Cluster {
         self.lag.on_trial.remove(node);
         let since = self.table.lag_mut(node).1.stalls.behind_since.take()?;
         self.lag.overdue.remove(node);
+        self.lag.backlogged.remove(node);
         (now.since(since) >= MIN_DELAY).then_some(since)
     }
 
@@ -122,8 +125,22 @@ impl Cluster {
                 }
             }
         }
-        self.lag.overdue =
+        let overdue =
             self.members().filter(|node| self.overdue_at(NodeSet::only(node)).is_some_and(|at| at <= now));
+        for node in overdue.without(self.lag.overdue).iter() {
+            self.table.lag_mut(node).1.stalls.backlog = 0;
+        }
+        (self.lag.overdue, self.lag.backlogged) = (overdue, self.lag.backlogged.intersection(overdue));
+    }
+
+    /// Counts replicas of `bytes` that are about to be placed against the overdue ones of `nodes`. A member whose count
+    /// exceeds `limit` is backlogged until it answers.
+    pub(in crate::engine) fn add_backlog(&mut self, nodes: NodeSet, bytes: u64, limit: u64) {
+        for node in nodes.intersection(self.lag.overdue).iter() {
+            let backlog = &mut self.table.lag_mut(node).1.stalls.backlog;
+            *backlog += bytes;
+            self.lag.backlogged.set(node, *backlog > limit);
+        }
     }
 
     /// Handles the late confirmation of a member that was behind from `since` on.

@@ -313,7 +313,7 @@ fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], min_replicas: u32, 
     let needed = min_replicas.saturating_sub(job.holders().len());
     let candidates = placement::candidates(local, Replication::Sync);
     let holders = job.holders();
-    let eligible = placement::prefer_healthy(local, candidates, wanted, needed);
+    let eligible = placement::prefer_healthy(local, jobs, candidates, wanted, needed);
     let chosen = placement::across_zones(local, (holders, eligible), wanted, |local, nodes, wanted| {
         match placement::needs_capable_holders(&local.store, *first) {
             true => placement::choose_holders(local, *first, nodes, wanted),

@@ -106,6 +106,7 @@ impl Replicator {
         local.store.activate(index);
         if local.lacks_replicas(index) {
             self.verify_replicas_later(local, index);
+            self.shortage_scan.request_if_short(local, index);
         }
         match rival {
             None => local.store.start(index),

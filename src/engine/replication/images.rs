@@ -175,3 +175,9 @@ pub(super) fn image_with_reference(
     extras.set_body_reference(BodyReference { job: other, len: job.body().len() as u32 });
     out.add_image(fields, queue, BodyView::Small(b""), nodes, &extras)
 }
+
+/// Returns the bytes of a job's body, extras and queue name, which are the parts of its image that can be large.
+pub(super) fn payload_len(store: &Store, index: JobIndex) -> usize {
+    let job = &store.jobs[index];
+    job.body().len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len()
+}

@@ -5,14 +5,15 @@
 
 use rand::Rng as _;
 
+use super::images::payload_len;
 use crate::bus::Features;
 use crate::engine::api::Replication;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
-use crate::types::NodeSet;
 use crate::types::extras::{KEY, KEY_MARK_LEN};
+use crate::types::{JobImage, NodeSet};
 
 /// Chooses `wanted` of `nodes` for a job that [`needs_capable_holders`]. A job with a deduplication key goes to the
 /// nodes that rank highest for the key, which a lookup asks first.
@@ -53,19 +54,38 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     }
 }
 
-/// Narrows `nodes` to those from which `wanted` new holders are chosen. If too few are healthy, full and overdue nodes fill
-/// the gap, since they are not waited for. Slow nodes are used only for the `needed` replicas that the job cannot do without.
+/// Narrows `nodes` to those from which `wanted` new holders of `jobs` are chosen. If too few are healthy, full and overdue
+/// nodes fill the gap, since they are not waited for. Avoided nodes are used only for the `needed` replicas that the jobs
+/// cannot do without.
 #[inline]
-pub(super) fn prefer_healthy(local: &mut Local, nodes: NodeSet, wanted: u32, needed: u32) -> NodeSet {
-    let slow = nodes.intersection(local.nodes.avoided_targets());
-    let full = nodes.intersection(local.nodes.unawaited_targets()).without(slow);
-    if slow.union(full).is_empty() {
+pub(super) fn prefer_healthy(
+    local: &mut Local,
+    jobs: &[JobIndex],
+    nodes: NodeSet,
+    wanted: u32,
+    needed: u32,
+) -> NodeSet {
+    if nodes.intersection(local.nodes.unawaited_targets()).is_empty() {
         return nodes;
     }
+    add_backlog(local, jobs, nodes);
+    let slow = nodes.intersection(local.nodes.avoided_targets());
+    let full = nodes.intersection(local.nodes.unawaited_targets()).without(slow);
     let healthy = nodes.without(slow).without(full);
     let chosen_slow = choose(local, slow, needed.saturating_sub(healthy.len()));
     let chosen_full = choose(local, full, wanted.saturating_sub(healthy.len() + chosen_slow.len()));
     healthy.union(chosen_slow).union(chosen_full)
+}
+
+/// Counts `jobs` against what may wait for each overdue one of `nodes`. No producer waits for such a node, so nothing else
+/// keeps the buffer of its link from filling this node's memory.
+#[cold]
+fn add_backlog(local: &mut Local, jobs: &[JobIndex], nodes: NodeSet) {
+    const MAX_BACKLOG: u64 = 1 << 20;
+    let store = &local.store;
+    let sizes = jobs.iter().map(|index| JobImage::MIN_LEN + payload_len(store, *index));
+    let limit = (store.memory.transfer_window() / 8).min(MAX_BACKLOG);
+    local.nodes.add_backlog(nodes, sizes.sum::<usize>() as u64, limit);
 }
 
 /// Chooses `wanted` of `nodes` with `choose`, each from the zones that have the fewest of `holders` so far.

@@ -10,6 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use super::images::payload_len;
 use super::responsibility::is_first_of;
 use super::{Replicator, replica_sender};
 use crate::engine::api::Effects;
@@ -88,8 +89,7 @@ impl Repairs {
     /// Counts the replicas of a large job against the transfer window.
     fn note_sent(&mut self, store: &Store, index: JobIndex) {
         let job = &store.jobs[index];
-        let len =
-            job.body().len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
+        let len = payload_len(store, index);
         if len >= LARGE_BODY {
             let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
             self.unconfirmed.push(UnconfirmedJob { id: job.id, bytes, at: store.now });

@@ -152,7 +152,7 @@ fn choose_new_holders(
             useful = unasked.intersection(elsewhere);
         }
     }
-    let eligible = placement::prefer_healthy(local, useful, wanted, needed);
+    let eligible = placement::prefer_healthy(local, &[index], useful, wanted, needed);
     // The queue's coordinator must get one of the replicas (`offers.rs`).
     let offered_to = if wanted == 0 {
         NodeSet::EMPTY
