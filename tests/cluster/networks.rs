@@ -314,3 +314,34 @@ fn jobs_are_accepted_while_the_other_zone_is_down_and_count_as_short_until_it_is
         (2, 0)
     );
 }
+
+#[test]
+fn a_zone_that_is_cut_off_confirms_no_job_alone_in_the_first_second() {
+    let lines = ["ADDJOB q x 0", "ADDJOB q x 0 REPLICATE 2", "ADDJOBS q 0 BODIES x y"];
+    for ((nodes, zones), line) in crate::combined::support::pairs(&[(3, 2), (5, 3), (6, 2)], &lines) {
+        let mut net = in_zones(nodes, zones);
+        (0..nodes).filter(|place| place % zones != 0).for_each(|place| net.freeze(place));
+        let mut producers = Vec::new();
+        for _ in 0..18 {
+            producers.push(net.send(0, line));
+            net.run(Millis(50));
+        }
+        assert!(producers.iter().all(|producer| net.answer(0, *producer).is_none()), "{nodes}: {line}");
+        net.run(Millis(1500));
+        producers.push(net.send(0, line));
+        net.run(Millis(5));
+        for producer in producers {
+            assert!(net.answer(0, producer).is_some_and(|answer| answer.contains("D-")), "{nodes}: {line}");
+        }
+    }
+}
+
+#[test]
+fn producers_go_on_beside_a_stalled_zone_if_a_second_one_answers() {
+    let mut net = in_zones(5, 3);
+    [1, 4].into_iter().for_each(|place| net.stall(place));
+    let began = net.now;
+    let jobs = Vec::from_iter((0..20).map(|_| net.add_job(0, "ADDJOB q x 0")));
+    assert!(net.now.since(began) < Millis(250));
+    assert!(jobs.iter().all(|job| zones_of(&mut net, job, 3) == 2));
+}

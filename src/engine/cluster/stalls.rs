@@ -127,6 +127,11 @@ impl Cluster {
         }
         let overdue =
             self.members().filter(|node| self.overdue_at(NodeSet::only(node)).is_some_and(|at| at <= now));
+        // The members that a job needs for its second zone are waited for until they are slow.
+        let unable = overdue.union(self.lag.avoided).union(self.lag.full);
+        let mut prompt = self.replica_targets().without(unable);
+        prompt.set(NodeIndex::MYSELF, !self.is_leaving());
+        let overdue = overdue.without(self.outside_only_zone(prompt, overdue));
         for node in overdue.without(self.lag.overdue).iter() {
             self.table.lag_mut(node).1.stalls.backlog = 0;
         }

@@ -125,7 +125,7 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let confirmed = job.replicas().confirmed().len();
         if confirmed >= u32::from(job.replicate()) {
-            return true;
+            return !local.nodes.has_zones() || !self.awaits_second_zone(local, index);
         }
         let silent = placement::candidates(local, replication_of(&local.store, index))
             .without(job.replicas().confirmed().union(not_awaited(local, index)));
@@ -137,6 +137,19 @@ impl Replicator {
             return false;
         }
         rules::accepts_fewer(&self.pending.of(index), confirmed, silent, local.store.now)
+    }
+
+    /// Whether the confirmed replicas of a job are all in one zone, and a node of another is still worth waiting for.
+    #[inline(never)]
+    fn awaits_second_zone(&self, local: &Local, index: JobIndex) -> bool {
+        let job = &local.store.jobs[index];
+        let awaited = placement::candidates(local, replication_of(&local.store, index))
+            .without(local.nodes.unawaited_targets());
+        let (confirmed, now) = (job.replicas().confirmed(), local.store.now);
+        let elsewhere = local.nodes.outside_only_zone(confirmed, awaited);
+        job.replicate() > 1
+            && !elsewhere.is_empty()
+            && !rules::accepts_fewer(&self.pending.of(index), confirmed.len(), elsewhere, now)
     }
 
     /// Records that a node has no capacity for a waiting job. A job that has its minimum of replicas stops waiting for
