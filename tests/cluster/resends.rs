@@ -201,3 +201,45 @@ fn a_job_without_replicas_is_delivered_once_its_node_is_the_only_member() {
     let job = reply(&mut net, 0, ADD);
     assert_eq!(net.take(0, "q").as_deref(), Some(&job[1..]));
 }
+
+#[test]
+fn resent_tasks_are_not_doubled_in_a_large_cluster() {
+    for (nodes, options, is_finished) in
+        [(5, "", false), (6, "", true), (6, " GROUP g#", false), (9, "", false)]
+    {
+        let add = |key: usize| {
+            format!("ADDJOB q body 2000 DEDUP disque-resend:# WINDOW 60{options}")
+                .replace('#', &key.to_string())
+        };
+        let mut net = Net::cluster(nodes);
+        (1..nodes)
+            .for_each(|peer| [(0, peer), (peer, 0)].into_iter().for_each(|(from, to)| net.buffer(from, to)));
+        (0..8).for_each(|key| _ = net.send(0, &add(key)));
+        net.run(Millis(2500));
+        for key in 0..8 {
+            let answer = reply(&mut net, 1, &format!("{} WITHSTATE", add(key)));
+            let job = &answer[answer.find("D-").expect(&answer)..][..40];
+            is_finished.then(|| net.call(1, &format!("ACKJOB {job}")));
+        }
+        net.run(Millis(10));
+        assert_eq!(heal_and_run_jobs(&mut net).len(), if is_finished { 0 } else { 8 }, "{nodes}{options}");
+    }
+}
+
+#[test]
+fn only_a_resend_beside_a_silent_member_gets_more_replicas() {
+    let mut net = Net::cluster(6);
+    let replicas = |net: &mut Net, key: &str| {
+        let before = net.jobs();
+        reply(net, 1, &format!("ADDJOB q body 2000 DEDUP {key}"));
+        net.jobs() - before
+    };
+    assert_eq!(replicas(&mut net, "disque-resend:a WITHSTATE"), 3);
+    net.freeze(0);
+    net.run(Millis(3000));
+    let keys = ["disque-resend:b", "own WITHSTATE", "disque-resend:c WITHSTATE"];
+    assert_eq!(keys.map(|key| replicas(&mut net, key)), [3, 3, 5]);
+    net.kill(0);
+    net.run(Millis(30_000));
+    assert_eq!(replicas(&mut net, "disque-resend:d WITHSTATE"), 3);
+}

@@ -90,6 +90,12 @@ impl Cluster {
         self.with(Pace::Lagging)
     }
 
+    /// Returns the members that have lost what they held only in memory. A firewall can refuse connections too, so a majority
+    /// must agree.
+    pub(crate) fn ended_processes(&self, now: UnixMillis) -> NodeSet {
+        self.with(Process::Exited(now)).intersection(self.with(Verdict::Failed))
+    }
+
     /// Returns the members that vote on ordered groups. Full and leaving nodes vote too, because they still hold jobs.
     pub(crate) fn voters(&self) -> NodeSet {
         self.with(Connection::Mutual).intersection(self.members_with(Features::KEYS))
@@ -132,7 +138,7 @@ impl Cluster {
 
 impl Cluster {
     /// Returns each purpose by its name in the table.
-    pub(in crate::engine) fn purposes(&self, now: UnixMillis) -> [(&'static str, NodeSet); 17] {
+    pub(in crate::engine) fn purposes(&self, now: UnixMillis) -> [(&'static str, NodeSet); 18] {
         [
             ("expected_targets", self.expected_targets()),
             ("replica_targets", self.replica_targets()),
@@ -145,6 +151,7 @@ impl Cluster {
             ("departing_holders", self.departing_holders()),
             ("recipients", self.recipients()),
             ("unawaited_peers", self.unawaited_peers()),
+            ("ended_processes", self.ended_processes(now)),
             ("voters", self.voters()),
             ("readiness_sources", self.readiness_sources()),
             ("reliable_owners", self.reliable_owners()),

@@ -17,6 +17,8 @@ use crate::types::extras::GROUP;
 pub(crate) struct WaitOptions {
     /// The client with whose other jobs this one keeps its order (`pipelines.rs`).
     pub(crate) pipeline_of: Option<ClientId>,
+    /// Whether every node that can be asked gets a replica.
+    pub(crate) asks_all: bool,
 }
 
 impl Replicator {
@@ -33,7 +35,7 @@ impl Replicator {
         out: &mut Effects,
     ) -> JobId {
         let pipeline_of = if let Requester::Client(client) = requester { Some(client) } else { None };
-        self.create_with(local, draft, requester, WaitOptions { pipeline_of }, out)
+        self.create_with(local, draft, requester, WaitOptions { pipeline_of, asks_all: false }, out)
     }
 
     /// Like [`Replicator::create`], with options for the job's wait.
@@ -47,8 +49,10 @@ impl Replicator {
         out: &mut Effects,
     ) -> JobId {
         let Draft { replicate, replication, is_stored_locally, .. } = draft;
-        let wait = (needs_others(local, &draft) && replication != Replication::Async)
-            .then(|| replica_wait::new_wait(&local.store, requester, &draft));
+        let wait = (needs_others(local, &draft) && replication != Replication::Async).then(|| ReplicaWait {
+            asks_all: options.asks_all,
+            ..replica_wait::new_wait(&local.store, requester, &draft)
+        });
         let index = local.make(draft);
         let id = local.store.jobs[index].id;
         if let Some(wait) = wait {

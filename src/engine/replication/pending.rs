@@ -26,6 +26,8 @@ pub(crate) struct ReplicaWait {
     pub(crate) refused_by: NodeSet,
     /// Whether the job counts against its queue's length limit while it waits.
     pub(crate) reserves_capacity: bool,
+    /// Whether every node that can be asked gets a replica. The job still waits only for its own number of them.
+    pub(crate) asks_all: bool,
 }
 
 /// A job's wait, and the memory that the job took when the wait began.

@@ -71,6 +71,7 @@ impl Replicator {
             sending: patience::time_to_send(local.store.jobs[index].body().len()),
             refused_by: NodeSet::EMPTY,
             reserves_capacity: true,
+            asks_all: false,
         };
         self.begin_replication(local, index, wait, out);
     }
@@ -94,7 +95,8 @@ impl Replicator {
             return self.wait_for_sequence_number(local, index, wait);
         }
         let job = &local.store.jobs[index];
-        let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
+        let replicas = if wait.asks_all { local.nodes.members().len() + 1 } else { job.replicate().into() };
+        let wanted = replicas.saturating_sub(job.holders().len());
         // A job that derives from another job inherits that job's holders, which are asked first.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
         if resend == Resend::No && !placement::needs_capable_holders(&local.store, index) {
@@ -346,6 +348,7 @@ pub(super) fn new_wait(store: &Store, requester: Requester, draft: &Draft) -> Re
         sending: patience::time_to_send(draft.body.view().len()),
         refused_by: NodeSet::EMPTY,
         reserves_capacity: draft.reserves_capacity,
+        asks_all: false,
     }
 }
 

@@ -3,19 +3,23 @@
 //! A job is tentative until another node has stored it (`replication/tentative.rs`). A node that has another job with
 //! the key answers such a replica with KEYIS, whose request ID is the tentative job's creation time. The sender then
 //! withdraws its job. A tentative job is never reported as that other job, so two cannot withdraw each other.
+//!
+//! A node that is cut off offers its tentative job to one member after the other, and the first that stores it makes it final.
+//! So a job that a package resends meanwhile gets a replica on every reachable member.
 
 use super::asking::YIELD_DELAY;
 use super::{Known, SearchStage, Searches, find_key};
 use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::{Effects, Outgoing, Refusal};
+use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::local::Local;
 use crate::engine::replication::pending::Requester;
 use crate::engine::replication::{Replicator, tentative};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::{JobId, JobImage, KeyMark, NodeIndex, UnixMillis};
+use crate::types::{JobId, JobImage, KeyMark, NodeIndex, NodeSet, UnixMillis};
 
 /// Refuses the replica of a tentative job if another job has its key. Returns whether it did.
 #[inline]
@@ -41,6 +45,13 @@ pub(crate) fn refuse_if_key_is_taken(
     let message = Message::KeyIs { key, question: image.ctime.0, answer, job: None };
     local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     true
+}
+
+/// Whether a member other than those that have `answered` a search may have a tentative job with the key. Such a job does not
+/// outlive its node's process.
+pub(super) fn may_hide_tentative_job(local: &Local, answered: NodeSet) -> bool {
+    let members = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
+    !members.without(local.nodes.ended_processes(local.store.now)).without(answered).is_empty()
 }
 
 /// Finds the job whose replica a KEYIS with this request ID refuses, if it still waits for replicas.

@@ -111,6 +111,11 @@ impl AddRequest {
         self.unique.key.starts_with(RESEND_KEY_PREFIX) && !self.unique.with_state && !self.unique.replace
     }
 
+    /// Whether a package sends this request again, with a key that it has made up.
+    fn is_resend(&self) -> bool {
+        self.unique.key.starts_with(RESEND_KEY_PREFIX) && self.unique.with_state
+    }
+
     /// Whether the job can be withdrawn if its key turns out to be taken, and so begins as a tentative one.
     fn may_be_withdrawn(&self) -> bool {
         is_plain_add(&self.job, &self.unique) && !self.unique.is_cause

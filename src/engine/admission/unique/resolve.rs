@@ -11,7 +11,8 @@
 //! still reserves the key.
 
 use super::{
-    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, find_key, repeats, show,
+    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, conflicts, find_key, repeats,
+    show,
 };
 use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
@@ -263,7 +264,9 @@ impl Searches {
         };
         let is_replacement = addition.is_prepared() && addition.unique.replace;
         let may_withdraw = addition.may_be_withdrawn();
-        let options = WaitOptions { pipeline_of: *client };
+        let mut options = WaitOptions { pipeline_of: *client, asks_all: false };
+        let may_have_rival = addition.is_resend()
+            && conflicts::may_hide_tentative_job(local, search.asked.without(search.timed_out));
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
         if is_replacement {
             // Until the commit the old job stays as it is.
@@ -285,6 +288,7 @@ impl Searches {
             Ok(mut draft) => {
                 if may_withdraw && draft.replicate_min > 1 && draft.replication != Replication::Async {
                     draft.flags.insert(JobFlags::TENTATIVE);
+                    options.asks_all = may_have_rival;
                 }
                 replicator.create_with(local, draft, Requester::KeyLookup(key), options, out);
             }

@@ -87,6 +87,7 @@ mod tests {
         sending: Millis(0),
         refused_by: NodeSet::EMPTY,
         reserves_capacity: false,
+        asks_all: false,
     };
 
     #[test]
