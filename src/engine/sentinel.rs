@@ -17,6 +17,10 @@ pub(crate) const MASTER_NAME: &str = "disque";
 /// memory limit can become full many times a second, and each switch closes their connections.
 const MIN_SWITCH_INTERVAL: Millis = Millis(10_000);
 
+/// A disk that is nearly full refuses jobs again and again. That is one incident, until the disk has worked, or has refused
+/// jobs anew, for this long without a break.
+const DISK_INCIDENT_GAP: Millis = Millis(60_000);
+
 /// One node's answer to the question which node to use.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -36,6 +40,8 @@ pub struct SentinelView {
     /// If this node can no longer be the master of a cluster that is used in Sentinel mode: the time by which the other
     /// nodes know that too.
     deposed_at: Option<UnixMillis>,
+    /// Whether the only reason for that is its disk.
+    is_deposed_by_disk: bool,
     /// How many members have lost their address to another node.
     replaced: u32,
 }
@@ -60,9 +66,10 @@ impl SentinelView {
 
         let (now, is_minority) = (local.store.now, nodes.is_in_minority(local.store.now));
         let is_outsider = nodes.is_refused() || nodes.expected_by().is_some();
+        let has_left = is_outsider || nodes.is_leaving() && master.is_some();
         let deposed_at = if is_minority {
             Some(nodes.deposed_at(now, local.rt.settings.node_timeout))
-        } else if is_outsider || nodes.is_leaving() && master.is_some() {
+        } else if has_left {
             // A node pings all members when it begins to leave.
             Some(now + Millis(ROUND_TRIP))
         } else {
@@ -79,6 +86,7 @@ impl SentinelView {
             likely_master: nodes.likely_masters(now).into_iter().find_map(first_of).map(describe),
             master_of_connected: describe(best_without(full).unwrap_or(NodeIndex::MYSELF)),
             deposed_at: deposed_at.filter(|_| nodes.is_sentinel_in_use()),
+            is_deposed_by_disk: deposed_at.is_some() && !is_minority && !has_left,
             replaced: nodes.members().without(nodes.returnable_members()).len(),
         }
     }
@@ -151,11 +159,17 @@ impl FailoverDetector {
 
 /// Decides when a node disconnects its clients, which is what makes Redis libraries ask for the master again.
 ///
-/// That happens once each time the node can no longer be the master, so a client that comes back directly is served. It
-/// must not happen before the other nodes name a new master, or they would send the clients back.
+/// That happens once per incident, so a client that comes back directly is served. It must not happen before the other nodes
+/// name a new master, or they would send the clients back.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Demotion {
+    stage: Stage,
+    /// Until this time, trouble with the disk belongs to an incident for which the clients were disconnected.
+    disk_incident_until: UnixMillis,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Demotion {
+enum Stage {
     /// The node can be the master.
     #[default]
     None,
@@ -168,14 +182,24 @@ pub enum Demotion {
 impl Demotion {
     /// Takes the present view, and returns whether to disconnect the clients now.
     pub fn update(&mut self, view: &SentinelView, now: UnixMillis) -> bool {
-        let before = *self;
-        *self = match (before, view.deposed_at) {
-            (_, None) => Demotion::None,
-            (Demotion::None, Some(at)) => Demotion::Due(at),
-            (Demotion::Due(at), Some(_)) if at <= now => Demotion::Done,
-            (unchanged, Some(_)) => unchanged,
+        let is_relapse = view.is_deposed_by_disk && now < self.disk_incident_until;
+        let due_at = view.deposed_at.map(|at| if is_relapse { now + DISK_INCIDENT_GAP } else { at });
+        let before = self.stage;
+        self.stage = match (before, due_at) {
+            (_, None) => Stage::None,
+            (Stage::None, Some(at)) => Stage::Due(at),
+            (Stage::Due(planned), Some(at)) if now < planned => Stage::Due(planned.min(at)),
+            (Stage::Due(_) | Stage::Done, Some(_)) => Stage::Done,
         };
-        *self == Demotion::Done && before != Demotion::Done
+        if is_relapse || view.is_deposed_by_disk && self.stage == Stage::Done {
+            self.disk_incident_until = now + DISK_INCIDENT_GAP;
+        }
+        self.stage == Stage::Done && before != Stage::Done
+    }
+
+    /// Whether the node could be the master at the last update.
+    pub(crate) fn is_over(&self) -> bool {
+        self.stage == Stage::None
     }
 }
 

@@ -215,6 +215,23 @@ fn a_node_that_can_no_longer_be_the_master_disconnects_its_clients_once_within_s
 }
 
 #[test]
+fn a_disk_that_refuses_jobs_again_and_again_is_one_incident() {
+    let (mut net, [master, ..]) = cluster::<3>();
+    net.control(master, Control::SentinelUsed);
+    let mut demotion = Demotion::default();
+    let mut count = |net: &mut Net, fails, seconds: u64| {
+        net.set_disk_failing(master, fails);
+        dismissals(net, master, &mut demotion, seconds * 1000).len()
+    };
+    assert_eq!((0..24).map(|round| count(&mut net, round % 2 == 0, 4)).sum::<usize>(), 1);
+    assert_eq!(count(&mut net, true, 62), 1, "clients that have come back must not stay for ever");
+    assert_eq!([count(&mut net, false, 62), count(&mut net, true, 4)], [0, 1]);
+    assert_eq!([count(&mut net, false, 4), count(&mut net, true, 4)], [0, 0]);
+    net.cut_off(master);
+    assert_eq!(count(&mut net, true, 5), 1, "a partition is another incident");
+}
+
+#[test]
 fn no_client_is_disconnected_from_a_node_that_can_still_serve_it_best() {
     let faults: [fn(&mut Net, [NodeNumber; 3]); 5] = [
         |net, all| all.into_iter().for_each(|place| net.set_disk_failing(place, true)),

@@ -71,7 +71,7 @@ impl Connections {
                 "this node can no longer be the master; its clients are disconnected once"
             );
         }
-        if self.dismissal.demotion == Demotion::None {
+        if self.dismissal.demotion.is_over() {
             self.dismissal.remaining.clear();
         }
         let mut withdrawn = Vec::new();
