@@ -116,9 +116,11 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         }
         QueueRequest::Cron(cron) => needs_of_cron(cron, see),
         // These are internal requests, for the dashboard and for permission checks.
-        QueueRequest::AskPiece(_) | QueueRequest::AskPages(_) | QueueRequest::FindQueues(_) => {
-            see(Need::AllQueues)
-        }
+        QueueRequest::AskPiece(_)
+        | QueueRequest::AskPages(_)
+        | QueueRequest::FindQueues(_)
+        | QueueRequest::CheckPurge(_)
+        | QueueRequest::CheckedPurge(_) => see(Need::AllQueues),
     }
 }
 

@@ -174,7 +174,12 @@ fn show(request: &Request<'_>) -> String {
             format!("{request:?}")
         }
         Request::Query(request @ Query::Show { .. }) => format!("{request:?}"),
-        Request::Queue(request @ (QueueRequest::QPurge { .. } | QueueRequest::ReleaseKeys { .. })) => {
+        Request::Queue(
+            request @ (QueueRequest::QPurge { .. }
+            | QueueRequest::ReleaseKeys { .. }
+            | QueueRequest::CheckPurge(_)
+            | QueueRequest::CheckedPurge(_)),
+        ) => {
             format!("{request:?}")
         }
         Request::Hello | Request::Cluster(_) | Request::FlushAll => {

@@ -53,7 +53,9 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
         // These replies are for the server itself, and are never sent to a client.
-        Reply::Piece { .. } | Reply::Pages { .. } | Reply::FoundQueues(_) => write::null(bytes, protocol),
+        Reply::Piece { .. } | Reply::Pages { .. } | Reply::FoundQueues(_) | Reply::PurgeChecked { .. } => {
+            write::null(bytes, protocol)
+        }
         Reply::Global(figures) => details::global(figures).encode(protocol, bytes),
         Reply::QueueScan { cursor, queues } => {
             scan_head(*cursor, queues.len(), bytes);

@@ -76,7 +76,9 @@ released_enum! {
         Refused(value: Refusal),
     }
     from_core -> Reply {
-        CoreReply::Pages { .. } | CoreReply::FoundQueues(_) => unreachable!("no released request has this reply"),
+        CoreReply::Pages { .. } | CoreReply::FoundQueues(_) | CoreReply::PurgeChecked { .. } => {
+            unreachable!("no released request has this reply")
+        },
     }
 }
 

@@ -195,7 +195,9 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
                 QueueRequest::PauseFor { .. }
                 | QueueRequest::ReleaseKeys { .. }
                 | QueueRequest::AskPages(_)
-                | QueueRequest::FindQueues(_),
+                | QueueRequest::FindQueues(_)
+                | QueueRequest::CheckPurge(_)
+                | QueueRequest::CheckedPurge(_),
             ) => {
                 return None;
             }

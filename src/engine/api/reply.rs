@@ -94,6 +94,13 @@ pub enum Reply {
     Pages(Box<super::request::pages::Answers>),
     /// The answer to `Request::FindQueues`.
     FoundQueues(Box<super::request::pages::FoundQueues>),
+    /// The answer to `QueueRequest::CheckPurge`.
+    PurgeChecked {
+        /// The name or prefix of the queues.
+        name: Box<[u8]>,
+        /// Whether they can be purged.
+        is_allowed: bool,
+    },
     /// HELLO.
     Hello {
         /// This node.

@@ -3,7 +3,7 @@
 
 use super::FeatureSet;
 use super::bulk::moving::Moves;
-use super::bulk::purge_guard::Purge;
+use super::bulk::purge_guard::{Guard, Purge};
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::{ClientId, Effects};
 use crate::engine::local::Local;
@@ -71,11 +71,11 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         client: ClientId,
-        name: &[u8],
-        purge: Purge,
+        (name, purge): (&[u8], Purge),
+        guard: Guard,
         out: &mut Effects,
     ) {
-        self.purge_guard.begin(local, &mut self.purges, client, (name, purge), out);
+        self.purge_guard.begin(local, &mut self.purges, client, (name, purge), guard, out);
     }
 
     /// Applies a purge of the queues that match `name`, from this or another node.

@@ -45,6 +45,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
             | QueueRequest::Topic(..)
             | QueueRequest::Cron(_),
         ) => qconf::check_memory(local, request),
+        Request::Queue(QueueRequest::CheckedPurge(purge)) => check(local, purge),
         // These reserve memory when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A failure reason or a progress report is dropped if it does not fit.
@@ -68,7 +69,8 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
             | QueueRequest::ReadKept(_)
             | QueueRequest::AskPiece(_)
             | QueueRequest::AskPages(_)
-            | QueueRequest::FindQueues(_),
+            | QueueRequest::FindQueues(_)
+            | QueueRequest::CheckPurge(_),
         )
         | Request::Hello => Ok(()),
         // These must work on a full node.

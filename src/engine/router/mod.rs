@@ -18,7 +18,7 @@ use crate::engine::api::request::{QConf, Query, QueueRequest};
 use crate::engine::api::{ClientId, Effects, EngineSettings, PolicyField, Refusal, Reply, Request};
 use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
-use crate::engine::features::bulk::purge_guard::Purge;
+use crate::engine::features::bulk::purge_guard::{Guard, Purge};
 use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
@@ -345,7 +345,7 @@ impl Engine {
                 self.flush(out);
                 Reply::Ok
             }
-            Request::Queue(request) => return self.queue_request(client, request, out),
+            Request::Queue(request) => return self.queue_request(client, request, Guard::Pending, out),
             Request::Query(request) => {
                 let reply = self.query(request, out);
                 self.local.store.jobs.request_bodies_for_reply(&reply, out);
@@ -361,7 +361,13 @@ impl Engine {
     }
 
     /// Handles the requests about whole queues, their policies and schedules.
-    fn queue_request(&mut self, client: ClientId, request: QueueRequest<'_>, out: &mut Effects) {
+    fn queue_request(
+        &mut self,
+        client: ClientId,
+        request: QueueRequest<'_>,
+        guard: Guard,
+        out: &mut Effects,
+    ) {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
             _ if versions::is_too_new(local, &request) => Reply::Refused(Refusal::MemberTooOld),
@@ -375,7 +381,7 @@ impl Engine {
             QueueRequest::QConf(QConf::Set { queue, values })
                 if values.iter().any(|(field, _)| *field == PolicyField::PurgedUntil) =>
             {
-                return features.purge(local, client, queue, Purge::SetPolicy(values), out);
+                return features.purge(local, client, (queue, Purge::SetPolicy(values)), guard, out);
             }
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
             QueueRequest::Global(request) => {
@@ -415,10 +421,19 @@ impl Engine {
                 return features.purges.reply_when_purged(client, None);
             }
             QueueRequest::QPurge { queue, filter } => {
-                return features.purge(local, client, queue, Purge::Jobs(filter), out);
+                return features.purge(local, client, (queue, Purge::Jobs(filter)), guard, out);
             }
+            QueueRequest::CheckPurge(queue) => {
+                return features.purge(local, client, (queue, Purge::CheckOnly), guard, out);
+            }
+            QueueRequest::CheckedPurge(purge) => return self.checked_purge(client, *purge, out),
         };
         out.reply(client, reply);
+    }
+
+    fn checked_purge(&mut self, client: ClientId, purge: Request<'_>, out: &mut Effects) {
+        let Request::Queue(request) = purge else { unreachable!("only requests about queues purge") };
+        self.queue_request(client, request, Guard::Passed, out);
     }
 
     /// Handles the requests that only read this node's state.

@@ -92,6 +92,7 @@ pub(crate) struct ClientDetails {
     pub(super) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
     /// The size in bytes of that transaction when EXEC began.
     pub(super) executing_bytes: usize,
+    pub(super) purge_checks: Option<Box<super::purge_checks::PurgeChecks>>,
     /// Whether the replies of the running EXEC have exceeded the limit, so that the connection is closed when it
     /// ends.
     pub(super) has_lost_replies: bool,
@@ -137,6 +138,8 @@ pub(super) enum InputState {
     Ready,
     /// The reply to the previous request.
     Blocked,
+    /// The checks that precede the commands of EXEC. Unlike a blocked request, the transaction runs even if the input ends.
+    BeforeExec,
     /// The replies to earlier pipelined ADDJOBs.
     BehindReplies,
     /// The end of CLIENT PAUSE, the node catching up with its peers after a start, or bodies that must first move to
@@ -354,6 +357,12 @@ impl Client {
     #[inline]
     pub(in crate::net) fn is_blocked(&self) -> bool {
         self.input_state == InputState::Blocked
+    }
+
+    /// Whether the next command must wait for an answer of the engine.
+    #[inline]
+    pub(super) fn awaits_engine(&self) -> bool {
+        matches!(self.input_state, InputState::Blocked | InputState::BeforeExec)
     }
 
     /// Blocks further requests until the current one is answered, and returns the ID for that request.

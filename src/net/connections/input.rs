@@ -222,7 +222,7 @@ impl Connections {
     ) -> bool {
         let Some(client) = self.get_mut(slot) else { return false };
         let has_budget = budget.effort > 0 && client.output.len() < budget.output;
-        if !has_budget || client.is_blocked() || client.closing != Closing::No {
+        if !has_budget || client.awaits_engine() || client.closing != Closing::No {
             return false;
         }
         // Only more ADDJOBs may run while earlier ones wait for their replicas.
@@ -285,7 +285,8 @@ impl Connections {
                 return self.withdraw(slot);
             }
             // The reply, or the end of the pause, resumes it.
-            InputState::Blocked | InputState::BehindReplies | InputState::Paused => {}
+            InputState::Blocked | InputState::BeforeExec | InputState::BehindReplies | InputState::Paused => {
+            }
             InputState::Ready if pending => self.mark_resume(slot),
             InputState::Ready if client.read_closed && client.awaiting.is_empty() => {
                 self.close(slot, Closing::AfterReply)

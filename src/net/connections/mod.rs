@@ -23,6 +23,7 @@ mod limits;
 mod monitor;
 mod output;
 mod pause;
+mod purge_checks;
 mod sentinel;
 mod subscriptions;
 mod teardown;

@@ -89,7 +89,7 @@ impl Connections {
         reply_limit: usize,
     ) -> Option<(QueuedCommand, Option<&'static CommandSpec>)> {
         let client = self.client_mut(slot);
-        if client.is_blocked() || client.closing != Closing::No {
+        if client.awaits_engine() || client.closing != Closing::No {
             return None;
         }
         let (spec, args) = client.details.executing.pop_front()?;
@@ -112,7 +112,7 @@ impl Connections {
     #[inline]
     pub(in crate::net) fn pause_exec(&mut self, slot: u32) -> bool {
         let client = self.client_mut(slot);
-        if client.is_blocked() || client.closing != Closing::No {
+        if client.awaits_engine() || client.closing != Closing::No {
             return client.details.executing.is_empty();
         }
         if client.details.has_lost_replies {

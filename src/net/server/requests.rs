@@ -11,7 +11,7 @@ use super::step::Requester;
 use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
 use crate::command::{self, ClusterInShell, Flags, write_command_info};
 use crate::engine::Wait;
-use crate::engine::internal::{GetJob, Input, Refusal, Reply, Request, WorkerRequest};
+use crate::engine::internal::{GetJob, Input, QueueRequest, Refusal, Reply, Request, WorkerRequest};
 use crate::net::connections::{Budget, ONLY_SUBSCRIPTIONS, QueuedCommand, RunOutcome};
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
@@ -280,11 +280,11 @@ impl Server {
     fn authorize_and_run(&mut self, slot: u32, request: Request<'_>, may_wait: bool) {
         let (client, mut spans) = (self.connections.client_mut(slot), Vec::new());
         match self.security.authorize(client, request, &mut spans, &self.engine, self.reactor.now()) {
+            Ok(Authorized { request, listing }) if may_wait => {
+                self.ask_engine(Requester { slot, listing }, request)
+            }
             Ok(Authorized { request, listing }) => {
-                self.ask_engine(
-                    Requester { slot, listing },
-                    if may_wait { request } else { without_waiting(request) },
-                );
+                self.ask_engine_in_exec(Requester { slot, listing }, request)
             }
             Err(Denial::Error(text)) => self.connections.refuse(slot, &text),
             // The request has a fencing token, but no node has its job. Ask the engine only whether the job
@@ -327,6 +327,18 @@ impl Server {
         self.effects.clear();
         self.engine.step(self.reactor.now(), Input::Request { client, request }, &mut self.effects);
         self.perform(Some(requester));
+    }
+
+    /// Passes a request of a transaction to the engine, in a form that does not wait.
+    fn ask_engine_in_exec(&mut self, requester: Requester, request: Request<'_>) {
+        let client = self.connections.client_mut(requester.slot);
+        match request.purged_queues().and_then(|name| client.may_purge(name)) {
+            Some(true) => {
+                self.ask_engine(requester, Request::Queue(QueueRequest::CheckedPurge(Box::new(request))))
+            }
+            Some(false) => self.connections.refuse(requester.slot, &refusal_text(Refusal::HandOffsUnwritten)),
+            None => self.ask_engine(requester, without_waiting(request)),
+        }
     }
 
     /// Runs a command outside the engine, because it needs connections, files or the process.
@@ -434,7 +446,12 @@ impl Server {
             let text = [b"EXECABORT Transaction discarded because of: ", &why[..]].concat();
             return self.connections.refuse(slot, &text);
         }
+        let purged_queues = transaction.purged_queues();
         self.connections.begin_exec(slot, transaction);
+        for name in purged_queues {
+            let client = self.connections.client_mut(slot).await_purge_check();
+            self.step(Input::Request { client, request: Request::Queue(QueueRequest::CheckPurge(&name)) });
+        }
         self.continue_exec(slot);
     }
 
@@ -445,7 +462,9 @@ impl Server {
         {
             let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
             self.run_command(slot, spec, Args::new(&spans, &[], &mut words), Waiting::Forbidden);
-            self.connections.client_mut(slot).set_last_command(exec);
+            let client = self.connections.client_mut(slot);
+            client.set_last_command(exec);
+            client.review_purge_checks(spec);
         }
         self.connections.pause_exec(slot)
     }

@@ -110,6 +110,9 @@ impl Server {
                 Effect::Reply { reply: Reply::Pages(answers), .. } => {
                     http.iter_mut().for_each(|mailbox| mailbox.pages_arrived(answers.ticket, &answers.pages));
                 }
+                Effect::Reply { client, reply: Reply::PurgeChecked { name, is_allowed } } => {
+                    connections.purge_checked(*client, name, *is_allowed)
+                }
                 Effect::Reply { client, reply: Reply::FoundQueues(found) } => {
                     security.queues_found(*client, found)
                 }

@@ -7,7 +7,7 @@ use disque::resp::Value;
 use crate::http::endpoints::Http;
 use crate::security::acl::{is_denied, log_in};
 use crate::support::Server;
-use crate::tools::{text, wait_until};
+use crate::tools::{freeze, text, wait_until};
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -82,4 +82,45 @@ fn jobs_that_a_transaction_fetched_return_if_its_reply_is_not_sent() {
     worker.stream.read_exact(&mut [0]).expect("the reply begins");
     drop(worker);
     wait_until("the job is back", || operator.run("QLEN q") == Value::Int(1));
+}
+
+/// Starts three nodes, of which the first knows that the others have an AOF.
+fn cluster_with_aof() -> [Server; 3] {
+    let nodes = [(); 3].map(|()| Server::start(&["--appendonly", "yes"]));
+    crate::cli::cluster::created(&nodes);
+    let mut producer = nodes[0].connect();
+    wait_until("all have an AOF", || {
+        text(&producer.run("ADDJOB first x 0 REPLICATE 3 SYNC")).starts_with("D-")
+    });
+    nodes
+}
+
+#[test]
+fn no_client_runs_between_a_purge_and_the_next_command_of_its_transaction() {
+    for purge in ["QPURGE q", "QCONF SET q purged-until 4000000000000"] {
+        let nodes = cluster_with_aof();
+        // The purges wait for this node, so both transactions are under way at once.
+        let _frozen = freeze(&nodes[2]);
+        let mut clients = [(); 2].map(|()| nodes[0].connect());
+        for client in &mut clients {
+            ["MULTI", purge, "ADDJOB q x 0 REPLICATE 1", "QLEN q"]
+                .iter()
+                .for_each(|line| _ = client.run(line));
+        }
+        clients.iter_mut().for_each(|client| client.send_raw(b"EXEC\r\nPING\r\n"));
+        for client in &mut clients {
+            let Value::Array(replies) = client.reply() else { panic!("EXEC has failed") };
+            assert_eq!([&replies[0], &replies[2]], [&Value::ok(), &Value::Int(1)], "{purge}");
+            assert_eq!(client.reply(), Value::status("PONG"));
+        }
+    }
+}
+
+#[test]
+fn a_transaction_with_purges_runs_although_its_client_has_finished_sending() {
+    let nodes = cluster_with_aof();
+    let mut client = nodes[0].connect();
+    client.send_raw(b"MULTI\r\nQPURGE q\r\nQPURGE first\r\nQLEN first\r\nEXEC\r\n");
+    client.stream.shutdown(std::net::Shutdown::Write).expect("it is connected");
+    assert!(client.rest().ends_with(b"*3\r\n+OK\r\n+OK\r\n:0\r\n"));
 }

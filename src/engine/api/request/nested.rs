@@ -5,6 +5,7 @@ use super::{
     AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, MoveJobs, Order,
     PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest, pages,
 };
+use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
 use crate::types::search::Search;
 use crate::types::{ArgList, Filter, JobId, Millis};
@@ -124,6 +125,23 @@ pub enum QueueRequest<'a> {
     AskPages(Box<pages::AskPages>),
     /// Internal: looks up the queues of jobs that only other nodes know, for a permission check.
     FindQueues(Vec<JobId>),
+    /// Internal: waits until the queues with this name or prefix can be purged. EXEC asks this before its first command.
+    CheckPurge(&'a [u8]),
+    /// Internal: a purge that runs at once, because `CheckPurge` has allowed it.
+    CheckedPurge(Box<super::Request<'a>>),
+}
+
+impl<'a> super::Request<'a> {
+    /// Returns the name or prefix of the queues whose jobs this request purges, if it does.
+    pub(crate) fn purged_queues(&self) -> Option<&'a [u8]> {
+        match self {
+            Self::Queue(QueueRequest::QPurge { queue, .. }) => Some(queue),
+            Self::Queue(QueueRequest::QConf(QConf::Set { queue, values })) => {
+                values.iter().any(|(field, _)| *field == PolicyField::PurgedUntil).then_some(queue)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A command that only reads this node's state. `Engine::query` handles it.

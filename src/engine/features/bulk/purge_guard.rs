@@ -5,6 +5,8 @@
 //!
 //! In a round, the node asks itself and all members with an AOF, by ASKUNWRITTEN. It repeats the round while one of
 //! them is still writing, and refuses the purge if one cannot write. A member that does not answer is passed over.
+//!
+//! A transaction must not wait between its commands, so the rounds for its purges run before it begins.
 
 use std::collections::VecDeque;
 
@@ -35,6 +37,15 @@ pub(crate) enum Purge {
     Jobs(Option<Box<Filter>>),
     /// QCONF SET, with `purged-until` among its values.
     SetPolicy(Vec<(PolicyField, Box<[u8]>)>),
+    /// The rounds for a purge in a transaction. It purges nothing, and its client is not registered as blocked.
+    CheckOnly,
+}
+
+/// Whether the rounds for a purge have run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Guard {
+    Pending,
+    Passed,
 }
 
 /// What a node says about its earlier hand-offs from the queues of a purge. The greatest answer of a round decides.
@@ -82,12 +93,20 @@ impl PurgeGuard {
         purges: &mut Purges,
         client: ClientId,
         (name, purge): (&[u8], Purge),
+        guard: Guard,
         out: &mut Effects,
     ) {
-        local.rt.blocked.insert(client, WaitsFor::Nodes);
+        if !matches!(purge, Purge::CheckOnly) {
+            local.rt.blocked.insert(client, WaitsFor::Nodes);
+        }
         let (began, until) = (local.store.now, local.store.close_generation(name).millis());
         let held = HeldPurge { client, name: name.into(), purge, began, until, hand_offs: HandOffs::Written };
-        self.ask(local, purges, held, out);
+        // This node's disk may have failed since the rounds.
+        if guard == Guard::Passed && hand_offs(&local.store, name, began) != HandOffs::Unwritable {
+            run(local, purges, held, out);
+        } else {
+            self.ask(local, purges, held, out);
+        }
     }
 
     /// Begins a round.
@@ -162,6 +181,9 @@ impl PurgeGuard {
                 self.delayed.push_back((now + RETRY_DELAY, held));
                 local.store.agenda.work_by(now + RETRY_DELAY);
             }
+            _ if matches!(held.purge, Purge::CheckOnly) => {
+                out.reply(held.client, Reply::PurgeChecked { name: held.name, is_allowed: false })
+            }
             HandOffs::BeingWritten | HandOffs::Unwritable => {
                 local.rt.blocked.answer(held.client, Reply::Refused(Refusal::HandOffsUnwritten), out)
             }
@@ -181,6 +203,7 @@ fn hand_offs(store: &Store, name: &[u8], began: UnixMillis) -> HandOffs {
 
 fn run(local: &mut Local, purges: &mut Purges, held: HeldPurge, out: &mut Effects) {
     match held.purge {
+        Purge::CheckOnly => out.reply(held.client, Reply::PurgeChecked { name: held.name, is_allowed: true }),
         Purge::Jobs(filter) => {
             purge::purge(local, &held.name, filter.as_deref(), held.until, out);
             purges.reply_when_purged(held.client, filter);
