@@ -333,3 +333,20 @@ fn a_rollout_without_trouble_completes_and_loses_no_job() {
 fn a_rollout_with_trouble_waits_and_loses_no_job() {
     each(seeds(300), |seed| roll_out(seed, &TROUBLES));
 }
+
+#[test]
+fn two_nodes_that_die_together_soon_after_they_have_met_may_hold_the_last_replicas() {
+    each(crate::combined::support::pairs(&[1, 2, 3], &[0, 300, 700]), |(other, delay)| {
+        let mut net = Net::of(5);
+        (1..4).for_each(|place| net.meet(place, 0));
+        net.run(Millis(5000 + delay));
+        (0..4).for_each(|place| net.meet(4, place));
+        net.run(Millis(250));
+        assert!(net.agrees());
+        [other, 4].into_iter().for_each(|place| net.kill(place));
+        net.run(Millis(20_000));
+        for node in net.nodes.iter().filter(|node| node.up) {
+            assert_eq!(node.engine.monitoring().unverified_nodes(), 2);
+        }
+    });
+}

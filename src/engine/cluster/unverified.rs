@@ -57,8 +57,9 @@ impl Cluster {
             // A drained node has handed its jobs over.
             return self.edit_losses(NodeSet::only(lost), |losses| *losses = Losses::default());
         }
-        // A node that has joined since the lost one last answered shares no job with it alone.
-        let has_met = |other: &Node| other.admitted_at <= row.pong_received;
+        // A node that has joined since the lost one stopped answering shares no job with it alone. The last PONG does not
+        // show when that was, because a running node may not be pinged for seconds.
+        let has_met = |other: &Node| row.ping_sent.is_none() || other.admitted_at <= row.ping_sent;
         let others = trusted.filter(|node| node != lost && has_met(&self.table[node]));
         self.edit_losses(others.union(row.losses.down), |losses| losses.down.insert(lost));
     }
