@@ -112,7 +112,7 @@ impl Monitoring<'_> {
 
     /// Whether this node has started without jobs, and still waits for the replicas that the members' jobs lack.
     pub fn is_bootstrapping(self) -> bool {
-        self.1.bootstrap.wait(self.0).is_some() || self.may_have_unmet_cluster()
+        self.1.bootstrap.wait(self.0).is_some() || self.may_have_unmet_cluster() || self.is_not_joined()
     }
 
     /// Whether this node accepts jobs on its own, although one of its seeds may be running and waiting to repair.
@@ -126,6 +126,11 @@ impl Monitoring<'_> {
 
     /// Says what this node waits for, if it is bootstrapping.
     pub fn bootstrap_obstacle(self) -> Option<String> {
+        if self.is_not_joined() {
+            let reason = "this node has not joined the cluster that expects a member at its address; \
+                          add it with disque --cluster add";
+            return Some(reason.to_owned());
+        }
         let of_seeds =
             || self.may_have_unmet_cluster().then(|| "no node of cluster-seeds has answered".to_owned());
         self.1.bootstrap.wait(self.0).map(|wait| wait.reason(self.0)).or_else(of_seeds)
@@ -156,7 +161,12 @@ impl Monitoring<'_> {
         self.0.nodes.is_removed()
     }
 
-    /// Returns the client address of a node that expects a member where this lone node runs.
+    /// Whether this node is alone, although a cluster expects a member at its address.
+    pub(crate) fn is_not_joined(self) -> bool {
+        self.0.nodes.is_not_joined()
+    }
+
+    /// Returns the client address of a member of that cluster, if it is known.
     pub(crate) fn expected_by(self) -> Option<SocketAddr> {
         self.0.nodes.expected_by()
     }

@@ -65,7 +65,7 @@ impl SentinelView {
         let master = best_without(refusing);
 
         let (now, is_minority) = (local.store.now, nodes.is_in_minority(local.store.now));
-        let is_outsider = nodes.is_refused() || nodes.expected_by().is_some();
+        let is_outsider = nodes.is_refused() || nodes.is_not_joined();
         let has_left = is_outsider || nodes.is_leaving() && master.is_some();
         let deposed_at = if is_minority {
             Some(nodes.deposed_at(now, local.rt.settings.node_timeout))

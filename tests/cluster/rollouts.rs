@@ -350,3 +350,48 @@ fn two_nodes_that_die_together_soon_after_they_have_met_may_hold_the_last_replic
         }
     });
 }
+
+/// Returns a cluster without seeds that has ten jobs, and the empty node that runs at the address of its third member.
+fn with_an_emptied_member() -> (Net, NodeNumber) {
+    let mut net = Net::cluster(3);
+    (0..10).for_each(|_| _ = net.add_job(0, "ADDJOB q x 0"));
+    net.kill(2);
+    let empty = net.start(ip(3), net.nodes[2].settings.clone(), NodesConf::alone(id(9), 7711));
+    net.run(Millis(20_000));
+    assert!(!is_ready(&net, empty));
+    (net, empty)
+}
+
+fn is_ready(net: &Net, place: NodeNumber) -> bool {
+    net.nodes[place].engine.monitoring().bootstrap_obstacle().is_none()
+}
+
+#[test]
+fn an_emptied_member_is_ready_only_when_it_has_joined_and_has_its_replicas() {
+    let (mut net, empty) = with_an_emptied_member();
+    net.stop(empty);
+    let empty = net.restart(empty);
+    net.add_job(empty, "ADDJOB own x 0");
+    net.meet(0, empty);
+    net.run_until(STEP_LIMIT, |net| is_ready(net, empty)).expect("it becomes ready");
+    assert_eq!(net.nodes[empty].engine.job_count(), 11);
+}
+
+#[test]
+fn a_node_at_the_address_of_a_member_may_stay_alone_once_none_is_expected_there() {
+    let remedies: [fn(&mut Net, NodeNumber); 3] = [
+        |net, _| (0..2).for_each(|member| net.forget(member, id(3))),
+        |net, empty| net.control(empty, Control::SkipBootstrap),
+        |net, _| _ = net.start(ip(20), net.nodes[2].settings.clone(), net.nodes[2].disk.clone()),
+    ];
+    for (number, remedy) in remedies.iter().enumerate() {
+        let (mut net, empty) = with_an_emptied_member();
+        remedy(&mut net, empty);
+        net.run(Millis(3000));
+        assert!(is_ready(&net, empty) && net.nodes[empty].engine.is_alone(), "{number}");
+        net.stop(empty);
+        let empty = net.restart(empty);
+        net.run(Millis(3000));
+        assert!(is_ready(&net, empty), "{number}");
+    }
+}

@@ -29,6 +29,16 @@ impl Condition<'_> {
         (self.code == "peer-replaced" && rest.ends_with(&member.id)).then_some(first)
     }
 
+    /// Returns the addresses at which this condition reports non-members in the place of members.
+    pub(super) fn replacements(&self) -> impl Iterator<Item = &str> {
+        let offers = self.remedy.split("--cluster add ").skip(1).filter(|_| self.code == "peer-replaced");
+        offers.filter_map(|offer| offer.split(' ').next())
+    }
+
+    pub(super) fn is_not_joined(&self) -> bool {
+        self.code == "not-joined"
+    }
+
     /// Whether the condition is only informational, since the cluster still works. Any resulting lack of replicas is
     /// reported as a separate condition.
     pub(super) fn is_note(&self) -> bool {

@@ -22,7 +22,7 @@ pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, 
         let obstacle = match cluster.node(address) {
             Ok(first) => {
                 (nodes, missing) = node::all(cluster, first);
-                obstacle(&nodes, &missing)
+                replacement_obstacle(cluster, &nodes).or_else(|| obstacle(&nodes, &missing))
             }
             // A script may have started that node a moment ago.
             Err(Fault::Unreachable(text)) => Some(text.lines().next().unwrap_or_default().to_owned()),
@@ -118,6 +118,19 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
         }
     }
     replica_obstacle(nodes, missing)
+}
+
+/// Returns the advice of a node that has found a non-member at the address of a member, unless that one is meant to stay alone.
+fn replacement_obstacle(cluster: &Cluster, nodes: &[Node]) -> Option<String> {
+    nodes.iter().find_map(|node| {
+        let must_join =
+            |address: &str| match super::parse(address).and_then(|at| cluster.open_from(node, at)) {
+                Ok(new) => new.is_bootstrapping() || new.conditions().any(|found| found.is_not_joined()),
+                // It may be restarting, so it counts like a member that is down.
+                Err(_) => count_staying(nodes) < DEFAULT_REPLICATE_MAX.into(),
+            };
+        node.conditions().find(|found| found.replacements().any(must_join)).map(|found| found.text())
+    })
 }
 
 /// Returns the reason why the jobs are not known to have their replicas, if there is one.

@@ -21,8 +21,8 @@ const LOG_HOLD_AFTER: Millis = Millis(1000);
 const TIME_TO_LEARN_BANS: Millis = Millis(3000);
 
 /// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten. Earlier releases ignore gossip about
-/// themselves.
-const FORGOTTEN: NodeFlags =
+/// themselves. In a PING, such an entry releases the receiver's address (`expectation.rs`).
+pub(super) const FORGOTTEN: NodeFlags =
     NodeFlags::from_bits(NodeFlags::HANDSHAKE.bits() | NodeFlags::NOADDR.bits() | NodeFlags::LEAVING.bits());
 
 /// Whether this node has been removed, or is still in its restart hold.

@@ -67,6 +67,7 @@ impl Cluster {
     pub(super) fn remove_node(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let id = self.id(node);
         self.note_removal(node);
+        self.release_lost_address(node, step);
         tracing::info!("node {} is forgotten", self.table[node].name());
         self.close_link(node, step);
         self.drop_reports_of(node);

@@ -55,7 +55,7 @@ impl Cluster {
     pub(in crate::engine) fn nodes_shown(&self, settings: &EngineSettings) -> NodesConf {
         let members = self.table.members();
         let members = members.iter().map(|node| self.table[node].line());
-        let handshakes = self.handshakes.iter().map(|handshake| NodeLine {
+        let handshakes = self.listed_handshakes().map(|handshake| NodeLine {
             id: handshake.name,
             ip: Some(handshake.address.ip),
             port: handshake.address.port,
@@ -125,7 +125,7 @@ impl Cluster {
     pub(in crate::engine) fn hello(&self, settings: &EngineSettings) -> Vec<HelloNode> {
         let myself = self.hello_node(NodeIndex::MYSELF, settings);
         let members = self.table.members().iter().map(|node| self.hello_node(node, settings));
-        let handshakes = self.handshakes.iter().map(|handshake| HelloNode {
+        let handshakes = self.listed_handshakes().map(|handshake| HelloNode {
             id: handshake.name,
             ip: Some(handshake.address.ip),
             port: handshake.address.port,

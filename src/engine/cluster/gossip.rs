@@ -77,13 +77,7 @@ impl Cluster {
             _ => {}
         }
         let Some(sender) = self.table.find_member(&header.sender) else {
-            if let Via::Peer { from, .. } = via {
-                self.greeted_by(Address::announced(header, from));
-                if heartbeat == Heartbeat::Ping {
-                    self.note_stray_ping(&header.sender, Address::announced(header, from), step.now);
-                }
-            }
-            return;
+            return self.on_non_member_heartbeat(via, header, heartbeat, gossip, step);
         };
         self.end_expectation();
         let is_first_pong =
@@ -117,6 +111,22 @@ impl Cluster {
         }
     }
 
+    fn on_non_member_heartbeat(
+        &mut self,
+        via: Via,
+        header: &Header,
+        heartbeat: Heartbeat,
+        gossip: &[Gossip],
+        step: &StepContext<'_>,
+    ) {
+        let Via::Peer { from, .. } = via else { return };
+        let address = Address::announced(header, from);
+        self.greeted_by(address);
+        if heartbeat == Heartbeat::Ping {
+            self.note_stray_ping(&header.sender, address, gossip, step.now);
+        }
+    }
+
     /// Sends a heartbeat with fresh gossip on a link that is up. `features` are those that the receiver announced
     /// on that link.
     pub(super) fn send_with_gossip(
@@ -130,7 +140,7 @@ impl Cluster {
         self.send_heartbeat(to, heartbeat, gossip, features, step);
     }
 
-    fn send_heartbeat(
+    pub(super) fn send_heartbeat(
         &mut self,
         to: SendTo,
         heartbeat: Heartbeat,
@@ -307,6 +317,7 @@ impl Cluster {
         }
         self.unsaved |= address != before;
         self.pong(node, step);
+        self.release_lost_address(node, step);
         if let Some(address) = announced
             && self.table[node].address != Some(address)
             && self.may_probe_address(node, step)

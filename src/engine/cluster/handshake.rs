@@ -24,6 +24,8 @@ const MIN_HANDSHAKE_TIMEOUT: Millis = Millis(1000);
 /// Why a handshake began. The variants are in order of increasing priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
+    /// No member is expected at the address any more (`expectation.rs`). The handshake only says so, and is not listed.
+    Release,
     /// A missing member may be at the address. Such a handshake never adds a new member.
     Search,
     /// Like `Seed` or `Gossip`, at a node that may have been removed without knowing it. It sends MEET, which lifts a
@@ -60,7 +62,7 @@ impl Handshake {
     /// Returns the heartbeat to send: MEET if the peer is to add this node at once, otherwise PING.
     pub(super) fn greeting(&self) -> Heartbeat {
         match self.origin {
-            Origin::Search | Origin::Rejoin | Origin::Stranger => Heartbeat::Ping,
+            Origin::Release | Origin::Search | Origin::Rejoin | Origin::Stranger => Heartbeat::Ping,
             Origin::Gossip | Origin::Seed | Origin::Operator => Heartbeat::Meet,
         }
     }
@@ -116,6 +118,11 @@ impl Cluster {
             is_mutual: false,
         });
         Ok(())
+    }
+
+    /// Returns the handshakes that CLUSTER NODES and HELLO show.
+    pub(super) fn listed_handshakes(&self) -> impl Iterator<Item = &Handshake> {
+        self.handshakes.iter().filter(|handshake| handshake.origin != Origin::Release)
     }
 
     /// Records that a non-member at `address` has sent a heartbeat. A handshake with that address is then mutual.
@@ -187,7 +194,8 @@ impl Cluster {
             return false;
         }
         let is_banned_there = self.read_non_member_notice(id, gossip, step.now);
-        if origin == Origin::Search || (origin == Origin::Rejoin && is_banned_there) {
+        if matches!(origin, Origin::Release | Origin::Search) || (origin == Origin::Rejoin && is_banned_there)
+        {
             self.drop_handshake(at, step);
             return false;
         }
@@ -225,6 +233,7 @@ impl Cluster {
         self.table.update(index, |node| *node = member);
         self.forgotten.unban(&id);
         self.unmet.remove(id);
+        self.note_joined_address(handshake.address);
         self.unsaved = true;
         tracing::info!("node {} is a member now", self.table[index].name());
         if handshake.origin == Origin::Rejoin {

@@ -10,7 +10,9 @@
 
 use rand::Rng as _;
 
-use super::gossip::Heartbeat;
+use super::acceptance::FORGOTTEN;
+use super::gossip::{Heartbeat, without_address};
+use super::handshake::Origin;
 use super::node_table::{Address, Dial, Link};
 use super::{Cluster, StepContext};
 use crate::engine::api::Effect;
@@ -171,7 +173,11 @@ impl Cluster {
         let handshake = &mut self.handshakes[at];
         handshake.greeted = step.now;
         let greeting = handshake.greeting();
-        if let Some(link) = handshake.link {
+        let Some(link) = handshake.link else { return };
+        if handshake.origin == Origin::Release {
+            let notice = without_address(handshake.name, FORGOTTEN);
+            self.send_heartbeat(SendTo::Own(link.id), greeting, vec![notice], None, step);
+        } else {
             self.send_with_gossip(SendTo::Own(link.id), greeting, None, step);
         }
     }

@@ -18,6 +18,7 @@ mod bans;
 pub(super) mod capabilities;
 mod commands;
 mod description;
+mod expectation;
 mod failure;
 mod forgotten_nodes;
 mod gossip;
@@ -108,6 +109,7 @@ pub(in crate::engine) struct Cluster {
     lag: lag::Lag,
     zones: zones::Zones,
     sentinel: sentinel_mode::SentinelMode,
+    expectation: expectation::Expectation,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
     /// This node's IP address as its peers see it. Unknown until a peer connects.
@@ -190,7 +192,8 @@ impl Cluster {
             acceptance: acceptance::Acceptance::default(),
             lag: lag::Lag::default(),
             zones: zones::Zones::default(),
-            sentinel: sentinel_mode::SentinelMode::new(is_new),
+            sentinel: sentinel_mode::SentinelMode::default(),
+            expectation: expectation::Expectation::new(is_new),
             wall_ahead: 0,
             ip: None,
             ip_used: now,

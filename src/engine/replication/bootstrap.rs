@@ -97,14 +97,21 @@ impl Bootstrap {
     /// Decides whether the node must wait, once it has members.
     pub(super) fn begin(&mut self, local: &mut Local) {
         let (nodes, now) = (&mut local.nodes, local.store.now);
-        let Bootstrap::Pending { has_aof } = *self else { return };
+        let has_aof = match *self {
+            Bootstrap::Pending { has_aof } => has_aof,
+            // The node has loaded jobs, and then learned that it stands in for a member (`cluster/expectation.rs`).
+            Bootstrap::Done if nodes.is_bootstrapping() => true,
+            Bootstrap::Done | Bootstrap::Waiting(_) => return,
+        };
         if nodes.is_alone() {
             return;
         }
         let is_new = nodes.former_members().is_empty();
         let must_wait = if is_new {
             // A standalone node that is in use stays ready when others join it.
-            nodes.has_seeds() || local.store.jobs.iter().all(|(_, job)| job.is_shared())
+            nodes.has_seeds()
+                || nodes.is_bootstrapping()
+                || local.store.jobs.iter().all(|(_, job)| job.is_shared())
         } else {
             nodes.is_bootstrapping() || !has_aof || nodes.is_leaving()
         };

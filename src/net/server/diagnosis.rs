@@ -202,7 +202,9 @@ impl Node<'_> {
             );
         }
         let own_address = || monitoring.own_address().map_or("THIS-NODE".to_owned(), |own| own.to_string());
-        if let Some(member) = monitoring.expected_by() {
+        if monitoring.is_not_joined() {
+            let member =
+                monitoring.expected_by().map_or("OTHER-NODE".to_owned(), |member| member.to_string());
             findings.add(
                 ConditionCode::NotJoined,
                 format!("is alone with a new ID where the cluster of {member} expects a member"),
@@ -245,12 +247,8 @@ impl Node<'_> {
         }
         if let Some(first) = with(PeerTrouble::Replaced).next() {
             let ids = Vec::from_iter(with(PeerTrouble::Replaced).map(|peer| peer.id.to_string()));
-            let offer = first.replacement.map_or(String::new(), |new| {
-                format!(
-                    "To use the node that now runs at its address: disque --cluster add {new} {}. ",
-                    own_address()
-                )
-            });
+            let offer =
+                offer_to_add(with(PeerTrouble::Replaced).filter_map(|peer| peer.replacement), &own_address());
             findings.add(
                 ConditionCode::PeerReplaced,
                 format!("still counts the replaced node {} as a member", ids.join(" and ")),
@@ -282,4 +280,14 @@ impl Node<'_> {
 
 fn names<'a>(peers: impl Iterator<Item = &'a TroubledPeer>) -> String {
     Vec::from_iter(peers.map(|peer| peer.name.as_str())).join(" and ")
+}
+
+/// Returns a sentence with the commands that add the nodes at `addresses`, if there are any. `--cluster wait` reads the
+/// addresses from it.
+fn offer_to_add(addresses: impl Iterator<Item = std::net::SocketAddr>, own_address: &str) -> String {
+    let commands = Vec::from_iter(addresses.map(|new| format!("disque --cluster add {new} {own_address}")));
+    if commands.is_empty() {
+        return String::new();
+    }
+    format!("To use the node that now runs at its address: {}. ", commands.join(" && "))
 }

@@ -5,8 +5,9 @@ use std::net::TcpListener;
 
 use disque::resp::Value;
 
+use crate::cli::cluster::{address, cluster, created, start};
 use crate::http::endpoints::Http;
-use crate::support::free_port;
+use crate::support::{Connection, free_port};
 use crate::tools::{info_number, signal, text, wait_until};
 
 const JOBS: usize = 700;
@@ -90,4 +91,28 @@ fn a_new_node_that_may_work_alone_is_ready_only_if_no_seed_may_be_running() {
     });
     wait_until("the first node of a cluster is ready", || alone.get("/health/ready").code == 200);
     assert!(waiting.get("/health/ready").body.contains("no node of cluster-seeds has answered"));
+}
+
+#[test]
+fn neither_readiness_nor_wait_passes_while_an_emptied_member_has_not_joined() {
+    let nodes = start::<3>();
+    created(&nodes);
+    let [lost, second, _third] = nodes;
+    let (port, member) = (lost.port, address(&second));
+    drop(lost);
+    let empty = Http::start(&["--port", &port.to_string()]);
+    wait_until("it is not ready", || {
+        empty.get("/health/ready?exclude=memory").body.contains("has not joined")
+    });
+    let offer = format!("disque --cluster add 127.0.0.1:{port} ");
+    wait_until("wait says what to do", || {
+        let (code, output) = cluster(&["wait", &member, "--wait", "2"]);
+        assert_eq!(code, Some(1), "{output}");
+        output.contains(&offer)
+    });
+    assert_eq!(Connection::open(port).run("CLUSTER READY"), Value::ok());
+    assert_eq!(
+        (empty.get("/health/ready").code, cluster(&["wait", &member, "--wait", "30"]).0),
+        (200, Some(0))
+    );
 }

@@ -1,0 +1,85 @@
+//! Detects that this node runs alone at the address of a cluster's member, as after the loss of its directory.
+//!
+//! The members ping that address once, and find another ID. From then on this node is *not joined*: it is neither ready nor
+//! the master. That ends when it joins, when it gets CLUSTER READY, or when a member *releases* the address because the old
+//! node was forgotten or has answered elsewhere.
+//!
+//! A node that is not joined is marked as bootstrapping. `nodes.conf` therefore carries the state over a restart, and the
+//! node waits for its replicas when it joins.
+
+use std::net::SocketAddr;
+
+use super::acceptance::FORGOTTEN;
+use super::handshake::Origin;
+use super::node_table::Address;
+use super::{Cluster, StepContext};
+use crate::bus::Gossip;
+use crate::types::{NodeId, NodeIndex, UnixMillis};
+
+/// Whether a cluster expects a member at this node's address.
+#[derive(Debug)]
+pub(super) struct Expectation {
+    /// Whether this node has started without a past, and has had no member since.
+    is_new: bool,
+    /// The last node that has pinged this new one without meeting it.
+    by: Option<SocketAddr>,
+}
+
+impl Expectation {
+    pub(super) fn new(is_new: bool) -> Expectation {
+        Expectation { is_new, by: None }
+    }
+}
+
+impl Cluster {
+    /// Whether this node is alone, although a cluster expects a member at its address.
+    pub(in crate::engine) fn is_not_joined(&self) -> bool {
+        self.expectation.is_new && self.is_bootstrapping && self.is_alone()
+    }
+
+    /// Returns the client address of a member of that cluster, unless this node has restarted since it was pinged.
+    pub(in crate::engine) fn expected_by(&self) -> Option<SocketAddr> {
+        self.expectation.by
+    }
+
+    /// Handles a PING from a non-member. One that this node is meeting, or has forgotten, proves nothing.
+    pub(super) fn note_stray_ping(
+        &mut self,
+        sender: &NodeId,
+        address: Option<Address>,
+        gossip: &[Gossip],
+        now: UnixMillis,
+    ) {
+        if !self.expectation.is_new || !self.is_alone() {
+            return;
+        }
+        if gossip.iter().any(|about| about.flags == FORGOTTEN) {
+            self.end_expectation();
+            self.set_bootstrapping(false);
+        } else if self.handshakes.is_empty() && !self.forgotten.contains(sender, now) {
+            self.expectation.by = address.map(Address::client);
+            self.set_bootstrapping(true);
+        }
+    }
+
+    /// Records that this node has had a member, or is wanted as it is.
+    pub(in crate::engine) fn end_expectation(&mut self) {
+        self.expectation = Expectation::new(false);
+    }
+
+    /// Lets the non-member that has taken the address of `node` know that no member is expected there any more.
+    pub(super) fn release_lost_address(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
+        let Some(address) = self.table[node].lost_address else { return };
+        if self.address_of_replacement(node).is_some() {
+            _ = self.begin_handshake(address, Origin::Release, step);
+        }
+        self.table.update(node, |row| row.lost_address = None);
+    }
+
+    /// Records that the node at `address` has joined, so that nobody waits for it if it leaves that address later.
+    pub(super) fn note_joined_address(&mut self, address: Address) {
+        for node in self.members().filter(|node| self.table[node].lost_address == Some(address)).iter() {
+            self.table.update(node, |row| row.lost_address = None);
+        }
+    }
+}
