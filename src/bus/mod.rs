@@ -39,6 +39,7 @@ mod pages;
 mod policy_changes;
 mod protection;
 mod replica_status;
+mod row_checksum;
 mod session;
 #[cfg(test)]
 mod session_tests;

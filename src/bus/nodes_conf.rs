@@ -9,6 +9,7 @@
 //! | `forgotten` | `<node ID>@<time>`     | the node was forgotten, and gossip does not bring it back before that time |
 //! | `bootstrapping` | `<node ID>`        | this node has not received its replicas yet                |
 //! | `unverified` | `<node ID>`           | the node may hold the last replica of a job                |
+//! | `checksum`, `user-checksum` | 8 hexadecimal digits | the checksum of the row in the next line (`row_checksum.rs`) |
 //! | `policy`    | [`PolicyRow::word`]    | one field of a queue policy                                |
 //! | `pauses`    | `here`                 | queue pauses are stored here; version 0.1.0 kept them in the append-only file |
 //!
@@ -17,7 +18,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::policy_changes::{CHANGES_FOLLOW, apply_changes, is_change, parse_change};
+use super::policy_changes::{CHANGES_FOLLOW, apply_changes, is_change, word_of_change};
+use super::row_checksum::{self, RowReader};
 use crate::types::policy::RowRef;
 use crate::types::{NodeId, PolicyRow, UnixMillis};
 
@@ -227,9 +229,10 @@ impl NodesConf {
         let mut bus_ports: Vec<(NodeId, u16)> = Vec::new();
         // Becomes `Some` at the line `CHANGES_FOLLOW`. From there on, a crash may have torn a line.
         let mut changes: Option<Vec<PolicyRow>> = None;
+        let mut rows = RowReader::default();
         for (index, line) in text.lines().enumerate() {
             if let Some(changes) = changes.as_mut().filter(|_| is_change(line)) {
-                changes.extend(parse_change(line));
+                changes.extend(rows.read(word_of_change(line)));
                 continue;
             } else if line.trim_end() == CHANGES_FOLLOW {
                 changes.get_or_insert_default();
@@ -245,7 +248,10 @@ impl NodesConf {
                                 conf.forgotten
                                     .extend(parse_var(pair[1]).map(|(id, at)| (id, UnixMillis(at))));
                             }
-                            "policy" => conf.policies.extend(PolicyRow::parse(pair[1])),
+                            row_checksum::OF_POLICY | row_checksum::OF_USER => {
+                                rows.note_checksum(pair[0], pair[1], index + 1)
+                            }
+                            "policy" => conf.policies.extend(rows.read(Some(pair[1]))),
                             "pauses" => conf.keeps_pauses |= pair[1] == "here",
                             name => conf.set_flag_of_var(name, pair[1]),
                         }
@@ -256,6 +262,7 @@ impl NodesConf {
                 Some(_) => conf.nodes.push(parse_line(index + 1, &words)?),
             }
         }
+        rows.finish(conf.nodes.len())?;
         apply_changes(&mut conf.policies, changes.unwrap_or_default());
         for (id, port) in bus_ports {
             for node in conf.nodes.iter_mut().filter(|node| node.id == id) {
@@ -340,11 +347,9 @@ impl NodesConf {
         nodes.chain(self.nodes.iter().filter_map(bus_port)).chain(forgotten).chain(flags).collect()
     }
 
-    /// Appends the line of a policy or user.
+    /// Appends the lines of a policy or user.
     pub(crate) fn write_row(text: &mut String, row: &RowRef<'_>) {
-        text.push_str("vars policy ");
-        row.write_word(text);
-        text.push('\n');
+        row_checksum::write_row(text, "vars policy ", row, "");
     }
 
     /// Formats the policies, which follow the node lines in the file.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use super::row_checksum::write_row;
 use crate::types::PolicyRow;
 
 /// The last line of a table to which changes may be appended.
@@ -18,11 +19,7 @@ const END: &str = " change end";
 /// Formats changes as lines to append. A row with neither stamp nor value removes a local pause.
 pub fn change_lines(rows: &[PolicyRow]) -> String {
     let mut text = String::new();
-    for row in rows {
-        text.push_str(BEGIN);
-        row.borrowed().write_word(&mut text);
-        text.extend([END, "\n"]);
-    }
+    rows.iter().for_each(|row| write_row(&mut text, BEGIN, &row.borrowed(), END));
     text
 }
 
@@ -31,11 +28,9 @@ pub(super) fn is_change(line: &str) -> bool {
     line.starts_with(BEGIN) || line.contains('\0')
 }
 
-/// Parses a change. Returns `None` if the line is incomplete.
-pub(super) fn parse_change(line: &str) -> Option<PolicyRow> {
-    PolicyRow::parse(
-        line.trim_end().strip_prefix(BEGIN)?.strip_suffix(END).filter(|word| !word.contains('\0'))?,
-    )
+/// Returns the row of a change as text, or `None` if the line is incomplete.
+pub(super) fn word_of_change(line: &str) -> Option<&str> {
+    line.trim_end().strip_prefix(BEGIN)?.strip_suffix(END).filter(|word| !word.contains('\0'))
 }
 
 /// Applies changes to rows. A changed row moves to the end, because a replicated pause cancels an earlier local one.

@@ -15,6 +15,7 @@ mod batches;
 mod clients;
 mod combined;
 mod cross_feature;
+mod damaged_policies;
 mod dead_letters;
 mod degraded_nodes;
 mod delivery_order;

@@ -55,7 +55,8 @@ fn a_change_appends_its_own_rows_and_survives_a_kill() {
     ] {
         let (file, lines) = stored();
         all_succeed(&mut client, 0..count, command);
-        assert_eq!(stored(), (file, lines + count * rows), "{command}");
+        // Each row follows the line of its checksum.
+        assert_eq!(stored(), (file, lines + 2 * count * rows), "{command}");
     }
     assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     let before = definitions(&server);
