@@ -30,7 +30,7 @@ class Client:
     def __init__(self, mode):
         self.mode = mode
         self.options = {} if mode == "default" else {"protocol": int(mode)}
-        self.resp = int(mode) if mode != "default" else (3 if VERSION >= "8" else 2)
+        self.resp = int(mode) if mode != "default" else (3 if int(VERSION.split(".")[0]) >= 8 else 2)
 
     def open(self, **options):
         return redis.Redis(**{"host": HOST, "port": PORT, **self.options, **options})

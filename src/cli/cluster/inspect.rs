@@ -267,6 +267,9 @@ fn versions(nodes: &[Node]) -> Option<String> {
     for node in nodes {
         *versions.entry(node.field("disque_version").unwrap_or("unknown")).or_default() += 1;
     }
+    let mut versions = Vec::from_iter(versions);
+    versions
+        .sort_by_key(|(version, _)| Vec::from_iter(version.split('.').map(|part| part.parse::<u32>().ok())));
     let shown: Vec<_> =
         versions.iter().map(|(version, n)| format!("{version} ({})", counted(*n, "node", "nodes"))).collect();
     (shown.len() > 1).then(|| format!("several versions: {}; finish the upgrade", shown.join(", ")))
