@@ -150,14 +150,27 @@ fn data_of_0_7_0_opens_whole_with_its_dependencies() {
 
 #[test]
 fn data_of_0_8_0_opens_whole_with_the_members_of_its_jobs() {
-    open_with_dependencies("0.8.0", 48, |operator, part| {
+    open_with_member_lists("0.8.0");
+}
+
+#[test]
+fn data_of_0_9_0_opens_whole() {
+    open_with_member_lists("0.9.0");
+}
+
+fn open_with_member_lists(version: &str) {
+    open_with_dependencies(version, 48, |operator, part| {
         shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
     });
 }
 
 #[test]
-fn a_node_of_0_8_0_keeps_waiting_for_its_replicas_and_its_lost_peers() {
-    let dir = copy_of("0.8.0/readiness");
+fn a_node_of_0_8_0_or_later_keeps_waiting_for_its_replicas_and_its_lost_peers() {
+    ["0.8.0", "0.9.0"].into_iter().for_each(open_waiting_node);
+}
+
+fn open_waiting_node(version: &str) {
+    let dir = copy_of(&format!("{version}/readiness"));
     // The node keeps dialling its peers, so their ports are replaced by ones that this test owns.
     let peers = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let bus_port = |peer: usize| peers[peer].local_addr().expect("it is bound").port();
@@ -243,6 +256,11 @@ fn a_cluster_of_0_7_0_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_0_8_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.8.0");
+}
+
+#[test]
+fn a_cluster_of_0_9_0_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("0.9.0");
 }
 
 fn open_cluster(version: &str) {
