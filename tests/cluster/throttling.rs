@@ -199,3 +199,22 @@ fn little_waits_for_an_overdue_peer_and_repair_sends_it_the_rest() {
         assert_eq!((adds[1].1, net.jobs()), (3, 3 * (100 + adds.len())));
     });
 }
+
+#[test]
+fn async_jobs_and_dead_letters_do_not_pile_up_for_a_stalled_peer() {
+    each([" ASYNC", ""], |option| {
+        let mut net = Net::cluster(3);
+        net.nodes[0].settings.maxmemory = 32 << 20;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        net.stall(2);
+        for _ in 0..100 {
+            let job = net.add_job(0, &format!("ADDJOB q {} 0{option}", "x".repeat(20_000)));
+            option.is_empty().then(|| net.call(0, &format!("NACK {job} DEAD")));
+            net.run(Millis(5));
+        }
+        net.thaw(2);
+        assert!(net.nodes[2].engine.job_count() < 30, "{}", net.nodes[2].engine.job_count());
+        net.run(Millis(5000));
+        assert_eq!(net.jobs(), 300);
+    });
+}

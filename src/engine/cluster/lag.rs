@@ -371,6 +371,7 @@ impl Cluster {
                 lag.shortest_round_trip = Some((round_trip, opened));
             }
             lag.stalls.pongs.add(Millis(round_trip.0 - lag.shortest_round_trip().0), now);
+            lag.stalls.background = None;
             lag.round_trips.rotate_right(1);
             lag.round_trips[0] = round_trip;
             if lag.is_lagging && round_trip < LAG_TIMEOUT && lag.ping_ignored_until <= now {

@@ -55,6 +55,8 @@ pub(super) struct Stalls {
     behind_since: Option<UnixMillis>,
     /// The bytes of the replicas that were placed while it has been overdue.
     backlog: u64,
+    /// When it was sent the first background replica since its last answer, and the bytes of those replicas.
+    pub(super) background: Option<(UnixMillis, u64)>,
     confirmations: Total,
     /// By how much its PONGs have exceeded the shortest round trip.
     pub(super) pongs: Total,
@@ -93,7 +95,9 @@ impl Cluster {
         now: UnixMillis,
     ) -> Option<UnixMillis> {
         self.lag.on_trial.remove(node);
-        let since = self.table.lag_mut(node).1.stalls.behind_since.take()?;
+        let stalls = &mut self.table.lag_mut(node).1.stalls;
+        stalls.background = None;
+        let since = stalls.behind_since.take()?;
         self.lag.overdue.remove(node);
         self.lag.backlogged.remove(node);
         (now.since(since) >= MIN_DELAY).then_some(since)
@@ -146,6 +150,30 @@ impl Cluster {
             *backlog += bytes;
             self.lag.backlogged.set(node, *backlog > limit);
         }
+    }
+
+    /// Records that `nodes` were sent a background replica of `bytes`, which is one that no producer waits for.
+    #[inline]
+    pub(in crate::engine) fn note_background_replica(&mut self, nodes: NodeSet, bytes: u64, now: UnixMillis) {
+        for node in nodes.intersection(self.members()).iter() {
+            self.table.lag_mut(node).1.stalls.background.get_or_insert((now, 0)).1 += bytes;
+        }
+    }
+
+    /// Returns those of `nodes` that have answered nothing for the time of a stall, although they were sent more than `limit`
+    /// bytes of background replicas. Such replicas make no member overdue, because they are refused without an answer.
+    pub(in crate::engine) fn with_background_backlog(
+        &self,
+        nodes: NodeSet,
+        limit: u64,
+        now: UnixMillis,
+    ) -> NodeSet {
+        nodes.filter(|node| {
+            let lag = &self.table[node].lag;
+            lag.stalls.background.is_some_and(|(since, bytes)| {
+                bytes > limit && since + MIN_STALL + lag.distance() + lag.distance() <= now
+            })
+        })
     }
 
     /// Handles the late confirmation of a member that was behind from `since` on.

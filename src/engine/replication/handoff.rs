@@ -168,17 +168,15 @@ pub(super) fn send_successor_ahead(
             (nodes.intersection(local.nodes.legacy()), local.store.jobs[successor].replicas().confirmed());
         // An earlier confirmation of the successor is not relied on in two cases. A repeated END goes to holders that
         // have not confirmed the end, which they withhold while they lack the successor. And a legacy node cannot be
-        // told to keep the source. Resetting the confirmations makes `add_replicas` send the successor again.
+        // told to keep the source. Resetting the confirmations makes `send_successor` send it again.
         if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
             local.store.jobs.reset_confirmation(successor, nodes);
             // This node may have learned of some holders of the source only after it created the successor.
             local.store.add_holders(successor, nodes);
-            let missing = u32::from(local.store.jobs[successor].replicate())
-                .saturating_sub(local.store.jobs[successor].holders().len());
             // Remember the source in case the successor's body is on disk and cannot be read back: the holders may
             // have that body only under the source's ID.
             unreadable::note_source(local, successor, id);
-            replica_sender::add_replicas(local, successor, missing, out);
+            replica_sender::send_successor(local, successor, out);
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
             let unconfirmed_legacy = legacy.intersection(local.nodes.expected_targets()).without(confirmed);
             plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_legacy);

@@ -11,7 +11,7 @@ use crate::engine::api::Replication;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::Store;
+use crate::engine::store::{Phase, Store};
 use crate::types::extras::{KEY, KEY_MARK_LEN};
 use crate::types::{JobImage, NodeSet};
 
@@ -65,11 +65,15 @@ pub(super) fn prefer_healthy(
     wanted: u32,
     needed: u32,
 ) -> NodeSet {
-    if nodes.intersection(local.nodes.unawaited_targets()).is_empty() {
+    let backlogged = match local.store.jobs[jobs[0]].phase {
+        Phase::Replicating => NodeSet::EMPTY,
+        _ => local.nodes.with_background_backlog(nodes, max_backlog(&local.store), local.store.now),
+    };
+    if nodes.intersection(local.nodes.unawaited_targets()).union(backlogged).is_empty() {
         return nodes;
     }
     add_backlog(local, jobs, nodes);
-    let slow = nodes.intersection(local.nodes.avoided_targets());
+    let slow = nodes.intersection(local.nodes.avoided_targets()).union(backlogged);
     let full = nodes.intersection(local.nodes.unawaited_targets()).without(slow);
     let healthy = nodes.without(slow).without(full);
     let chosen_slow = choose(local, slow, needed.saturating_sub(healthy.len()));
@@ -81,11 +85,18 @@ pub(super) fn prefer_healthy(
 /// keeps the buffer of its link from filling this node's memory.
 #[cold]
 fn add_backlog(local: &mut Local, jobs: &[JobIndex], nodes: NodeSet) {
-    const MAX_BACKLOG: u64 = 1 << 20;
-    let store = &local.store;
-    let sizes = jobs.iter().map(|index| JobImage::MIN_LEN + payload_len(store, *index));
-    let limit = (store.memory.transfer_window() / 8).min(MAX_BACKLOG);
-    local.nodes.add_backlog(nodes, sizes.sum::<usize>() as u64, limit);
+    let bytes = jobs.iter().map(|index| replica_bytes(&local.store, *index)).sum();
+    local.nodes.add_backlog(nodes, bytes, max_backlog(&local.store));
+}
+
+/// Returns about how many bytes a job's replica takes on a link.
+pub(super) fn replica_bytes(store: &Store, index: JobIndex) -> u64 {
+    (JobImage::MIN_LEN + payload_len(store, index)) as u64
+}
+
+/// Returns how many bytes of replicas may wait for a member that does not answer.
+fn max_backlog(store: &Store) -> u64 {
+    (store.memory.transfer_window() / 8).min(1 << 20)
 }
 
 /// Chooses `wanted` of `nodes` with `choose`, each from the zones that have the fewest of `holders` so far.

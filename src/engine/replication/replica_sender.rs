@@ -38,6 +38,12 @@ pub(super) fn add_replicas(local: &mut Local, index: JobIndex, missing: u32, out
     );
 }
 
+/// Sends a dead letter or a moved job to the holders that have not confirmed it, and adds those that it lacks.
+pub(super) fn send_successor(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let (demand, resend) = (Demand::in_background(local, index), resend_of_existing(local, index));
+    send_replicas(local, index, demand, resend, NodeSet::EMPTY, out);
+}
+
 /// Like [`add_replicas`], but all other holders must also confirm their replicas again.
 pub(super) fn verify_and_add_replicas(local: &mut Local, index: JobIndex, missing: u32, out: &mut Effects) {
     let confirmed_before = local.store.jobs.reset_confirmations(index);
@@ -81,6 +87,16 @@ pub(super) struct Demand {
     pub(super) wanted: u32,
     /// How many of those it cannot do without. Slow nodes are chosen only to reach this number.
     pub(super) needed: u32,
+}
+
+impl Demand {
+    /// Returns the demand of a new job for whose replicas nobody waits. It cannot do without a second holder.
+    pub(super) fn in_background(local: &Local, index: JobIndex) -> Demand {
+        let job = &local.store.jobs[index];
+        let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
+        let others = job.holders().intersection(local.nodes.expected_targets());
+        Demand { wanted, needed: wanted.min(others.is_empty().into()) }
+    }
 }
 
 /// Adds holders to a job, as far as nodes are available, and sends the replicas. `confirmed_before` are the holders

@@ -194,16 +194,10 @@ impl Replicator {
 
     /// Sends the replicas of an active job whose producer does not wait. Repair checks them later.
     pub(super) fn replicate_in_background(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
-        let wanted = u32::from(local.store.jobs[index].replicate())
-            .saturating_sub(local.store.jobs[index].holders().len());
-        send_replicas(
-            local,
-            index,
-            Demand { wanted, needed: wanted.min(1) },
-            Resend::No,
-            NodeSet::EMPTY,
-            out,
-        );
+        let demand = Demand::in_background(local, index);
+        send_replicas(local, index, demand, Resend::No, NodeSet::EMPTY, out);
+        let bytes = placement::replica_bytes(&local.store, index);
+        local.nodes.note_background_replica(local.store.jobs[index].holders(), bytes, local.store.now);
         self.verify_replicas_later(local, index);
     }
 
