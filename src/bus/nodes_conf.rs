@@ -8,6 +8,7 @@
 //! | `bus-port`  | `<node ID>@<port>`     | the node's bus port, if not 10000 above its client port    |
 //! | `forgotten` | `<node ID>@<time>`     | the node was forgotten, and gossip does not bring it back before that time |
 //! | `bootstrapping` | `<node ID>`        | this node has not received its replicas yet                |
+//! | `standalone` | `<node ID>`           | this node is to stay alone at the address of a member      |
 //! | `unverified` | `<node ID>`           | the node may hold the last replica of a job                |
 //! | `checksum`, `user-checksum` | 8 hexadecimal digits | the checksum of the row in the next line (`row_checksum.rs`) |
 //! | `policy`    | [`PolicyRow::word`]    | one field of a queue policy                                |
@@ -102,10 +103,15 @@ impl NodeFlags {
     pub(crate) const BOOTSTRAPPING: NodeFlags = NodeFlags(256);
     /// It may hold the last replica of a job.
     pub(crate) const UNVERIFIED: NodeFlags = NodeFlags(512);
+    /// This node is to stay alone, although a cluster expects a member at its address.
+    pub(crate) const STANDALONE: NodeFlags = NodeFlags(1024);
 
     /// The flags that are never sent. They are stored in `vars` lines, since earlier releases refuse unknown flags.
-    const VARS: [(NodeFlags, &'static str); 2] =
-        [(NodeFlags::BOOTSTRAPPING, "bootstrapping"), (NodeFlags::UNVERIFIED, "unverified")];
+    const VARS: [(NodeFlags, &'static str); 3] = [
+        (NodeFlags::BOOTSTRAPPING, "bootstrapping"),
+        (NodeFlags::UNVERIFIED, "unverified"),
+        (NodeFlags::STANDALONE, "standalone"),
+    ];
 
     const WORDS: [(NodeFlags, &'static str); 6] = [
         (NodeFlags::MYSELF, "myself"),

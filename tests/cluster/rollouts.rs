@@ -395,3 +395,21 @@ fn a_node_at_the_address_of_a_member_may_stay_alone_once_none_is_expected_there(
         assert!(is_ready(&net, empty), "{number}");
     }
 }
+
+#[test]
+fn an_emptied_member_stays_unready_if_the_others_restart_and_it_is_emptied_again() {
+    let (mut net, empty) = with_an_emptied_member();
+    let [member, _] = [0, 1].map(|place| {
+        net.stop(place);
+        net.restart(place)
+    });
+    net.kill(empty);
+    net.run(Millis(10_000));
+    let empty = net.start(ip(3), net.nodes[2].settings.clone(), NodesConf::alone(id(10), 7711));
+    net.run(Millis(1200));
+    assert!(!is_ready(&net, empty));
+    assert_eq!(net.lines(member).len(), 3, "no handshake is listed");
+    net.forget(member, id(3));
+    net.run(Millis(3000));
+    assert!(is_ready(&net, empty));
+}

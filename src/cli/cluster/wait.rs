@@ -123,12 +123,12 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
 /// Returns the advice of a node that has found a non-member at the address of a member, unless that one is meant to stay alone.
 fn replacement_obstacle(cluster: &Cluster, nodes: &[Node]) -> Option<String> {
     nodes.iter().find_map(|node| {
-        let must_join =
-            |address: &str| match super::parse(address).and_then(|at| cluster.open_from(node, at)) {
-                Ok(new) => new.is_bootstrapping() || new.conditions().any(|found| found.is_not_joined()),
-                // It may be restarting, so it counts like a member that is down.
-                Err(_) => count_staying(nodes) < DEFAULT_REPLICATE_MAX.into(),
-            };
+        let must_join = |address: &str| match super::parse(address).and_then(|at| cluster.open_from(node, at))
+        {
+            Ok(new) => new.is_bootstrapping() || new.conditions().any(|found| found.is_not_joined()),
+            // It may be restarting, so it counts like a member that is down.
+            Err(_) => count_staying(nodes) < DEFAULT_REPLICATE_MAX.into(),
+        };
         node.conditions().find(|found| found.replacements().any(must_join)).map(|found| found.text())
     })
 }

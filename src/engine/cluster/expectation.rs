@@ -1,7 +1,9 @@
 //! Detects that this node runs alone at the address of a cluster's member, as after the loss of its directory.
 //!
-//! The members ping that address once, and find another ID. From then on this node is *not joined*: it is neither ready nor
-//! the master. That ends when it joins, when it gets CLUSTER READY, or when a member *releases* the address because the old
+//! The members find another ID at that address, and ping it every second, since the node may lose its directory again. From
+//! the first ping on, this node is *not joined*: it is neither ready nor the master.
+//!
+//! That ends when it joins, when it gets CLUSTER READY, or when a member *releases* the address because the old
 //! node was forgotten or has answered elsewhere.
 //!
 //! A node that is not joined is marked as bootstrapping. `nodes.conf` therefore carries the state over a restart, and the
@@ -13,7 +15,7 @@ use super::acceptance::FORGOTTEN;
 use super::handshake::Origin;
 use super::node_table::Address;
 use super::{Cluster, StepContext};
-use crate::bus::Gossip;
+use crate::bus::{Gossip, NodeFlags};
 use crate::types::{NodeId, NodeIndex, UnixMillis};
 
 /// Whether a cluster expects a member at this node's address.
@@ -21,13 +23,16 @@ use crate::types::{NodeId, NodeIndex, UnixMillis};
 pub(super) struct Expectation {
     /// Whether this node has started without a past, and has had no member since.
     is_new: bool,
+    /// Whether an operator has ended the condition. `nodes.conf` stores that, because the pings go on.
+    pub(super) stays_alone: bool,
     /// The last node that has pinged this new one without meeting it.
     by: Option<SocketAddr>,
 }
 
 impl Expectation {
-    pub(super) fn new(is_new: bool) -> Expectation {
-        Expectation { is_new, by: None }
+    pub(super) fn new(is_new: bool, own_flags: NodeFlags) -> Expectation {
+        let stays_alone = is_new && own_flags.has(NodeFlags::STANDALONE);
+        Expectation { is_new: is_new && !stays_alone, stays_alone, by: None }
     }
 }
 
@@ -63,8 +68,23 @@ impl Cluster {
     }
 
     /// Records that this node has had a member, or is wanted as it is.
-    pub(in crate::engine) fn end_expectation(&mut self) {
-        self.expectation = Expectation::new(false);
+    pub(super) fn end_expectation(&mut self) {
+        (self.expectation.is_new, self.expectation.by) = (false, None);
+    }
+
+    /// Handles CLUSTER READY.
+    pub(in crate::engine) fn stay_alone(&mut self) {
+        self.expectation.stays_alone |= self.is_not_joined();
+        self.end_expectation();
+    }
+
+    /// Pings the non-members that have taken the addresses of members.
+    pub(super) fn remind_replacements(&mut self, step: &mut StepContext<'_>) {
+        for node in self.members().filter(|node| self.address_of_replacement(node).is_some()).iter() {
+            if let Some(address) = self.table[node].lost_address {
+                _ = self.begin_handshake(address, Origin::Reminder, step);
+            }
+        }
     }
 
     /// Lets the non-member that has taken the address of `node` know that no member is expected there any more.

@@ -50,6 +50,7 @@ impl Cluster {
         if self.random_ping_at <= step.now {
             self.random_ping_at = step.now + RANDOM_PING_INTERVAL;
             self.ping_random_member(step);
+            self.remind_replacements(step);
         }
         self.watch_stalls(step.now);
         for node in self.table.members().iter() {

@@ -24,7 +24,9 @@ const MIN_HANDSHAKE_TIMEOUT: Millis = Millis(1000);
 /// Why a handshake began. The variants are in order of increasing priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
-    /// No member is expected at the address any more (`expectation.rs`). The handshake only says so, and is not listed.
+    /// A non-member has taken the address of a member (`expectation.rs`).
+    Reminder,
+    /// No member is expected at that address any more.
     Release,
     /// A missing member may be at the address. Such a handshake never adds a new member.
     Search,
@@ -59,10 +61,17 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
+    /// Whether it serves only to deliver one PING.
+    fn is_notice(&self) -> bool {
+        matches!(self.origin, Origin::Reminder | Origin::Release)
+    }
+
     /// Returns the heartbeat to send: MEET if the peer is to add this node at once, otherwise PING.
     pub(super) fn greeting(&self) -> Heartbeat {
         match self.origin {
-            Origin::Release | Origin::Search | Origin::Rejoin | Origin::Stranger => Heartbeat::Ping,
+            Origin::Reminder | Origin::Release | Origin::Search | Origin::Rejoin | Origin::Stranger => {
+                Heartbeat::Ping
+            }
             Origin::Gossip | Origin::Seed | Origin::Operator => Heartbeat::Meet,
         }
     }
@@ -92,6 +101,12 @@ impl Cluster {
         origin: Origin,
         step: &mut StepContext<'_>,
     ) -> Result<(), Refusal> {
+        // A notice is replaced, so that the new handshake inherits neither its PING nor its backoff.
+        if let Some(at) =
+            self.handshakes.iter().position(|other| other.address == address && other.is_notice())
+        {
+            self.drop_handshake(at, step);
+        }
         let handshakes = &mut self.handshakes;
         if let Some(known) = handshakes.iter_mut().find(|other| other.address == address) {
             known.origin = known.origin.max(origin);
@@ -122,7 +137,7 @@ impl Cluster {
 
     /// Returns the handshakes that CLUSTER NODES and HELLO show.
     pub(super) fn listed_handshakes(&self) -> impl Iterator<Item = &Handshake> {
-        self.handshakes.iter().filter(|handshake| handshake.origin != Origin::Release)
+        self.handshakes.iter().filter(|handshake| !handshake.is_notice())
     }
 
     /// Records that a non-member at `address` has sent a heartbeat. A handshake with that address is then mutual.
@@ -194,8 +209,7 @@ impl Cluster {
             return false;
         }
         let is_banned_there = self.read_non_member_notice(id, gossip, step.now);
-        if matches!(origin, Origin::Release | Origin::Search) || (origin == Origin::Rejoin && is_banned_there)
-        {
+        if origin <= Origin::Search || (origin == Origin::Rejoin && is_banned_there) {
             self.drop_handshake(at, step);
             return false;
         }

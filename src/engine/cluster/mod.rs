@@ -193,7 +193,7 @@ impl Cluster {
             lag: lag::Lag::default(),
             zones: zones::Zones::default(),
             sentinel: sentinel_mode::SentinelMode::default(),
-            expectation: expectation::Expectation::new(is_new),
+            expectation: expectation::Expectation::new(is_new, myself.flags),
             wall_ahead: 0,
             ip: None,
             ip_used: now,
@@ -247,7 +247,7 @@ impl Cluster {
 
     /// Returns the number of members and handshakes, including this node.
     pub(in crate::engine) fn known(&self) -> u64 {
-        self.size() + self.handshakes.len() as u64
+        self.size() + self.listed_handshakes().count() as u64
     }
 
     /// Returns the member at a position in `0..self.known()`. Returns `None` for position 0, which is this node,
@@ -264,7 +264,7 @@ impl Cluster {
 
     /// Whether a seed or a handshake may soon add a member.
     pub(in crate::engine) fn is_meeting(&self) -> bool {
-        self.has_untried_seeds() || self.handshakes.iter().any(|handshake| handshake.dial.failures == 0)
+        self.has_untried_seeds() || self.listed_handshakes().any(|handshake| handshake.dial.failures == 0)
     }
 
     /// Whether this node is the only member.
@@ -385,8 +385,10 @@ impl Cluster {
 /// Builds a member's row from its line in `nodes.conf`.
 fn node_from_line(line: &NodeLine, now: UnixMillis) -> Node {
     let address = line.ip.and_then(|ip| Address::new(ip, line.port, line.bus_port));
-    let address = address.filter(|_| !line.flags.has(NodeFlags::NOADDR));
+    let (address, lost_address) =
+        if line.flags.has(NodeFlags::NOADDR) { (None, address) } else { (address, None) };
     let mut node = Node::new(line.id, Standing::Member, address, now);
+    node.lost_address = lost_address;
     node.leaving = line.flags.has(NodeFlags::LEAVING);
     node.fail = line.flags.has(NodeFlags::FAIL);
     node.pfail = line.flags.has(NodeFlags::PFAIL) && !node.fail;

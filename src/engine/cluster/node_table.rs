@@ -247,7 +247,7 @@ impl Node {
     /// Behind NAT, an address that the node has only connected from may accept no connections. If only that address
     /// were stored, the next run would never find the node.
     pub(super) fn stored_line(&self) -> NodeLine {
-        self.line_at(self.address.and(self.answered_at).or(self.address))
+        self.line_at(self.address.and(self.answered_at).or(self.address).or(self.lost_address))
     }
 
     fn line_at(&self, address: Option<Address>) -> NodeLine {

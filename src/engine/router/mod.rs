@@ -269,7 +269,7 @@ impl Engine {
             }
             Control::TakeoverTimeout(timeout) => self.local.nodes.set_takeover_timeout(timeout),
             Control::SkipBootstrap => {
-                self.local.nodes.end_expectation();
+                self.local.nodes.stay_alone();
                 self.replicator.bootstrap.skip(&mut self.local)
             }
             Control::SentinelUsed => self.local.nodes.note_sentinel_use(),

@@ -32,7 +32,11 @@ impl Members {
     /// Updates the addresses from a changed node table, and drops the nodes that are no longer in it.
     pub(in crate::net) fn update(&mut self, table: &NodesConf) {
         let earlier = std::mem::take(&mut self.addresses);
-        for line in table.nodes.iter().filter(|line| !line.flags.has(NodeFlags::MYSELF)) {
+        for line in table
+            .nodes
+            .iter()
+            .filter(|line| !line.flags.has(NodeFlags::MYSELF) && !line.flags.has(NodeFlags::NOADDR))
+        {
             // Without an explicit bus port, the bus is at a fixed offset from the client port.
             if let Some((ip, port)) = line.ip.zip(line.bus_port.or(line.port.checked_add(BUS_PORT_OFFSET))) {
                 let address = SocketAddr::new(ip, port);
