@@ -193,6 +193,20 @@ class CutOffNode(ServerTest):
         self.nodes[0].start()
         self.address, self.majority = self.nodes[0].address, self.client(self.nodes[1])
 
+    def test_a_refused_task_is_cancelled_at_its_node_although_the_client_has_moved(self):
+        task = disque.Worker(self.address).task(queue="q", enqueue_timeout=3)(lambda: None)
+        cut_off = self.client(self.nodes[0])
+
+        def waiting():
+            return cut_off.command("JSCAN", "BUSYLOOP", "STATE", "wait-repl")[1]
+
+        with ThreadPoolExecutor(1) as threads, self.assertLogs("disque"):
+            slow = threads.submit(task.enqueue)
+            eventually(lambda: slow.done() or waiting(), "the first job waits")
+            task.using(enqueue_timeout=0.5).enqueue()
+            slow.result(PATIENCE)
+        self.assertEqual(waiting(), [])
+
     def test_producers_and_workers_move_to_the_others(self):
         with self.assertLogs("disque") as logs:
             self.client(self.nodes[0]).add("q", "{}", timeout=1)

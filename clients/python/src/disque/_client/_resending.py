@@ -15,6 +15,7 @@ from .._connection import _deadline, _reach
 from .._connection._context import Assignment
 from .._connection._pool import Pool
 from .._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text
+from .._nodes import Address
 from ..errors import DisqueError, NotEnoughCopies, Refused, ReplyLost, is_unavailable
 from ._options import duration, milliseconds, parse_duration, seconds
 
@@ -32,7 +33,9 @@ label: ContextVar[str | None] = ContextVar("label", default=None)
 class Sender(Protocol):
     pool: Pool
 
-    def send(self, words: Sequence[Word], *, patience: float = 0.0, repeatable: bool = False) -> Call[Request]: ...
+    def send(
+        self, words: Sequence[Word], *, patience: float = 0.0, repeatable: bool = False, node: Address | None = None
+    ) -> Call[Request]: ...
 
 
 def enabled(text: str = "") -> AbstractContextManager[None]:
@@ -83,7 +86,8 @@ def add(
             refusal, is_resend = error, True
             if isinstance(error, NotEnoughCopies) and _reach.was_admitted(error):
                 # NOREPL means that the job was not added, but a server keeps one that has a key.
-                yield from core.send(["CANCEL", "KEY", queue, key], repeatable=True)
+                # Only that node knows the job, and another call may have moved the client away from it.
+                yield from core.send(["CANCEL", "KEY", queue, key], repeatable=True, node=request.address)
                 key, is_resend = _new_key(), False  # The old key now names the cancelled job.
             if not (yield from _has_other_node(core.pool, error, sent_at)) or (lost and not is_resend):
                 break
