@@ -170,7 +170,9 @@ impl<'a> Model<'a> {
             () if self.is_replaced(job, at) => "replaced",
             () if self.is_discarded_at_commit(job, at) => "discarded at its commit",
             () if self.is_withdrawn(job, at) => "withdrawn",
-            () if at != u64::MAX && self.is_dropped(job, at) => "dropped",
+            () if at != u64::MAX && (self.is_dropped(job, at) || self.was_dropped_before_return(job, at)) => {
+                "dropped"
+            }
             () if job.has_twin && self.meets_twin(job) => "merged with the same successor",
             () if self.meets_distributed_twin(job, at) => "merged with the same successor",
             () => return None,
@@ -352,6 +354,17 @@ impl<'a> Model<'a> {
             job.at(nack.sent).held & (1 << nack.node) == 0 && at <= nack.finished.saturating_add(SKEW)
         });
         is_full && !found_no_room
+    }
+
+    /// Whether a queue limit may have dropped the job by `at`, before a replica came back in a fault: "a holder loses power
+    /// before it has synced the end to its AOF".
+    fn was_dropped_before_return(&self, job: &Tracked<'a>, at: u64) -> bool {
+        job.samples.array_windows().any(|[gone, back]| {
+            gone.held == 0
+                && gone.at <= at
+                && self.timeline.has_fault(back.held, back.at, back.at)
+                && self.is_dropped(job, gone.at)
+        })
     }
 
     /// Whether the queue had enough jobs between these times to reach one of its limits.
