@@ -55,6 +55,7 @@ def make_parser() -> argparse.ArgumentParser:
         help="the folder with the packages python and node [that of this checkout]",
     )
     add("--servers", nargs="+", choices=SERVERS, help="[both; with --short, disque]")
+    add("--no-bystanders", action="store_true", help="gives disque the same load as NATS, to compare their times")
     add("--parallel", type=int, metavar="N", help=f"drills at a time [1; with --short, {SHORT_PARALLEL}]")
     add("--logs", type=Path, metavar="DIR", help="keeps each drill's logs and ledger there")
     return parser
@@ -86,7 +87,8 @@ def make_plans(parser: argparse.ArgumentParser, options: argparse.Namespace) -> 
     for program in used:
         print(subprocess.check_output([program, "--version"], text=True).strip(), flush=True)
     nats_server = os.path.abspath(shutil.which(NATS_SERVER) or NATS_SERVER)
-    settings = Settings(options.bin.resolve(), packages.install(options.clients), nats_server, options.short)
+    installed = packages.install(options.clients)
+    settings = Settings(options.bin.resolve(), installed, nats_server, options.short, not options.no_bystanders)
     return [runner.Plan(drill, server, settings, options.logs) for drill, server in pairs]
 
 

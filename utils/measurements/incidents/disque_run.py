@@ -1,7 +1,7 @@
 """A run of a drill on disque, with the Python and Node.js workers."""
 
 import contextlib
-import itertools
+import functools
 import threading
 import time
 from collections import Counter
@@ -11,6 +11,7 @@ from pathlib import Path
 from resp import Word
 
 from . import health
+from .bystanders import Bystanders
 from .census import Place, take_census
 from .health import Condition, Watcher
 from .ledger import body_of, kind_of, name_in
@@ -29,6 +30,10 @@ CENSUS_AFTER_SECONDS = 3
 
 class DisqueRun(Run[DisqueNode]):
     _watcher: Watcher | None = None
+
+    @functools.cached_property
+    def bystanders(self) -> Bystanders:
+        return Bystanders(self)
 
     def start(self) -> None:
         self.start_cluster()
@@ -53,6 +58,8 @@ class DisqueRun(Run[DisqueNode]):
             self.launch(node.process)
         self.require(lambda: all(node.is_ready() for node in self.nodes), "the start of the nodes")
         self._require_cluster()
+        if self.settings.has_bystanders:
+            self.bystanders.start()
 
     def _require_cluster(self) -> None:
         if trouble := self.wait_until_healthy():
@@ -67,14 +74,7 @@ class DisqueRun(Run[DisqueNode]):
 
     def _limit_a_queue(self) -> str:
         """Sets a rate, well above the load, for a queue that the target coordinates. Returns the queue's name."""
-        polls = 5
-        for number in itertools.count():
-            queue, sent = f"limited.{number}", self.target.number("cluster_matching_sent")
-            # Only the coordinator can answer these without asking another node.
-            for _ in range(polls):
-                self.target.call("GETJOB", "NOHANG", "FROM", queue)
-            if self.target.number("cluster_matching_sent") == sent:
-                break
+        queue = self.target.coordinated_queue("limited")
         self.nodes[0].call("QCONF", "SET", queue, "rate", f"{10 * self.rate}/s")
         return queue
 
@@ -204,6 +204,10 @@ class DisqueRun(Run[DisqueNode]):
 
     def fetch_waiting_jobs(self) -> None:
         self.consume(self.nodes[0], WAITING)
+
+    def finish(self) -> None:
+        super().finish()
+        self.bystanders.finish()
 
     def _settle(self) -> None:
         places = self._wait_for_jobs()

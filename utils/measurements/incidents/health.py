@@ -60,10 +60,16 @@ def check(node: DisqueNode) -> tuple[bool, set[str]]:
 
 
 def metric_codes(node: DisqueNode) -> set[str]:
+    return set(METRIC.findall(http_get(node, "/metrics")[1]))
+
+
+def http_get(node: DisqueNode, path: str) -> tuple[int, str]:
+    """Returns the status and the body."""
     connection = http.client.HTTPConnection(node.host, node.http_port, timeout=REPLY_SECONDS)
     try:
-        connection.request("GET", "/metrics")
-        return set(METRIC.findall(connection.getresponse().read().decode()))
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
     except http.client.HTTPException as error:
         raise ConnectionError(error) from error
     finally:

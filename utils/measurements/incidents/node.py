@@ -1,6 +1,7 @@
 """The servers of a drill."""
 
 import contextlib
+import itertools
 import math
 import shutil
 import subprocess
@@ -37,6 +38,7 @@ class Node:
         self.host = HOST
         # The periods in which the node was down or sick.
         self.outages: list[Period] = []
+        self.was_erased = False
         folder.mkdir(exist_ok=True)
 
     @property
@@ -49,6 +51,7 @@ class Node:
     def erase(self) -> None:
         shutil.rmtree(self.folder)
         self.folder.mkdir()
+        self.was_erased = True
 
 
 class DisqueNode(Node):
@@ -66,6 +69,7 @@ class DisqueNode(Node):
         words += ["--dir", folder, "--appendonly", "yes", *options]
         super().__init__(Process(words, folder.with_suffix(".log")), port, folder)
         self.http_port = http_port
+        self.has_seeds = "--cluster-seeds" in options
         self._programs = programs
 
     def connect(self, timeout: float = REPLY_SECONDS) -> contextlib.closing[Client]:
@@ -91,6 +95,19 @@ class DisqueNode(Node):
 
     def job_ids(self, *selection: Word) -> set[bytes]:
         return set(self.call("JSCAN", "BUSYLOOP", *selection)[1])
+
+    def coordinated_queue(self, prefix: str) -> str:
+        """Returns the name of a queue that this node coordinates."""
+        polls = 5
+        with self.connect() as client:
+            for number in itertools.count():
+                queue, sent = f"{prefix}.{number}", client.info()["cluster_matching_sent"]
+                # Only the coordinator can answer these without asking another node.
+                for _ in range(polls):
+                    client.call("GETJOB", "NOHANG", "FROM", queue)
+                if client.info()["cluster_matching_sent"] == sent:
+                    break
+        return queue
 
     def is_ready(self) -> bool:
         try:

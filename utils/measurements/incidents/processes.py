@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -21,6 +22,8 @@ class Process:
         self.log = log
         # Whether the drill starts the program again if it exits by itself, as a service manager would.
         self.restarts = False
+        # None from the moment at which the drill begins to stop or kill the program.
+        self.started_at: float | None = None
         self._words = [str(word) for word in words]
         self._environment = {**os.environ, **(environment or {})}
         self._child: subprocess.Popen[bytes] | None = None
@@ -42,6 +45,7 @@ class Process:
                 env=self._environment,
                 start_new_session=True,
             )
+        self.started_at = time.monotonic()
 
     def exit_code(self) -> int | None:
         """Returns None while the program runs, and after the drill has stopped or killed it."""
@@ -49,6 +53,7 @@ class Process:
 
     def stop(self) -> None:
         """Sends SIGTERM and waits for the exit."""
+        self.started_at = None
         if self._child:
             self._child.terminate()
             try:
@@ -59,6 +64,7 @@ class Process:
 
     def kill(self) -> None:
         """Sends SIGKILL to the program and to the processes that it started."""
+        self.started_at = None
         if self._child:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._child.pid, signal.SIGKILL)

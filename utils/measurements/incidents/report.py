@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 
 from .expected import known_defects
-from .result import Result, Symptom
+from .result import Observations, Result, Symptom
 
 
 def unexpected_symptoms(result: Result) -> list[Symptom]:
@@ -33,6 +33,10 @@ def print_report(results: Sequence[Result]) -> None:
         print("\n## Producers at healthy nodes, and deliveries\n")
         header = ["drill", "kind", "calm p99, ms", "incident p99, ms", "ratio", "adds", "longest gap, s"]
         _print_table(header, [row for result in timed for row in _timing_rows(result)])
+    if observed := [result for result in results if result.bystanders]:
+        print("\n## Bystanders: longest pauses, and violations among checks\n")
+        rows = [[result.drill, *map(_bystander_cell, result.bystanders.values())] for result in observed]
+        _print_table(["drill", *observed[0].bystanders], rows)
     if details := [line for result in results for line in _details(result)]:
         print("\n## Details\n", *details, sep="\n")
 
@@ -66,6 +70,11 @@ def _timing_rows(result: Result) -> list[list[str]]:
         cells = ["" if math.isnan(time) else f"{time:,.1f}" for time in times]
         rows.append([_title(result), kind, *cells, f"{timing.incident_adds:,}", f"{timing.longest_gap:.1f}"])
     return rows
+
+
+def _bystander_cell(seen: Observations) -> str:
+    cell = f"{seen.violations:,}/{seen.checks:,}" if seen.longest_pause is None else f"{seen.longest_pause:.1f} s"
+    return f"{cell}, errors: {seen.errors:,}" if seen.errors else cell
 
 
 def _details(result: Result) -> list[str]:

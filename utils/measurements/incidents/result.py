@@ -37,6 +37,18 @@ class Symptom(str, enum.Enum):
     MISTIMED = "mistimed"
     # A `disque --cluster` command failed.
     TOOL_FAILED = "tool-failed"
+    # The jobs of one connection were delivered out of order.
+    REORDERED = "reordered"
+    # Two transactions had a result that no serial order has.
+    INTERLEAVED = "interleaved"
+    # A node without a backlog refused a job for memory.
+    OUT_OF_MEMORY = "out-of-memory"
+    # A result was gone before its time.
+    RESULT_LOST = "result-lost"
+    # A running node closed a connection more often than the manual says.
+    DISCONNECTED = "disconnected"
+    # `/health/ready` or `--cluster wait` succeeded while jobs lacked replicas.
+    FALSELY_SAFE = "falsely-safe"
     # The drill could not be carried out, or a program exited by itself.
     ERROR = "error"
 
@@ -52,6 +64,18 @@ class Timing:
 
 
 @dataclass
+class Observations:
+    """What one kind of bystander has seen."""
+
+    checks: int = 0
+    # This includes those that the manual allows.
+    violations: int = 0
+    # The rounds that ended with an error reply or a lost connection.
+    errors: int = 0
+    longest_pause: float | None = None
+
+
+@dataclass
 class Result:
     drill: str
     server: str
@@ -63,6 +87,7 @@ class Result:
     lost: int | None = None
     duplicates: int | None = None
     timings: dict[str, Timing] = field(default_factory=dict)
+    bystanders: dict[str, Observations] = field(default_factory=dict)
     # Seconds from the fault until a job that waited at the affected node reached a worker elsewhere.
     first_job: float | None = None
     # For each source that named the cause, the seconds that this took. None if the drill has no cause to name.

@@ -40,6 +40,7 @@ class Settings:
     packages: Packages
     nats_server: str
     is_short: bool
+    has_bystanders: bool = False
 
 
 class Run(Generic[N]):

@@ -4,6 +4,7 @@ import contextlib
 
 from resp import Word
 
+from ..bystanders.excuses import DEMOTED
 from ..disque_run import DisqueRun
 from ..health import Condition
 from ..node import Node
@@ -20,6 +21,8 @@ def hung_disk(run: Run[Node]) -> None:
     """Every write to one node's disk blocks."""
     disk = run.mount_disk()
     run.start()
+    if isinstance(run, DisqueRun):
+        run.bystanders.excuse(DEMOTED)
     with run.fault(Condition.DISK_STALLED), disk.hung():
         run.hold()
 
@@ -32,6 +35,7 @@ def hung_disk_requests(run: DisqueRun) -> None:
         run.node_folder(number).mkdir(exist_ok=True)
         (run.node_folder(number) / "users.acl").touch()
     run.start_cluster("--aclfile", "users.acl")
+    run.bystanders.excuse(DEMOTED)
     with disk.hung():
         require_reply(run, "ADDJOB", "other", "x", 1000)
         for command in ("PAUSE other out bcast FOR 1h", "ACL SAVE", "ACL LOAD"):
@@ -63,6 +67,7 @@ def full_disk(run: DisqueRun) -> None:
     """Another program takes all free space on one node's disk."""
     disk = run.mount_disk()
     run.start()
+    run.bystanders.excuse(DEMOTED)
     with run.fault(Condition.DISK_FULL), disk.full():
         run.hold()
 
@@ -72,6 +77,7 @@ def read_only_disk(run: DisqueRun) -> None:
     """One node's file system turns read-only. The operator drains the node, remounts the disk and restarts it."""
     disk = run.mount_disk()
     run.start()
+    run.bystanders.excuse(DEMOTED)
     with run.fault(Condition.DISK_FAILING):
         disk.turn_read_only()
         run.hold()

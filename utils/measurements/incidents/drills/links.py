@@ -9,7 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from resp import ServerError
 
+from ..bystanders.clients import LargeJobs
+from ..bystanders.excuses import DEMOTED
 from ..network_run import QUEUES, NetworkRun
+from ..node import DisqueNode, fields
 from ..registry import drill
 from ..result import Symptom
 from ..run import UNANNOUNCED_LEASE_SECONDS, WORKER_SLOTS
@@ -41,6 +44,7 @@ def remove_busy_node(run: NetworkRun) -> None:
 
 
 def require_move(run: NetworkRun, cause: Callable[[], None]) -> None:
+    run.bystanders.excuse(DEMOTED)
     run.start_package_workers(run.target)
     producers = run.start_package_producers(run.target)
     run.wait_for_packages()
@@ -78,8 +82,13 @@ def cut_off_backlog(run: NetworkRun) -> None:
     run.start_cluster()
     for node, language in zip(run.nodes, ("python", "node", "python"), strict=True):
         run.start_workers("slow", languages=[language], at=node)
-    run.require(lambda: all(node.number("blocked_clients") for node in run.nodes), "a worker at each node")
+
+    def has_worker(node: DisqueNode) -> bool:
+        return bool(fields(node.call("QSTAT", "slow") or []).get("blocked"))
+
+    run.require(lambda: all(map(has_worker, run.nodes)), "a worker at each node")
     run.add_jobs(run.target, "slow", 700)
+    run.bystanders.excuse(DEMOTED)
     run.allowed_duplicates = WORKER_SLOTS
     run.sleep(2)
     with run.outage(run.target):
@@ -107,7 +116,8 @@ def broken_link(run: NetworkRun, variant: str) -> None:
         run.sleep(3)
         run.restart(run.target)
         run.sleep(MOVE_SECONDS)
-    run.require(lambda: not any(node.number("registered_jobs") for node in run.nodes), "the acknowledgements")
+    places = list(itertools.product(run.nodes, QUEUES.values()))
+    run.require(lambda: not any(node.job_ids("QUEUE", queue) for node, queue in places), "the acknowledgements")
     unserved = run.add_jobs(owner, "unserved", 50, "RETRY", 3)
     began = time.monotonic()
     run.network.cut(0, [1], REJECT if variant == "rejecting" else "drop")
@@ -128,11 +138,18 @@ def narrow_links(run: NetworkRun, round_trip_ms: int) -> None:
     """32 producers add bodies of 50 kB over links of 20 Mbit/s. Each body may cross each link once."""
     run.round_trip_ms = round_trip_ms
     run.start_cluster()
-    began, carried = time.monotonic(), run.network.bytes_carried()
+
+    def bytes_carried() -> int:
+        """Leaves out the bystander's large bodies, once for each link."""
+        return run.network.bytes_carried() - sum(
+            2 * each.checks * len(each.body) for each in run.bystanders.of(LargeJobs)
+        )
+
+    began, carried = time.monotonic(), bytes_carried()
     flood(run, producers=32, seconds=run.choose(full=30, short=10))
     count, seconds = len(run.ledger.confirmed("large")), time.monotonic() - began
     run.require_replicas("large")
-    crossings = (run.network.bytes_carried() - carried) / (2 * BODY_BYTES * max(count, 1))
+    crossings = (bytes_carried() - carried) / (2 * BODY_BYTES * max(count, 1))
     summary = f"{count / seconds:.0f} jobs a second, and each link carried {crossings:.2f} times their bodies"
     if crossings > OVERHEAD_MAX:
         run.result.fail(Symptom.RESENT, summary)

@@ -4,6 +4,7 @@ import subprocess
 from collections.abc import Callable
 
 from .. import health
+from ..bystanders.excuses import DEMOTED, NOT_REPAIRED
 from ..disque_run import DisqueRun
 from ..health import Condition
 from ..node import DisqueNode
@@ -62,6 +63,7 @@ def replace_all_wait(run: DisqueRun) -> None:
 def replace_all(run: DisqueRun, may_continue: Callable[[DisqueNode], bool]) -> None:
     run.start_cluster()
     run.start_load()
+    run.bystanders.excuse(NOT_REPAIRED)
     run.add_jobs(run.nodes[0], BACKLOG, run.choose(full=20_000, short=BACKLOG_JOBS))
     former_ids = []
     with run.incident(Condition.PEER_REPLACED, Condition.UNDER_REPLICATED, is_brief=True):
@@ -111,6 +113,7 @@ def removed_node_boots(run: DisqueRun) -> None:
     """A node is killed and removed, its jobs are finished, and then it boots again with its old disk."""
     run.start_cluster()
     removed = run.target
+    run.bystanders.excuse(DEMOTED)
     run.add_jobs(removed, BACKLOG, BACKLOG_JOBS)
     removed_id = removed.call("CLUSTER", "MYID").decode()
     removed.process.kill()

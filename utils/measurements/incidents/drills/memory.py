@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 
+from ..bystanders.excuses import ADD_WAITS, EVICTED, FULL
 from ..disque_run import DisqueRun
 from ..health import Condition
 from ..node import DisqueNode
@@ -51,6 +52,7 @@ def full_memory(run: DisqueRun) -> None:
 def full_memory_1_node(run: DisqueRun) -> None:
     """A node without a cluster is out of memory."""
     run.start_cluster(size=1)
+    run.bystanders.excuse(FULL, EVICTED)
     with memory_filled(run.target, 1), run.incident(Condition.MEMORY_FULL):
         check_refusal(run, run.target.error_of("ADDJOB", "ballast", "x", 1000))
         run.hold()
@@ -63,6 +65,7 @@ def results(run: DisqueRun, size: int) -> None:
     run.start_cluster("--maxmemory", limit, size=size)
     run.start_load(["plain"])
     run.start_workers("report")
+    run.bystanders.excuse(EVICTED)
     with run.incident():
         run.complete(run.enqueuer("report", 10 * limit // RESULT_BYTES, "--ahead", 20))
 
@@ -73,6 +76,7 @@ def stack_traces(run: DisqueRun, size: int) -> None:
     limit, batch = run.choose(full=16 << 20, short=3 << 20), run.choose(full=1000, short=250)
     run.start_cluster("--maxmemory", limit, size=size)
     run.start_load(["plain"])
+    run.bystanders.excuse(EVICTED, ADD_WAITS)
     used_before, count = run.target.number("used_memory"), 0
     while run.target.number("used_memory") - used_before < limit / 5:
         run.complete(run.enqueuer("call", batch, "--first", count))
@@ -85,6 +89,7 @@ def full_of_chains(run: DisqueRun, size: int) -> None:
     """Tasks with successors fill memory until adds are refused. Workers must empty it, and run no task twice."""
     limit = run.choose(full=8 << 20, short=2 << 20)
     run.start_cluster("--maxmemory", limit, size=size)
+    run.bystanders.excuse(FULL, EVICTED, ADD_WAITS)
     with run.refusals_expected():
         # No job is as small as 50 bytes, so a refusal comes first.
         run.complete(run.enqueuer("first", limit // 50))

@@ -169,4 +169,5 @@ def stale_node_first(run: DisqueRun) -> None:
     for node in run.nodes[:-1]:
         node.process.start()
     run.require(lambda: all(node.is_ready() for node in run.nodes), "the start of the nodes")
-    run.require(lambda: not run.target.job_ids("STATE", "active", "STATE", "queued"), "the end of the stale jobs")
+    stale = ("QUEUE", "backlog", "STATE", "active", "STATE", "queued")
+    run.require(lambda: not run.target.job_ids(*stale), "the end of the stale jobs")

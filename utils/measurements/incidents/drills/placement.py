@@ -6,9 +6,8 @@ from .. import health
 from ..network_run import NetworkRun
 from ..registry import drill
 from ..result import Symptom
-from .membership import remove
+from .membership import remove, report_failure
 
-ZONES = 3
 # How long `disque --cluster` waits for a connection.
 CONNECT_SECONDS = 5
 # A node resolves its seeds at least every 30 s, and gives a handshake up after 15 s.
@@ -18,12 +17,8 @@ RESOLVE_SECONDS = 50
 @drill(network=True)
 def lost_zone(run: NetworkRun) -> None:
     """One of three zones with three nodes each vanishes. No job may be lost, and the check waits for them only once."""
-    run.start_cluster(size=3 * ZONES)
-    for number, node in enumerate(run.nodes):
-        if error := node.error_of("CONFIG", "SET", "cluster-zone", f"zone-{number // 3}"):
-            run.result.notes = [f"the nodes have no zones: {error}"]
-    # Every node must have heard of the zones, for which it pings each other one.
-    run.sleep(3)
+    run.start_cluster(size=9)
+    set_zones(run, "aaabbbccc")
     for node in run.nodes:
         run.add_jobs(node, "backlog", 300)
     lost_ids = [node.call("CLUSTER", "MYID").decode() for node in run.nodes[-3:]]
@@ -42,6 +37,18 @@ def lost_zone(run: NetworkRun) -> None:
     # A node cannot be removed while another one is neither reachable nor marked as failed.
     run.require(lambda: run.nodes[0].call("CLUSTER", "NODES").count(b" fail ") == len(lost_ids), "the failure marks")
     remove(run, *lost_ids)
+
+
+def set_zones(run: NetworkRun, zones: str) -> None:
+    """`zones` has a letter for each node."""
+    for node, zone in zip(run.nodes, zones, strict=True):
+        if error := node.error_of("CONFIG", "SET", "cluster-zone", zone):
+            run.result.notes = [f"the nodes have no zones: {error}"]
+    # Every node must have heard of the zones, for which it pings each other one.
+    run.sleep(3)
+    # The bystanders' earlier jobs need their second zone.
+    if (finished := health.wait_until_safe(run.nodes[0])).returncode != 0:
+        report_failure(run, "wait", finished)
 
 
 @drill(network=True)
