@@ -87,8 +87,8 @@ class Disk:
             thread.join()
 
     @contextlib.contextmanager
-    def full(self) -> Iterator[None]:
-        """Takes all free space, as another program might."""
+    def full(self, spare_bytes: int = 0) -> Iterator[None]:
+        """Takes all free space but `spare_bytes`, as another program might."""
         with self._root() as root:
             filler = os.open("filler", os.O_WRONLY | os.O_CREAT, dir_fd=root)
             try:
@@ -98,6 +98,8 @@ class Disk:
                     # ext4 keeps the space that it had allocated before it ran out.
                     if error.errno != errno.ENOSPC:
                         raise
+                if spare_bytes:
+                    os.ftruncate(filler, os.fstat(filler).st_size - spare_bytes)
                 yield
             finally:
                 os.close(filler)

@@ -29,6 +29,8 @@ CENSUS_AFTER_SECONDS = 3
 
 
 class DisqueRun(Run[DisqueNode]):
+    # A drill without a network may change this before the cluster starts, which CLUSTER MEET then forms.
+    has_seeds = True
     _watcher: Watcher | None = None
 
     @functools.cached_property
@@ -44,7 +46,7 @@ class DisqueRun(Run[DisqueNode]):
     def start_cluster(self, *options: object, size: int = 3, bus_ports: Sequence[int] = ()) -> None:
         """`bus_ports` are where the nodes listen if a proxy has their usual ports for other nodes."""
         ports = self.client_ports[:size]
-        seeds = ["--cluster-seeds", *(f"{HOST}:{port}" for port in ports)] if size > 1 else []
+        seeds = ["--cluster-seeds", *(f"{HOST}:{port}" for port in ports)] if size > 1 and self.has_seeds else []
         for number, port in enumerate(ports):
             words = ["--bind", HOST, *options, *seeds]
             if bus_ports:
@@ -57,6 +59,11 @@ class DisqueRun(Run[DisqueNode]):
         for node in self.nodes:
             self.launch(node.process)
         self.require(lambda: all(node.is_ready() for node in self.nodes), "the start of the nodes")
+        if not self.has_seeds:
+            for node in self.nodes[1:]:
+                self.nodes[0].call("CLUSTER", "MEET", node.host, node.port)
+            size = len(self.nodes)
+            self.require(lambda: all(node.number("cluster_reachable_nodes") == size - 1 for node in self.nodes), "MEET")
         self._require_cluster()
         if self.settings.has_bystanders:
             self.bystanders.start()

@@ -5,6 +5,7 @@ drill's clients reach every machine directly. Packets between two machines pass 
 also gets an /etc/hosts of its own. All of this ends with the process, and the real network is never touched.
 """
 
+import itertools
 import json
 import subprocess
 from collections.abc import Sequence
@@ -64,9 +65,16 @@ class Network:
         self.addresses[machine] = f"{subnet}.{int(host) + 1}"
         self._configure(machine)
 
+    def limit_socket_buffers(self, size: int) -> None:
+        for machine, setting in itertools.product(range(len(self.addresses)), ("tcp_rmem", "tcp_wmem")):
+            _shell(f"echo 4096 {size} {size} >/proc/sys/net/ipv4/{setting}", self.launcher(machine))
+
     def cut(self, machine: int, others: Sequence[int], action: str = "drop") -> None:
-        """Applies an nftables verdict to all packets between a machine and the others, until `heal`."""
-        pairs = [pair for other in others for pair in ((machine, other), (other, machine))]
+        self.partition([machine], others, action)
+
+    def partition(self, machines: Sequence[int], others: Sequence[int], action: str = "drop") -> None:
+        """Applies an nftables verdict to all packets between these machines and the others, until `heal`."""
+        pairs = [*itertools.product(machines, others), *itertools.product(others, machines)]
         rules = [f"add rule ip drill cuts iif m{source} ip daddr 10.0.{to}.0/24 {action}" for source, to in pairs]
         _shell(f"nft '{'; '.join(rules)}'")
 

@@ -32,10 +32,13 @@ class NetworkRun(DisqueRun):
     # A drill may change these before the cluster starts.
     round_trip_ms = 10
     megabits_per_second = 20
+    socket_buffer_bytes: int | None = None
 
     def start_cluster(self, *options: object, size: int = 3, bus_ports: Sequence[int] = ()) -> None:
         assert not bus_ports
         self.network = network = Network(size, self.folder)
+        if self.socket_buffer_bytes:
+            network.limit_socket_buffers(self.socket_buffer_bytes)
         self.launch(self.python_program("links", self.round_trip_ms, self.megabits_per_second))
         seeds = [f"{network.name(number)}:{PORT + number}" for number in range(size)]
         for number in range(size):

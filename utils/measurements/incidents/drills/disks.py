@@ -73,6 +73,22 @@ def full_disk(run: DisqueRun) -> None:
 
 
 @drill(disk=True)
+def nearly_full_disk(run: DisqueRun) -> None:
+    """One node's disk is nearly full again and again. That is one incident, so it may disconnect its clients once."""
+    disk = run.mount_disk()
+    run.start_cluster()
+    run.start_load()
+    run.bystanders.excuse(DEMOTED)
+    with run.fault():
+        for _ in range(run.choose(full=10, short=3)):
+            with disk.full(spare_bytes=run.target.number("aof_disk_reserve") // 2):
+                run.require(lambda: run.target.number("aof_disk_low"), "the node to refuse jobs")
+                run.sleep(5)
+            run.require(lambda: not run.target.number("aof_disk_low"), "the node to accept jobs")
+            run.sleep(1)
+
+
+@drill(disk=True)
 def read_only_disk(run: DisqueRun) -> None:
     """One node's file system turns read-only. The operator drains the node, remounts the disk and restarts it."""
     disk = run.mount_disk()

@@ -33,6 +33,24 @@ def empty_disk(run: DisqueRun) -> None:
 
 
 @drill()
+def empty_disk_no_seeds(run: DisqueRun) -> None:
+    """In a cluster that CLUSTER MEET has formed, a node returns with an empty disk, and is added only later."""
+    run.has_seeds = False
+    run.start_cluster()
+    run.add_jobs(run.target, BACKLOG, BACKLOG_JOBS)
+    former_id = replace(run, run.target)
+    # This exceeds `cluster-node-timeout`, after which the others no longer count on the former node.
+    run.sleep(20)
+    run.bystanders.require_round()
+    finished = run.target.run_tool("--cluster", "add", run.target.address, run.nodes[0].address)
+    if finished.returncode != 0:
+        report_failure(run, "add", finished)
+    run.require_replicas(BACKLOG)
+    remove(run, former_id)
+    run.consume(run.nodes[0], BACKLOG)
+
+
+@drill()
 def replace_all_pause(run: DisqueRun) -> None:
     """All three nodes are replaced by empty ones, 30 seconds apart."""
 

@@ -4,9 +4,11 @@ import contextlib
 import time
 from collections.abc import Iterator
 
+from ..bystanders.clients import LargeJobs, Results
 from ..bystanders.excuses import ADD_WAITS, EVICTED, FULL
 from ..disque_run import DisqueRun
 from ..health import Condition
+from ..network_run import NetworkRun
 from ..node import DisqueNode
 from ..processes import DrillError
 from ..programs import RESULT_BYTES
@@ -56,6 +58,28 @@ def full_memory_1_node(run: DisqueRun) -> None:
     with memory_filled(run.target, 1), run.incident(Condition.MEMORY_FULL):
         check_refusal(run, run.target.error_of("ADDJOB", "ballast", "x", 1000))
         run.hold()
+
+
+@drill(network=True)
+def freeze_half_full(run: NetworkRun) -> None:
+    """Results take half of the memory, up to 100 large jobs a second pass through, and one node freezes."""
+    limit = 4 << 20
+    # The kernel's buffers shrink with the memory, or they would take all that a busy machine sends to the frozen node.
+    run.round_trip_ms, run.megabits_per_second, run.socket_buffer_bytes = 0, 1000, 128 << 10
+    run.start_cluster("--maxmemory", limit)
+    run.start_load(["plain"])
+    for keeper in run.bystanders.of(Results):
+        while keeper.node.number("used_memory") < limit / 2:
+            keeper.store(RESULT_BYTES)
+    for producer in run.bystanders.of(LargeJobs):
+        producer.body, producer.pause_seconds = b"x" * 100_000, 1 / 100
+    run.sleep(LargeJobs.pause_seconds)
+    with run.fault():
+        run.target.process.freeze()
+        run.sleep(run.choose(full=30, short=4))
+        run.target.process.thaw()
+    for producer in run.bystanders.of(LargeJobs):
+        producer.pause_seconds = LargeJobs.pause_seconds
 
 
 @drill(variants=SIZES)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ..bystanders.clients import Order
 from ..disque_run import DisqueRun
 from ..health import Condition
 from ..ledger import Add, kind_of
@@ -53,6 +54,27 @@ def freeze(run: Run[Node]) -> None:
         run.target.process.freeze()
         run.hold()
         run.target.process.thaw()
+
+
+@drill()
+def brief_stalls(run: DisqueRun) -> None:
+    """One node stops for 0.1 to 0.5 s at a time, while a producer pipelines 200 jobs a second."""
+    run.start_cluster()
+    run.start_load()
+    for bystander in run.bystanders.of(Order):
+        bystander.jobs_per_second = 200
+    stall_briefly(run)
+
+
+def stall_briefly(run: DisqueRun) -> None:
+    """Such stalls are no outage, so no add may be refused and no job repeated."""
+    with run.incident():
+        for seconds in (0.1, 0.15, 0.15, 0.2, 0.3, 0.5) * run.choose(full=5, short=1):
+            run.target.process.freeze()
+            time.sleep(seconds)
+            run.target.process.thaw()
+            # A node that stalls for over a quarter of the time would be avoided altogether.
+            run.sleep(6 * seconds)
 
 
 @drill(compared=True)
