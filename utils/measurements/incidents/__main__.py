@@ -8,11 +8,12 @@ network need root, iproute2, nftables, faketime and `cargo build --release --exa
 they are skipped, unless CI is set. The comparison needs nats-server; NATS_SERVER chooses another program. The packages
 are installed into target/incidents, and the nodes' files are in TMPDIR.
 
-The exit code is 1 if a drill has a failure that expected.py does not list.
+The exit code is 1 if a drill has a failure that expected.py does not list, or a count is worse than with --baseline.
 """
 
 import argparse
 import contextlib
+import dataclasses
 import fnmatch
 import os
 import shutil
@@ -22,7 +23,7 @@ from pathlib import Path
 
 from servers import RELEASE, ROOT
 
-from . import packages, report, runner
+from . import comparison, packages, report, runner
 from .drills import DRILLS
 from .registry import Drill
 from .run import Settings
@@ -47,6 +48,7 @@ def make_parser() -> argparse.ArgumentParser:
         metavar="DIR",
         help="the folder with disque-server and disque [DISQUE_BIN, or the release build]",
     )
+    add("--baseline", type=Path, metavar="DIR", help="also runs the programs of this folder, and prints what got worse")
     add(
         "--clients",
         type=Path,
@@ -72,14 +74,20 @@ def select(parser: argparse.ArgumentParser, patterns: list[str]) -> list[Drill]:
 
 def make_plans(parser: argparse.ArgumentParser, options: argparse.Namespace) -> list[runner.Plan]:
     servers = options.servers or (["disque"] if options.short else SERVERS)
+    if options.baseline and "disque" not in servers:
+        parser.error("--baseline needs disque among --servers")
+    if options.baseline:
+        servers = [*servers, "baseline"]
     chosen = select(parser, options.names)
-    pairs = [(drill, server) for drill in chosen for server in servers if server == "disque" or drill.is_compared]
+    pairs = [(drill, server) for drill in chosen for server in servers if server != "nats" or drill.is_compared]
     if not pairs:
         parser.error("none of these drills runs on NATS")
-    programs = {"disque": options.bin.resolve() / "disque-server", "nats": NATS_SERVER}
+    folders = {"disque": options.bin, "baseline": options.baseline}
+    builds = {server: folder.resolve() for server, folder in folders.items() if server in servers}
+    programs = {"nats": NATS_SERVER, **{server: folder / "disque-server" for server, folder in builds.items()}}
     used = [programs[server] for server in servers if any(server == each for _, each in pairs)]
-    tool = [options.bin.resolve() / "disque"] if "disque" in servers else []
-    for program in [*used, *tool, "node", "npm", "setpriv"]:
+    tools = [folder / "disque" for folder in builds.values()]
+    for program in [*used, *tools, "node", "npm", "setpriv"]:
         if not shutil.which(program):
             parser.error(f"{program} is missing")
     if not all((options.clients / language).is_dir() for language in ("python", "node")):
@@ -89,7 +97,8 @@ def make_plans(parser: argparse.ArgumentParser, options: argparse.Namespace) -> 
     nats_server = os.path.abspath(shutil.which(NATS_SERVER) or NATS_SERVER)
     installed = packages.install(options.clients)
     settings = Settings(options.bin.resolve(), installed, nats_server, options.short, not options.no_bystanders)
-    return [runner.Plan(drill, server, settings, options.logs) for drill, server in pairs]
+    of_build = {server: dataclasses.replace(settings, programs=folder) for server, folder in builds.items()}
+    return [runner.Plan(drill, server, of_build.get(server, settings), options.logs) for drill, server in pairs]
 
 
 def main() -> int:
@@ -112,9 +121,15 @@ def main() -> int:
         for result in finished:
             results[result.drill, result.server] = result
             print(f"{result.drill}, {result.server}, {result.seconds:.0f} s: {report.verdict(result)}", file=sys.stderr)
-    report.print_report([results[plan.drill.name, plan.server] for plan in plans])
-    must_not_skip = bool(os.environ.get("CI"))
-    return int(any(report.unexpected_symptoms(each) or (each.skipped and must_not_skip) for each in results.values()))
+    ordered = [results[plan.drill.name, plan.server] for plan in plans]
+    baselines = [each for each in ordered if each.server == "baseline"]
+    others = [each for each in ordered if each.server != "baseline"]
+    report.print_report(others)
+    worse = [cell for each in baselines for cell in comparison.regressions(each, results[each.drill, "disque"])]
+    if baselines:
+        report.print_regressions(worse, baselines)
+    is_incomplete = bool(os.environ.get("CI")) and any(each.skipped for each in ordered)
+    return int(is_incomplete or any(map(report.unexpected_symptoms, others)) or any(cell.is_judged for cell in worse))
 
 
 if __name__ == "__main__":

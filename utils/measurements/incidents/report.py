@@ -3,6 +3,7 @@
 import math
 from collections.abc import Sequence
 
+from .comparison import Regression
 from .expected import known_defects
 from .result import Observations, Result, Symptom
 
@@ -17,6 +18,8 @@ def unexpected_symptoms(result: Result) -> list[Symptom]:
 def verdict(result: Result) -> str:
     if result.skipped:
         return f"skipped: needs {result.skipped}"
+    if result.server == "baseline":
+        return ", ".join(["not judged", *(symptom.value for symptom in result.failures)])
     if unexpected := unexpected_symptoms(result):
         return "FAILED: " + ", ".join(symptom.value for symptom in unexpected)
     if result.server != "disque":
@@ -39,6 +42,18 @@ def print_report(results: Sequence[Result]) -> None:
         _print_table(["drill", *observed[0].bystanders], rows)
     if details := [line for result in results for line in _details(result)]:
         print("\n## Details\n", *details, sep="\n")
+
+
+def print_regressions(regressions: Sequence[Regression], baselines: Sequence[Result]) -> None:
+    print("\n## Worse than the baseline\n")
+    rows = [
+        [each.drill, each.cell, f"{round(each.before, 1):,}", f"{round(each.after, 1):,}", "FAILED" * each.is_judged]
+        for each in regressions
+    ]
+    _print_table(["drill", "cell", "baseline", "this build", "verdict"], rows)
+    for baseline in baselines:
+        if baseline.jobs is None:
+            print(f"\n{baseline.drill} has no baseline: {baseline.failures.get(Symptom.ERROR) or verdict(baseline)}")
 
 
 def _title(result: Result) -> str:

@@ -112,7 +112,7 @@ def _perform(plan: Plan, folder: Path, ports: list[int], result: Result) -> None
         raise DrillError(f"the drill did not end within {limit} s")
 
     disque_run = network_run.NetworkRun if plan.drill.needs_network else DisqueRun
-    run = (disque_run if plan.server == "disque" else NatsRun)(plan.settings, folder, ports, result)
+    run = (NatsRun if plan.server == "nats" else disque_run)(plan.settings, folder, ports, result)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(limit)
     try:
