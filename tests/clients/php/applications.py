@@ -26,11 +26,21 @@ def guide(start):
     return block
 
 
-def install(framework, folder):
+def publish(repository):
+    """Commits the package's files as they are in the working tree, and returns the repository's URL."""
+    shutil.copytree(ROOT / "clients/php", repository / "clients/php")
+    for name in ("composer.json", "LICENSE", ".gitattributes"):
+        shutil.copy(ROOT / name, repository)
+    commands = "git init -qb main; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test"
+    subprocess.run(["sh", "-ec", commands], cwd=repository, check=True)
+    return repository.as_uri()
+
+
+def install(framework, folder, source=None):
     shutil.copy(HERE / "evaluate.php", folder)
     path = shutil.copytree(HERE / framework, folder / framework)
-    commands = guide("composer").replace("/path/to/disque", str(ROOT))
-    settings = {"COMPOSER_HOME": str(folder / "composer"), "COMPOSER_DISABLE_NETWORK": "1", "COMPOSER_NO_AUDIT": "1"}
+    commands = guide("composer").replace("vcs URL", source or f"vcs {publish(folder / 'disque.git')}")
+    settings = {"COMPOSER_HOME": str(folder / "composer"), "COMPOSER_NO_AUDIT": "1"}
     settings |= {"COMPOSER_ALLOW_SUPERUSER": "1", "COMPOSER_NO_INTERACTION": "1"}
     subprocess.run(["sh", "-ec", commands], cwd=path, env=os.environ | settings, check=True)
     if framework == "laravel":
