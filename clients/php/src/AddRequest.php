@@ -17,7 +17,7 @@ final class AddRequest
     public const REPLICATION_TIMEOUT = 1.5;
     /** Seconds by which the reply may be late. This leaves a producer the time to try another node. */
     public const REPLY_TIMEOUT = 1.5;
-    /** Seconds for which the key stays reserved. The connection gives a command up well before. */
+    /** The fewest seconds for which the key stays reserved. It must outlast the last resend. */
     private const KEY_WINDOW = 60;
 
     private ?string $key = null;
@@ -35,7 +35,7 @@ final class AddRequest
     public function send(Connection $connection): string
     {
         try {
-            return $connection->repeat($this->attempt(...));
+            return $connection->repeat($this->attempt(...), $connection->dispatchTimeout());
         } catch (Refused | Unavailable $error) {
             $warning = '. A reply was lost, so the job may have been added.';
             throw $this->isReplyLost ? new Unavailable($error->getMessage() . $warning, previous: $error) : $error;
@@ -49,7 +49,8 @@ final class AddRequest
         $this->key ??= 'disque-resend:' . strtr(base64_encode(random_bytes(12)), '+/', '-_');
         $timeout = max(0.1, min(self::REPLICATION_TIMEOUT, $deadline->secondsLeft() / 2));
         $command = ['ADDJOB', $this->queue, $this->body, (int) ($timeout * 1000), ...$this->options];
-        $command = [...$command, 'DEDUP', $this->key, 'WINDOW', self::KEY_WINDOW, ...$lookup];
+        $window = max(self::KEY_WINDOW, (int) (2 * $deadline->secondsLeft()));
+        $command = [...$command, 'DEDUP', $this->key, 'WINDOW', $window, ...$lookup];
         try {
             $reply = $socket->call($command, $deadline->within($timeout + self::REPLY_TIMEOUT));
             return $lookup ? $reply[0] : $reply;

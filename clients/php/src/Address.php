@@ -18,6 +18,9 @@ final class Address
 
     /** The host and the port, as in `queue-1:7711`. */
     public readonly string $name;
+    /** A host name, or an IP address without brackets. */
+    public readonly string $host;
+    private readonly int $port;
 
     /** @param list<string> $credentials the arguments of AUTH, or none */
     public function __construct(
@@ -31,5 +34,21 @@ final class Address
             throw new InvalidArgumentException('Invalid disque URL: a node needs a host, and a port from 1 to 65535');
         }
         $this->name = "$parts[1]:$port";
+        $this->host = trim($parts[1], '[]');
+        $this->port = $port;
+    }
+
+    /** @return list<string> the host's IP addresses with the port. Those of IPv6 need the extension `sockets`. */
+    public function endpoints(): array
+    {
+        if (!function_exists('socket_addrinfo_lookup')) {
+            return array_map(fn (string $ip): string => "$ip:$this->port", gethostbynamel($this->host) ?: []);
+        }
+        $endpoints = [];
+        foreach (socket_addrinfo_lookup($this->host, null, ['ai_socktype' => SOCK_STREAM]) ?: [] as $found) {
+            $ip = socket_addrinfo_explain($found)['ai_addr'];
+            $endpoints[] = ($ip['sin_addr'] ?? "[{$ip['sin6_addr']}]") . ":$this->port";
+        }
+        return array_values(array_unique($endpoints));
     }
 }

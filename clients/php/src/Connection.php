@@ -19,9 +19,9 @@ final class Connection
 {
     /** Seconds after which a process gives a command up, before and after it has first fetched a job. */
     private const PRODUCER_DEADLINE = 5;
-    private const WORKER_DEADLINE = 30;
+    public const WORKER_DEADLINE = 30;
     /** Seconds by which a reply may be late. A job that is in a late reply loses an attempt, so this is generous. */
-    private const REPLY_TIMEOUT = 3;
+    public const REPLY_TIMEOUT = 3;
     /** `probe_timeout` applies to the first pass over the nodes, and this multiple of it to later ones. */
     private const LATER_PROBE_FACTOR = 6;
     private const RETRY_PAUSE = 0.2;
@@ -32,17 +32,21 @@ final class Connection
     /** The priority that HELLO shows for a node that is being drained. */
     private const LEAVING_PRIORITY = 100;
 
+    /** @var array<int, string> this worker's name by its process ID, which changes at a fork */
+    private static array $names = [];
+
+    private readonly Nodes $nodes;
     private ?Socket $socket = null;
     private int|false $processId = false;
-    /** The index of the socket's node, or else of the node to try first. */
-    private int $node = 0;
     private bool $isWorker = false;
     private Deadline $nextProbe;
     /** @var SplQueue<array{string, Deadline}> recently acknowledged jobs, and when each may be forgotten */
     private readonly SplQueue $recentJobs;
 
-    public function __construct(private readonly Settings $settings)
+    /** @param Closure(): bool $isStopping whether a signal has told this process's worker to stop */
+    public function __construct(private readonly Settings $settings, private readonly Closure $isStopping)
     {
+        $this->nodes = new Nodes($settings->nodes);
         $this->nextProbe = new Deadline(0);
         $this->recentJobs = new SplQueue();
     }
@@ -59,6 +63,8 @@ final class Connection
      * Sends a GETJOB that blocks for up to `$wait` seconds. First it leaves a node that is no longer healthy, even
      * while jobs keep coming: the other side of a network partition delivers the same jobs.
      *
+     * Returns null instead of looking for a node if the worker is stopping.
+     *
      * @param list<string|int> $command
      */
     public function fetch(array $command, float $wait): mixed
@@ -71,11 +77,26 @@ final class Connection
             } catch (Refused | Unavailable) {
                 $this->socket = null;
             }
-            $this->node += $this->socket ? 0 : 1;
+            if (!$this->socket) {
+                $this->nodes->leave($socket);
+            }
             $this->nextProbe = new Deadline(self::PROBE_INTERVAL);
         }
-        $timeout = $wait + self::REPLY_TIMEOUT;
-        return $this->repeat(fn (Socket $socket): mixed => $socket->call($command, new Deadline($timeout)));
+        $attempt = function (Socket $socket) use ($command, $wait): mixed {
+            self::name($socket);
+            return $socket->call($command, new Deadline($wait + self::REPLY_TIMEOUT));
+        };
+        try {
+            return $this->repeat($attempt, grace: 0);
+        } catch (Unavailable $error) {
+            return ($this->isStopping)() ? null : throw $error;
+        }
+    }
+
+    /** Returns the seconds after which this process gives up adding a job. */
+    public function dispatchTimeout(): float
+    {
+        return $this->settings->deadline ?? ($this->isWorker ? self::WORKER_DEADLINE : self::PRODUCER_DEADLINE);
     }
 
     /** Remembers the job, so that the next healthy node gets its acknowledgement too. */
@@ -92,17 +113,24 @@ final class Connection
      * Calls `$attempt` with one node after another, until it succeeds, gets a final refusal or reaches the deadline.
      *
      * @param Closure(Socket, Deadline): mixed $attempt
+     * @param float|null $timeout by default that of a dispatch. A worker waits longer, to end its job after a failover.
+     * @param float $grace the timeout if the worker is stopping
      */
-    public function repeat(Closure $attempt): mixed
+    public function repeat(Closure $attempt, ?float $timeout = null, float $grace = self::PRODUCER_DEADLINE): mixed
     {
-        $deadline = new Deadline($this->isWorker ? self::WORKER_DEADLINE : self::PRODUCER_DEADLINE);
+        $timeout ??= max($this->dispatchTimeout(), $this->isWorker ? self::WORKER_DEADLINE : 0);
+        [$deadline, $graceEnd] = [new Deadline($timeout), new Deadline($grace)];
+        $isOver = fn (): bool => $deadline->hasPassed() || ($graceEnd->hasPassed() && ($this->isStopping)());
         [$socket, $probeTimeout, $failures] = [$this->takeSocket(), $this->settings->probeTimeout, []];
-        for ($round = 0; $round === 0 || $deadline->secondsLeft() > 2 * self::RETRY_PAUSE; $round++) {
+        for ($round = 0; $round === 0 || !$isOver(); $round++) {
+            if ($round > 1 && $deadline->secondsLeft() < 2 * self::RETRY_PAUSE) {
+                break;
+            }
             if ($round > 1) {
                 usleep((int) (self::RETRY_PAUSE * 1e6));
             }
             if (!$socket) {
-                $socket = $this->connect($probeTimeout, $deadline, $failures);
+                $socket = $this->connect($probeTimeout, $deadline, $isOver, $failures);
                 $probeTimeout = self::LATER_PROBE_FACTOR * $this->settings->probeTimeout;
             }
             if (!$socket) {
@@ -117,7 +145,8 @@ final class Connection
                     $this->socket = $socket;
                     throw $error;
                 }
-                $failures[] = "{$this->address($this->node++)->name}: {$error->getMessage()}";
+                $failures[] = "{$socket->node->name}: {$error->getMessage()}";
+                $this->nodes->leave($socket);
                 $socket = null;
             }
         }
@@ -138,31 +167,34 @@ final class Connection
     /**
      * Makes one pass over the nodes. Throws at once if all refuse this client for good, as with a wrong password.
      *
+     * @param Closure(): bool $isOver whether to try no further node
      * @param list<string> $failures receives the cause at each node that cannot be used
      */
-    private function connect(float $timeout, Deadline $deadline, array &$failures): ?Socket
+    private function connect(float $timeout, Deadline $deadline, Closure $isOver, array &$failures): ?Socket
     {
-        [$fallback, $refusals, $count] = [null, [], count($this->settings->nodes)];
-        foreach (range($this->node, $this->node + $count - 1) as $node) {
-            $address = $this->address($node);
+        [$fallback, $refusals] = [null, []];
+        foreach ($this->nodes->candidates() as [$address, $endpoint]) {
+            if ($isOver()) {
+                return null;
+            }
             try {
-                $socket = new Socket($address, $this->settings->tls, $deadline->within($timeout));
+                $socket = new Socket($address, $endpoint, $this->settings->tls, $deadline->within($timeout));
                 if ($this->probe($socket, $address->credentials, $deadline->within($timeout))) {
                     $this->acknowledgeRecentJobs($socket, $deadline->within(self::REPLY_TIMEOUT));
-                    return $this->select($node, $socket);
+                    return $this->select($socket);
                 }
-                $fallback ??= [$node, $socket];
+                $fallback ??= $socket;
             } catch (Refused | Unavailable $error) {
-                $failures[] = "$address->name: {$error->getMessage()}";
+                $failures[] = "$endpoint: {$error->getMessage()}";
                 if ($error instanceof Refused && !$error->isTemporary()) {
-                    $refusals[] = $error;
+                    $refusals[spl_object_id($address)] = $error;
                 }
             }
         }
-        if (count($refusals) === $count) {
-            throw $refusals[0];
+        if (!$fallback && count($refusals) === count($this->settings->nodes)) {
+            throw reset($refusals);
         }
-        return $fallback ? $this->select(...$fallback) : null;
+        return $fallback ? $this->select($fallback) : null;
     }
 
     /**
@@ -202,14 +234,21 @@ final class Connection
         }
     }
 
-    private function select(int $node, Socket $socket): Socket
+    private function select(Socket $socket): Socket
     {
-        [$this->node, $this->nextProbe] = [$node, new Deadline(self::PROBE_INTERVAL)];
+        $this->nodes->select($socket);
+        $this->nextProbe = new Deadline(self::PROBE_INTERVAL);
         return $socket;
     }
 
-    private function address(int $node): Address
+    /** Names the worker `host-random:pid`, if its user may. Containers can share a host name and a process ID. */
+    private static function name(Socket $socket): void
     {
-        return $this->settings->nodes[$node % count($this->settings->nodes)];
+        if (!$socket->isNamed) {
+            $name = sprintf('%s-%s:%d', gethostname(), bin2hex(random_bytes(4)), getmypid());
+            $name = self::$names[(int) getmypid()] ??= preg_replace('/[^!-~]/', '_', $name);
+            $socket->pipeline([['CLIENT', 'SETNAME', $name]], new Deadline(self::REPLY_TIMEOUT));
+            $socket->isNamed = true;
+        }
     }
 }

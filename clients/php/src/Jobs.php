@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Disque;
 
+use Closure;
 use InvalidArgumentException;
 
 /**
@@ -18,10 +19,13 @@ final class Jobs
 
     private readonly Connection $connection;
 
-    /** @param float $lease how long a worker may keep a job without extending its lease */
-    public function __construct(private readonly Settings $settings, public readonly float $lease)
+    /**
+     * @param float $lease how long a worker may keep a job without extending its lease
+     * @param Closure(): bool $isStopping whether a signal has told this process's worker to stop
+     */
+    public function __construct(private readonly Settings $settings, public readonly float $lease, Closure $isStopping)
     {
-        $this->connection = new Connection($settings);
+        $this->connection = new Connection($settings, $isStopping);
     }
 
     /**
@@ -32,7 +36,7 @@ final class Jobs
     public function add(string $queue, string $body, float $delay, int $maxDeliveries): string
     {
         $options = $this->addOptions($delay, $maxDeliveries);
-        return (new AddRequest(self::checked($queue), $body, $options))->send($this->connection);
+        return (new AddRequest($this->serverName($queue), $body, $options))->send($this->connection);
     }
 
     /**
@@ -42,7 +46,7 @@ final class Jobs
      */
     public function fetch(array $queues, float $wait): ?Delivery
     {
-        $queues = array_map(self::checked(...), $queues);
+        $queues = array_map($this->serverName(...), $queues);
         // The server would read `FROM pattern other` as a pattern, but not a longer list.
         $queues = strcasecmp($queues[0], 'pattern') === 0 ? [...$queues, ...$queues, ...$queues] : $queues;
         $waiting = $wait > 0 ? ['TIMEOUT', (int) ceil($wait * 1000)] : ['NOHANG'];
@@ -92,13 +96,13 @@ final class Jobs
     /** @return array{len: int, delayed: int, in-flight: int, oldest: int} the totals of all nodes */
     public function statistics(string $queue): array
     {
-        $reply = $this->connection->call(['QSTAT', self::checked($queue), 'GLOBAL']);
+        $reply = $this->connection->call(['QSTAT', $this->serverName($queue), 'GLOBAL']);
         return self::fields($reply ?? []) + ['len' => 0, 'delayed' => 0, 'in-flight' => 0, 'oldest' => 0];
     }
 
     public function purge(string $queue): void
     {
-        $this->connection->call(['QPURGE', self::checked($queue)]);
+        $this->connection->call(['QPURGE', $this->serverName($queue)]);
     }
 
     /** @return list<string|int> */
@@ -122,12 +126,18 @@ final class Jobs
         }
     }
 
-    private static function checked(string $queue): string
+    /** Returns the name by which the application knows the job's queue. */
+    public function queueOf(Delivery $job): string
+    {
+        return substr($job->queue, strlen($this->settings->prefix));
+    }
+
+    private function serverName(string $queue): string
     {
         if (str_contains($queue, '*')) {
             throw new InvalidArgumentException("The queue name \"$queue\" contains *, which is a wildcard in disque");
         }
-        return $queue;
+        return $this->settings->prefix . $queue;
     }
 
     private static function duration(float $seconds): string

@@ -15,7 +15,7 @@ use SensitiveParameter;
 final class Settings
 {
     /** The options that both frameworks have. */
-    public const OPTIONS = ['ttl', 'probe_timeout', 'tls_ca', 'tls_cert', 'tls_key'];
+    public const OPTIONS = ['ttl', 'probe_timeout', 'tls_ca', 'tls_cert', 'tls_key', 'prefix', 'deadline'];
 
     private const TLS_FILES = ['tls_ca' => 'cafile', 'tls_cert' => 'local_cert', 'tls_key' => 'local_pk'];
     private const LONGEST_SECONDS = 2 ** 31 - 1;
@@ -28,6 +28,10 @@ final class Settings
     public readonly array $tls;
     public readonly float $ttl;
     public readonly float $probeTimeout;
+    /** The start of every queue's name on the server. */
+    public readonly string $prefix;
+    /** Seconds after which a dispatch is given up, or null for the default. */
+    public readonly ?float $deadline;
     /** @var array<string, mixed> */
     private readonly array $options;
 
@@ -38,15 +42,18 @@ final class Settings
     public function __construct(#[SensitiveParameter] string $url, array $options, array $ownOptions)
     {
         $urls = array_map(self::split(...), preg_split('#[,;]\s*(?=(?:disques?|rediss?)://)#', trim($url)));
+        $configured = $options;
         $options = array_replace($options, ...array_column($urls, 'query'));
-        $known = [...$ownOptions, ...self::OPTIONS];
-        if (array_diff(array_keys($options), $known)) {
-            throw new InvalidArgumentException('Unknown disque option. The options are ' . implode(', ', $known));
-        }
         // Environment variables that are unset or empty arrive as null or an empty string.
         $this->options = array_filter($options, fn (mixed $value): bool => $value !== null && $value !== '');
         $this->ttl = $this->seconds('ttl', 30 * 86400, 1);
         $this->probeTimeout = $this->seconds('probe_timeout', 0.25, 0.001);
+        $this->deadline = isset($this->options['deadline']) ? $this->seconds('deadline', 0, 0.1) : null;
+        $prefix = $this->options['prefix'] ?? '';
+        if (!(is_string($prefix) || is_int($prefix)) || str_contains((string) $prefix, '*')) {
+            throw new InvalidArgumentException('The disque option prefix needs a text without *');
+        }
+        $this->prefix = (string) $prefix;
         $this->tls = $this->tlsFiles();
         $this->path = (string) current(array_filter(array_column($urls, 'path'), strlen(...)));
         $nodes = [];
@@ -56,6 +63,14 @@ final class Settings
             }
         }
         $this->nodes = $nodes;
+        // This comes last, because the query of a URL with an invalid node may be the rest of a password.
+        $known = [...$ownOptions, ...self::OPTIONS];
+        $unknown = current(array_diff(array_keys($options), $known));
+        if ($unknown !== false) {
+            $isSafe = array_key_exists($unknown, $configured) || !self::mayBePassword((string) $unknown, $url);
+            $name = $isSafe ? " \"$unknown\"" : '';
+            throw new InvalidArgumentException("Unknown disque option$name. The options are " . implode(', ', $known));
+        }
     }
 
     public function seconds(string $option, float $default, float $least): float
@@ -92,6 +107,14 @@ final class Settings
             'path' => rawurldecode($path),
             'query' => $options,
         ];
+    }
+
+    /** Whether a name from the URL's query also stands before an `@`, or does not look like an option with a value. */
+    private static function mayBePassword(string $name, #[SensitiveParameter] string $url): bool
+    {
+        return str_contains(rawurldecode(substr($url, 0, (int) strrpos($url, '@'))), $name)
+            || !preg_match('/^[a-z_-]+$/iD', $name)
+            || !preg_match("/[?&]$name=[^=&]/", $url);
     }
 
     /** @return array<string, string> */

@@ -20,18 +20,27 @@ final class Socket
 {
     private const LONGEST_LINE = 65536;
 
+    /** The IP address and the port of the other end. */
+    public readonly string $peer;
+    /** Whether CLIENT SETNAME was sent. */
+    public bool $isNamed = false;
     /** @var resource PHP closes it together with this object. */
     private mixed $stream;
 
-    /** @param array<string, string> $tls PHP's SSL context options */
-    public function __construct(Address $node, array $tls, Deadline $deadline)
+    /**
+     * @param string $endpoint the node's name, or one of its IP addresses with the port
+     * @param array<string, string> $tls PHP's SSL context options
+     */
+    public function __construct(public readonly Address $node, string $endpoint, array $tls, Deadline $deadline)
     {
-        $url = ($node->usesTls ? 'tls://' : 'tcp://') . $node->name;
+        $url = ($node->usesTls ? 'tls://' : 'tcp://') . $endpoint;
+        $tls += $endpoint === $node->name ? [] : ['peer_name' => rtrim($node->host, '.')];
         $context = stream_context_create(['socket' => ['tcp_nodelay' => true], 'ssl' => $tls]);
         // The socket is not persistent, because an aborted request could leave a reply in it.
         $this->stream = $this->check(
             fn (): mixed => stream_socket_client($url, timeout: self::timeout($deadline), context: $context),
         );
+        $this->peer = stream_socket_get_name($this->stream, true) ?: $endpoint;
     }
 
     /** @param list<string|int> $command */
@@ -39,6 +48,18 @@ final class Socket
     {
         $this->send([$command], $deadline);
         return $this->receive($deadline);
+    }
+
+    /**
+     * Sends commands in one round trip, and returns their replies. An error reply is a `Refused` among them.
+     *
+     * @param list<list<string|int>> $commands
+     * @return list<mixed>
+     */
+    public function pipeline(array $commands, Deadline $deadline): array
+    {
+        $this->send($commands, $deadline);
+        return array_map(fn (): mixed => $this->nextReply($deadline), $commands);
     }
 
     /** @param list<list<string|int>> $commands */
@@ -58,9 +79,14 @@ final class Socket
     /** Returns a string, an integer, null or a list of those. Throws `Refused` for an error reply. */
     public function receive(Deadline $deadline): mixed
     {
-        $this->setTimeout($deadline);
-        $reply = $this->check($this->read(...));
+        $reply = $this->nextReply($deadline);
         return $reply instanceof Refused ? throw $reply : $reply;
+    }
+
+    private function nextReply(Deadline $deadline): mixed
+    {
+        $this->setTimeout($deadline);
+        return $this->check($this->read(...));
     }
 
     /** Reads one value. Returns false if the stream ends or times out first. */

@@ -70,7 +70,7 @@ class Application:
     def __init__(self, path, state, cleanup):
         self.path, self.state, self.cleanup = path, state, cleanup
         self.environment = {"APP_STATE": str(state)}
-        self.producer, self.started = None, 0
+        self.producer, self.started, self.program = None, 0, ["php"]
         (state / "runs").touch()
 
     def start(self, *arguments, **streams):
@@ -78,7 +78,7 @@ class Application:
         log = self.state / f"{self.started}-{arguments[0].replace('/', '-')}.log"
         with log.open("w") as file:
             options = {"stdin": subprocess.DEVNULL, "stdout": file, "stderr": file, **streams}
-            process = subprocess.Popen(["php", *arguments], cwd=self.path, env=os.environ | self.environment, **options)
+            process = subprocess.Popen([*self.program, *arguments], cwd=self.path, env=os.environ | self.environment, **options)
         self.cleanup.enter_context(process)
         self.cleanup.callback(process.kill)
         process.log = log
@@ -119,14 +119,16 @@ class Application:
 
 
 class Laravel(Application):
+    queue = "default"
+
     def __init__(self, *arguments):
         super().__init__(*arguments)
         with closing(sqlite3.connect(self.state / "database.sqlite")) as database:
             database.executescript(SCHEMA)
 
-    def use(self, url):
+    def use(self, url, query=""):
         """Sets the URL for the next producer and workers."""
-        self.environment |= {"QUEUE_CONNECTION": "disque", "DISQUE_URL": url}
+        self.environment |= {"QUEUE_CONNECTION": "disque", "DISQUE_URL": f"{url}?{query}" if query else url}
         self.producer = None
 
     def dispatch(self, names, arguments=""):
@@ -156,6 +158,8 @@ class Laravel(Application):
 
 
 class Symfony(Application):
+    queue = "emails"
+
     def use(self, url, query=""):
         """Sets the URL, which has no path, for the next producer and workers."""
         self.environment |= {"MESSENGER_TRANSPORT_DSN": f"{url}/emails?{query}", "FAILED_DSN": f"{url}/failed"}

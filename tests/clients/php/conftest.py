@@ -40,3 +40,8 @@ def symfony(symfony_path, tmp_path, cleanup, node):
     application = Symfony(symfony_path, tmp_path, cleanup)
     application.use(url_of(node))
     return application
+
+
+@pytest.fixture(params=["laravel", "symfony"])
+def app(request):
+    return request.getfixturevalue(request.param)

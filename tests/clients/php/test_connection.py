@@ -1,5 +1,6 @@
 """URLs, credentials, TLS, errors and the choice of a node, which both frameworks share."""
 
+import contextlib
 import os
 import re
 import signal
@@ -9,7 +10,7 @@ from urllib.parse import quote
 
 import pytest
 from applications import PhpError, fields, url_of
-from processes import CA, CERT, CERTIFICATES, KEY, start_cluster, wait_until
+from processes import CA, CERT, CERTIFICATES, KEY, PATIENCE, start_cluster, wait_until
 from relay import Relay
 from servers import free_port
 
@@ -53,6 +54,15 @@ def test_a_wrong_url_or_option_is_explained_without_the_password(laravel, node):
         f"{login},": "needs a host",
         f"{login}/emails": "not a path",
         f"{login}?sekret=1": "Unknown disque option. The options are retry_after, ttl",
+        f"{login}?retry_afer=1": 'Unknown disque option "retry_afer".',
+        f"{node.address}?password=a&sekret=b": 'Unknown disque option "password".',
+        "disque://user:123?sekret": "Unknown disque option. The",
+        "disque://user:123?sekret==": "Unknown disque option. The",
+        f"disque://user:1?sekret=a,redis://b@{node.address}": "Unknown disque option. The",
+        "disque://user:a?sekret=b": "a port from 1 to 65535",
+        f"{login}?prefix=a*": "prefix needs a text without *",
+        f"{login}?prefix[]=a": "prefix needs a text without *",
+        f"{login}?deadline=0": "deadline needs a number of seconds, at least 0.1",
         f"{login}?retry_after=0": "retry_after needs a number of seconds, at least 1",
         f"{login}?ttl=soon": "ttl needs a number of seconds",
         f"{login}?probe_timeout=-1": "probe_timeout needs a number of seconds",
@@ -274,3 +284,84 @@ def test_a_signal_handler_may_send_a_command_in_the_middle_of_another(laravel, n
     finally:
         done.set()
     assert (set(sizes), sorted(ids)) == ({0}, sorted(job.decode() for job in node.unfinished("default")))
+
+
+@short
+def test_a_prefix_keeps_applications_apart(app, node):
+    app.dispatch(["other"])
+    app.use(url_of(node), "prefix=shop.")
+    app.dispatch(["own"])
+    assert node.ask("QLEN", f"shop.{app.queue}") == 1
+    worker = app.work()
+    app.wait_for(1)
+    app.stop(worker)
+    assert (app.names(), node.ask("QLEN", app.queue)) == (["own"], 1)
+
+
+@short
+def test_a_worker_keeps_its_name_when_it_reconnects(app, node):
+    worker = app.work()
+
+    def names():
+        return re.findall(rf"name=(\S+:{worker.pid}) ", node.ask("CLIENT", "LIST").decode())
+
+    first = wait_until(names, "the worker has a name")
+    node.ask("CLIENT", "KILL", "TYPE", "normal")
+    assert wait_until(names, "the worker is back") == first
+
+
+def close_connections(cleanup):
+    """Returns the URL of a server that closes each connection, and the growing list of its clients."""
+    listener, clients = cleanup.enter_context(socket.create_server(("127.0.0.1", 0))), []
+    cleanup.callback(listener.shutdown, socket.SHUT_RDWR)
+
+    def serve():
+        with contextlib.suppress(OSError):
+            while True:
+                with listener.accept()[0] as client:
+                    clients.append(client)
+
+    threading.Thread(target=serve, daemon=True).start()
+    return f"disque://127.0.0.1:{listener.getsockname()[1]}", clients
+
+
+@short
+def test_a_short_deadline_leaves_no_time_for_a_pause(app, cleanup):
+    url, clients = close_connections(cleanup)
+    app.use(url, "deadline=0.39")
+    with pytest.raises(PhpError, match="No disque node confirmed"):
+        app.dispatch(["a"])
+    assert len(clients) <= 2
+
+
+@pytest.mark.newer
+def test_the_failover_driver_uses_disque_again_after_an_outage(laravel, node):
+    laravel.use(url_of(node), "deadline=1")
+    laravel.php("""config(['queue.default' => 'both', 'queue.connections.sync' => ['driver' => 'sync'],
+        'queue.connections.both' => ['driver' => 'failover', 'connections' => ['disque', 'sync']]])""")
+    freeze(node)
+    laravel.dispatch(["a"])
+    node.process.send_signal(signal.SIGCONT)
+    laravel.dispatch(["b"])
+    assert (laravel.names(), node.ask("QLEN", "default")) == (["a"], 1)
+
+
+@short
+def test_sigterm_ends_a_workers_wait_for_the_cluster(app, cleanup):
+    url, clients = close_connections(cleanup)
+    app.use(url, "deadline=600")
+    worker = app.work()
+    wait_until(lambda: clients, "the worker tries to connect")
+    app.stop(worker)
+
+
+def test_sigterm_ends_a_workers_wait_to_acknowledge(app, node):
+    app.use(url_of(node), "deadline=600")
+    app.dispatch(["a"], "waits: true")
+    worker = app.work()
+    app.wait_for(1)
+    node.kill()
+    worker.terminate()
+    app.open_gate()
+    worker.wait(PATIENCE)
+    assert "No disque node confirmed" in worker.log.read_text()

@@ -28,11 +28,11 @@ def test_a_large_job_arrives_whole(laravel):
 
 @pytest.mark.parametrize(
     ("timeout", "option", "lease"),
-    [(600, "--timeout=5", 610), ("null", "--timeout=300", 310), (600, "--once", 610), ("null", "--timeout=60", 90)],
+    [(600, "--timeout=5", 610), ("null", "--timeout=300", 310), (600, "--once", 610), ("null", "--once --timeout=300", 90), ("null", "--timeout=60", 90)],
 )
 def test_the_lease_follows_the_effective_timeout(laravel, node, timeout, option, lease):
     job = push(laravel, f"'a', waits: true, timeout: {timeout}")
-    laravel.work(option)
+    laravel.work(*option.split())
     laravel.wait_for(1)
     assert lease - PATIENCE < fields(node.ask("SHOW", job))["next-requeue-within"] / 1000 <= lease + 1
     assert node.renewals() == (lease > 90)
@@ -169,3 +169,13 @@ def test_a_queue_may_be_an_enum_or_be_forwarded(laravel, node):
     laravel.php(r"Queue::forward('old', 'fast'); Job::dispatch('a')->onQueue('old')")
     laravel.php(r"Queue::push(new Job('b'), '', App\Lane::Fast)")
     assert node.ask("QLEN", "fast") == 2
+
+
+def test_a_prefix_is_applied_once_through_releases_and_queue_retry(laravel, node):
+    laravel.php("config(['queue.connections.disque.prefix' => 'shop.'])")
+    laravel.environment["DISQUE_URL"] += "?prefix=shop."
+    laravel.php("Queue::bulk([new Job('a', failures: 9)]); Queue::pop()->release()")
+    laravel.artisan("queue:work", "--once", "--tries=2")
+    laravel.artisan("queue:retry", "all")
+    assert (laravel.runs()[0]["queue"], node.ask("QLEN", "shop.default")) == ("default", 1)
+    assert laravel.php("return [Queue::clear('default'), Queue::size()]") == [1, 0]

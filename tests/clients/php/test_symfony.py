@@ -92,7 +92,7 @@ def test_a_refusal_is_a_transport_exception_and_an_unknown_option_is_refused(sym
     with pytest.raises(PhpError, match="TransportException: PAUSED"):
         symfony.dispatch(["a"])
     symfony.use(url_of(node), "leese=5")
-    with pytest.raises(PhpError, match="Unknown disque option. The options are lease, block_for, ttl"):
+    with pytest.raises(PhpError, match='Unknown disque option "leese". The options are lease, block_for, ttl'):
         symfony.dispatch(["a"])
 
 
@@ -122,3 +122,11 @@ def test_keepalive_renews_the_lease_and_survives_a_refusal(symfony, node):
     symfony.open_gate()
     symfony.stop(worker)
     assert (symfony.names(), node.unfinished("emails")) == (["a"], [])
+
+
+@short
+def test_sigterm_ends_a_long_block_for(symfony, node):
+    symfony.use(url_of(node), "block_for=600")
+    worker = symfony.work()
+    wait_until(lambda: node.blocked_clients("emails"), "the worker blocks")
+    symfony.stop(worker)

@@ -28,7 +28,7 @@ final class DisqueConnector implements ConnectorInterface
         if ($settings->path !== '') {
             throw new InvalidArgumentException('Invalid disque URL: name the queue with the option queue, not a path');
         }
-        $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1));
+        $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1), WorkerState::isStopping(...));
         $queue = ($config['queue'] ?? null) ?: 'default';
         return new DisqueQueue($jobs, $queue, (bool) ($config['after_commit'] ?? false));
     }

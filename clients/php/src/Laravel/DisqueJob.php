@@ -33,7 +33,7 @@ final class DisqueJob extends Job implements JobContract
     ) {
         $this->container = $container;
         $this->connectionName = $connectionName;
-        $this->queue = $delivery->queue;
+        $this->queue = $jobs->queueOf($delivery);
     }
 
     public function getJobId(): string

@@ -9,8 +9,6 @@ use Illuminate\Contracts\Queue\ClearableQueue;
 use Illuminate\Contracts\Queue\Queue as QueueContract;
 use Illuminate\Queue\Attributes\Delay;
 use Illuminate\Queue\Queue;
-use Illuminate\Queue\Worker;
-use Illuminate\Queue\WorkerOptions;
 use UnitEnum;
 
 /** Laravel's queue on disque. Parameters are `mixed` where Laravel's interfaces declare no type. */
@@ -84,8 +82,8 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
         }
         $blocks = $position !== false && !$this->untried;
         $delivery = $blocks ? $this->jobs->fetch($this->tried, self::BLOCK_SECONDS) : $this->jobs->fetch([$queue], 0);
-        if ($blocks && !$delivery) {
-            self::skipSleepOfStoppingWorker();
+        if (!$delivery && !$this->untried) {
+            WorkerState::skipSleepIfStopping();
         }
         return $delivery ? new DisqueJob($this->container, $this->jobs, $delivery, $this->connectionName) : null;
     }
@@ -124,7 +122,7 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
         return $size;
     }
 
-    /** Returns the name of a queue on the server. Newer versions of Laravel allow enums, and can forward a queue. */
+    /** Returns a queue's name without the prefix. Newer versions of Laravel allow enums, and can forward a queue. */
     public function getQueue(mixed $queue): string
     {
         $queue = $queue ?: $this->default;
@@ -142,19 +140,5 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
     private function statistics(mixed $queue): array
     {
         return $this->jobs->statistics($this->getQueue($queue));
-    }
-
-    /**
-     * SIGTERM interrupts a worker's sleep. But if it arrives while `pop` blocks, the worker sleeps in full before it
-     * exits. Older versions of Laravel pass the worker's options to no event, so this finds them on the call stack.
-     */
-    private static function skipSleepOfStoppingWorker(): void
-    {
-        foreach (debug_backtrace() as $frame) {
-            [$worker, $options] = [$frame['object'] ?? null, $frame['args'][2] ?? null];
-            if ($worker instanceof Worker && $worker->shouldQuit && $options instanceof WorkerOptions) {
-                $options->sleep = 0;
-            }
-        }
     }
 }

@@ -5,6 +5,8 @@ declare(strict_types=1);
 namespace Disque\Symfony;
 
 use Closure;
+use Disque\CallStack;
+use Disque\Deadline;
 use Disque\Delivery;
 use Disque\Jobs;
 use Disque\Refused;
@@ -20,6 +22,7 @@ use Symfony\Component\Messenger\Stamp\TransportMessageIdStamp;
 use Symfony\Component\Messenger\Transport\Receiver\MessageCountAwareInterface;
 use Symfony\Component\Messenger\Transport\Serialization\SerializerInterface;
 use Symfony\Component\Messenger\Transport\TransportInterface;
+use Symfony\Component\Messenger\Worker;
 
 /**
  * Messenger's transport on one queue. A job's body is a JSON object with the message's `body` and `headers`.
@@ -30,6 +33,8 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
 {
     /** Messenger does not count crashes, so without this limit a message could kill workers until it expires. */
     private const MAX_DELIVERIES = 3;
+    /** In seconds. A signal does not interrupt a fetch, so a long `block_for` takes several. */
+    private const LONGEST_FETCH = 1;
 
     protected readonly Jobs $jobs;
     private readonly string $queue;
@@ -37,7 +42,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
 
     public function __construct(Settings $settings, private readonly SerializerInterface $serializer)
     {
-        $this->jobs = new Jobs($settings, $settings->seconds('lease', 3600, 1));
+        $this->jobs = new Jobs($settings, $settings->seconds('lease', 3600, 1), self::isStopping(...));
         $this->queue = $settings->path === '' ? 'messages' : $settings->path;
         $this->blockFor = $settings->seconds('block_for', 0, 0);
     }
@@ -58,7 +63,10 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     public function get(): iterable
     {
         return self::translateErrors(function (): array {
-            $delivery = $this->jobs->fetch([$this->queue], $this->blockFor);
+            $end = new Deadline($this->blockFor);
+            do {
+                $delivery = $this->jobs->fetch([$this->queue], min(self::LONGEST_FETCH, $end->secondsLeft()));
+            } while (!$delivery && !$end->hasPassed() && !self::isStopping());
             return $delivery ? [$this->decode($delivery)] : [];
         });
     }
@@ -77,6 +85,13 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     public function getMessageCount(): int
     {
         return self::translateErrors(fn (): int => $this->jobs->statistics($this->queue)['len']);
+    }
+
+    /** Reads the worker's private flag, which no method or event reveals. */
+    protected static function isStopping(): bool
+    {
+        $worker = CallStack::find(Worker::class);
+        return $worker && (fn (): bool => $this->shouldStop ?? false)->call($worker);
     }
 
     protected static function deliveryOf(Envelope $envelope): Delivery

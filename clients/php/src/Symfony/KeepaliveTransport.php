@@ -25,7 +25,7 @@ final class KeepaliveTransport extends DisqueTransport implements KeepaliveRecei
     public function __construct(Settings $settings, SerializerInterface $serializer)
     {
         parent::__construct($settings, $serializer);
-        $this->renewals = new Jobs($settings, $this->jobs->lease);
+        $this->renewals = new Jobs($settings, $this->jobs->lease, self::isStopping(...));
     }
 
     public function keepalive(Envelope $envelope, ?int $seconds = null): void
