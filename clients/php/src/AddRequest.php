@@ -22,12 +22,18 @@ final class AddRequest
 
     private ?string $key = null;
     private bool $isReplyLost = false;
+    private bool $usesHeadroom = false;
+    private bool $isSuccessorRefused = false;
 
-    /** @param list<string|int> $options */
+    /**
+     * @param list<string|int> $options
+     * @param Delivery|null $finished a job to end in the same command, which even a full node accepts
+     */
     public function __construct(
         private readonly string $queue,
         private readonly string $body,
         private readonly array $options,
+        private readonly ?Delivery $finished = null,
     ) {
     }
 
@@ -51,19 +57,37 @@ final class AddRequest
         $command = ['ADDJOB', $this->queue, $this->body, (int) ($timeout * 1000), ...$this->options];
         $window = max(self::KEY_WINDOW, (int) (2 * $deadline->secondsLeft()));
         $command = [...$command, 'DEDUP', $this->key, 'WINDOW', $window, ...$lookup];
+        [$end, $predecessor] = [$deadline->within($timeout + self::REPLY_TIMEOUT), []];
         try {
-            $reply = $socket->call($command, $deadline->within($timeout + self::REPLY_TIMEOUT));
+            $predecessor = $this->isSuccessorRefused ? [] : $this->predecessor($socket, $end);
+            $reply = $socket->call($predecessor ? ['ACKJOB', ...$predecessor, 'THEN', ...$command] : $command, $end);
             return $lookup ? $reply[0] : $reply;
         } catch (Unavailable $error) {
             $this->isReplyLost = true;
             throw $error;
         } catch (Refused $refusal) {
+            if ($predecessor && !$refusal->isTemporary()) {
+                // The refusal may concern only the predecessor, as when that has outlived its lease.
+                $this->isSuccessorRefused = true;
+                return $this->attempt($socket, $deadline);
+            }
+            Headroom::noteRefusal($refusal);
             $this->isReplyLost = $this->isReplyLost || $refusal->startsWith('IOERR');
             if ($refusal->startsWith('NOREPL Timeout') || $refusal->startsWith('NOREPL job removed')) {
                 $this->withdraw($socket, $deadline->within(self::REPLY_TIMEOUT));
             }
             throw $refusal;
         }
+    }
+
+    /** @return list<string|int> the arguments of ACKJOB for the job that the new one replaces, or none */
+    private function predecessor(Socket $socket, Deadline $deadline): array
+    {
+        if ($this->finished) {
+            return [$this->finished->id, 'TOKEN', $this->finished->token];
+        }
+        $this->usesHeadroom = $this->usesHeadroom || Headroom::claim();
+        return $this->usesHeadroom ? [Headroom::addPlaceholder($socket, $this->queue, $deadline)] : [];
     }
 
     /** Cancels the job after its replication has timed out, because a node keeps a job that has a key. */

@@ -154,6 +154,28 @@ final class Connection
     }
 
     /**
+     * Calls `$visit` once with each healthy node, and returns the results of the calls that succeed.
+     *
+     * @param Closure(Socket): mixed $visit
+     * @return list<mixed>
+     */
+    public function atEachNode(Closure $visit): array
+    {
+        [$results, $timeout] = [[], $this->settings->probeTimeout];
+        foreach ($this->nodes->all() as [$address, $endpoint]) {
+            try {
+                $socket = new Socket($address, $endpoint, $this->settings->tls, new Deadline($timeout));
+                if ($this->probe($socket, $address->credentials, new Deadline($timeout))) {
+                    $results[] = $visit($socket);
+                }
+            } catch (Refused | Unavailable) {
+                continue;
+            }
+        }
+        return $results;
+    }
+
+    /**
      * Removes the socket from this object for the time of a command. So a signal handler that interrupts the command,
      * as Laravel's does at a timeout, opens another socket instead of reading a wrong reply. So does a forked child.
      */

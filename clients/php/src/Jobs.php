@@ -6,6 +6,7 @@ namespace Disque;
 
 use Closure;
 use InvalidArgumentException;
+use Throwable;
 
 /**
  * The commands that both frameworks use. All durations are seconds.
@@ -14,29 +15,34 @@ use InvalidArgumentException;
  */
 final class Jobs
 {
-    /** The attribute in which the copy of a released job counts the earlier attempts. */
-    private const ATTEMPTS = 'earlier-attempts';
+    /** The least delay of a copy until its NACK sets the real one. A worker that got it earlier would lose it again. */
+    private const HOLD_SECONDS = 30;
 
     private readonly Connection $connection;
 
     /**
      * @param float $lease how long a worker may keep a job without extending its lease
+     * @param int $maxDeliveries 0 means no limit
      * @param Closure(): bool $isStopping whether a signal has told this process's worker to stop
      */
-    public function __construct(private readonly Settings $settings, public readonly float $lease, Closure $isStopping)
-    {
+    public function __construct(
+        private readonly Settings $settings,
+        public readonly float $lease,
+        private readonly int $maxDeliveries,
+        Closure $isStopping,
+    ) {
         $this->connection = new Connection($settings, $isStopping);
     }
 
     /**
      * Adds a job and returns its ID.
      *
-     * @param int $maxDeliveries 0 means no limit
+     * @param Delivery|null $finished a job whose work is done, and which the new one may replace
      */
-    public function add(string $queue, string $body, float $delay, int $maxDeliveries): string
+    public function add(string $queue, string $body, float $delay, ?Delivery $finished = null): string
     {
-        $options = $this->addOptions($delay, $maxDeliveries);
-        return (new AddRequest($this->serverName($queue), $body, $options))->send($this->connection);
+        $request = new AddRequest($this->serverName($queue), $body, $this->addOptions($delay), $finished);
+        return $request->send($this->connection);
     }
 
     /**
@@ -51,41 +57,56 @@ final class Jobs
         $queues = strcasecmp($queues[0], 'pattern') === 0 ? [...$queues, ...$queues, ...$queues] : $queues;
         $waiting = $wait > 0 ? ['TIMEOUT', (int) ceil($wait * 1000)] : ['NOHANG'];
         $options = [...$waiting, 'LEASE', self::duration($this->lease), 'WITHTOKEN', 'WITHATTEMPT', 'WITHATTRS'];
-        $job = $this->connection->fetch(['GETJOB', ...$options, 'FROM', ...$queues], $wait)[0] ?? null;
+        $job = $this->connection->fetch(['GETJOB', ...$options, 'WITHCOUNTERS', 'FROM', ...$queues], $wait)[0] ?? null;
         if ($job === null) {
             return null;
         }
-        $fields = self::fields(array_slice($job, 3));
-        $earlierAttempts = (int) (self::fields($fields['attributes'] ?? [])[self::ATTEMPTS] ?? 0);
-        return new Delivery($job[0], $job[1], $job[2], $fields['token'], $earlierAttempts + $fields['attempt']);
+        Headroom::noteDelivery();
+        return new Delivery($job);
     }
 
     /** Ends the job. This sends no token, so that a job that has outlived its lease does not run yet again. */
     public function acknowledge(Delivery $job): void
     {
-        $this->connection->noteAcknowledged($job->id);
-        $this->connection->call(['ACKJOB', $job->id]);
+        if (!$job->isReleased) {
+            $job->isAcknowledged = true;
+            $this->connection->noteAcknowledged($job->id);
+            $this->connection->call(['ACKJOB', $job->id]);
+        }
     }
 
     /**
      * Replaces the job by a copy at the back of its queue, which is due after `$delay`, and counts the attempt.
+     * Returns the ID that the job has now, or null if it has ended elsewhere or another worker has it.
      *
      * NACK returns a job to the front, where one that is released again and again holds up all others. So it serves
-     * only while the cluster accepts no copy, as when it is full.
+     * only while the cluster accepts no copy, as when the queue is full. The job then keeps its old body.
+     *
+     * @param bool $asFailure whether a delayed copy is to have the state `retrying`, with the error and its trace
      */
-    public function release(Delivery $job, float $delay, ?string $reason): void
+    public function release(Delivery $job, string $body, float $delay, ?Throwable $error, bool $asFailure): ?string
     {
-        $options = [...$this->addOptions($delay, maxDeliveries: 0), 'ATTR', self::ATTEMPTS, $job->attempt];
-        $options = $reason === null ? $options : [...$options, 'ATTR', 'last-error', $reason];
-        if (!(new ReplaceRequest($job, $options))->send($this->connection)) {
-            $options = ['DELAY', self::duration(max(0, $delay))];
-            $this->nack($job, $reason === null ? $options : [...$options, 'REASON', $reason]);
+        $isNacked = $asFailure && $error && $delay > 0;
+        $options = $this->copyOptions($job, $delay, $error, $isNacked);
+        $id = $job->isAcknowledged
+            ? (new AddRequest($job->queue, $body, $options))->send($this->connection)
+            : (new ReplaceRequest($job, $body, $options))->send($this->connection);
+        $backoff = ['DELAY', self::duration(max(0, $delay)), ...$error ? ['REASON', Failure::report($error)] : []];
+        if ($id === null) {
+            // The framework decides when the retries end. The delivery limit is only for crashes.
+            $counting = $job->isLast($this->maxDeliveries) ? ['NOCOUNT'] : [];
+            $id = $this->nack($job->id, $job->token, [...$backoff, ...$counting]) ? $job->id : null;
+        } elseif ($isNacked) {
+            // With the first token, a late resend cannot take the copy from a worker.
+            $this->nack($id, 1, $backoff);
         }
+        $job->isReleased = $id !== null;
+        return $id;
     }
 
-    public function deadLetter(Delivery $job, string $reason): void
+    public function deadLetter(Delivery $job, Throwable $error): void
     {
-        $this->nack($job, ['DEAD', 'REASON', $reason]);
+        $this->nack($job->id, $job->token, ['DEAD', 'REASON', Failure::report($error)]);
     }
 
     public function extendLease(Delivery $job, float $lease): void
@@ -93,11 +114,9 @@ final class Jobs
         $this->connection->call(['WORKING', $job->id, 'FOR', self::duration($lease), 'TOKEN', $job->token]);
     }
 
-    /** @return array{len: int, delayed: int, in-flight: int, oldest: int} the totals of all nodes */
-    public function statistics(string $queue): array
+    public function statistics(string $queue): Statistics
     {
-        $reply = $this->connection->call(['QSTAT', $this->serverName($queue), 'GLOBAL']);
-        return self::fields($reply ?? []) + ['len' => 0, 'delayed' => 0, 'in-flight' => 0, 'oldest' => 0];
+        return new Statistics($this->connection, $this->serverName($queue));
     }
 
     public function purge(string $queue): void
@@ -105,31 +124,52 @@ final class Jobs
         $this->connection->call(['QPURGE', $this->serverName($queue)]);
     }
 
-    /** @return list<string|int> */
-    private function addOptions(float $delay, int $maxDeliveries): array
+    /** Returns the name by which the application knows the job's queue. */
+    public function queueOf(Delivery $job): string
     {
+        return substr($job->queue, strlen($this->settings->prefix));
+    }
+
+    /**
+     * @param bool $isNacked whether the copy gets a NACK at once, which the server counts as a failed delivery
+     * @return list<string|int>
+     */
+    private function copyOptions(Delivery $job, float $delay, ?Throwable $error, bool $isNacked): array
+    {
+        $options = $this->addOptions($isNacked ? max($delay, self::HOLD_SECONDS) : $delay, (int) $isNacked);
+        $attributes = [
+            Delivery::EARLIER_ATTEMPTS => $job->attempt - (int) $isNacked,
+            Delivery::NEXT_ATTEMPT => $isNacked ? $job->attempt + 1 : null,
+            'last-error' => $error ? Failure::summary($error) : null,
+        ];
+        foreach (array_filter($attributes) as $name => $value) {
+            array_push($options, 'ATTR', $name, $value);
+        }
+        return $options;
+    }
+
+    /** @return list<string|int> */
+    private function addOptions(float $delay, int $extraDeliveries = 0): array
+    {
+        $maxDeliveries = $this->maxDeliveries > 0 ? $this->maxDeliveries + $extraDeliveries : 0;
         $options = ['MAXDELIVERIES', $maxDeliveries, 'RETRY', self::duration($this->lease)];
         $options = [...$options, 'TTL', self::duration($this->settings->ttl + max(0, $delay))];
         return $delay > 0 ? [...$options, 'DELAY', self::duration($delay)] : $options;
     }
 
-    /** @param list<string> $options */
-    private function nack(Delivery $job, array $options): void
+    /**
+     * Returns false if the job has ended or another worker has it.
+     *
+     * @param list<string> $options
+     */
+    private function nack(string $id, int $token, array $options): bool
     {
         try {
-            $this->connection->call(['NACK', $job->id, ...$options, 'TOKEN', $job->token]);
+            $this->connection->call(['NACK', $id, ...$options, 'TOKEN', $token]);
+            return true;
         } catch (Refused $refusal) {
-            // The job has ended or another worker has it, so there is nothing to return.
-            if (!$refusal->startsWith('STALE') && !$refusal->startsWith('CANCELLED')) {
-                throw $refusal;
-            }
+            return $refusal->startsWith('STALE') || $refusal->startsWith('CANCELLED') ? false : throw $refusal;
         }
-    }
-
-    /** Returns the name by which the application knows the job's queue. */
-    public function queueOf(Delivery $job): string
-    {
-        return substr($job->queue, strlen($this->settings->prefix));
     }
 
     private function serverName(string $queue): string
@@ -143,14 +183,5 @@ final class Jobs
     private static function duration(float $seconds): string
     {
         return (int) round($seconds * 1000) . 'ms';
-    }
-
-    /**
-     * @param list<mixed> $list names and values in turn
-     * @return array<string, mixed>
-     */
-    private static function fields(array $list): array
-    {
-        return array_column(array_chunk($list, 2), 1, 0);
     }
 }

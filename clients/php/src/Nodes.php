@@ -46,6 +46,14 @@ final class Nodes
         }
     }
 
+    /** @return Generator<array{Address, string}> like `candidates`, but each IP address only once */
+    public function all(): Generator
+    {
+        foreach ($this->addresses as $address) {
+            yield from $this->resolve($address) ?: [[$address, $address->name]];
+        }
+    }
+
     /** Makes the socket's node the last one to try. */
     public function leave(Socket $socket): void
     {

@@ -12,31 +12,34 @@ namespace Disque;
 final class ReplaceRequest
 {
     /** @param list<string|int> $options the copy's options for ADDJOB */
-    public function __construct(private readonly Delivery $job, private readonly array $options)
-    {
+    public function __construct(
+        private readonly Delivery $job,
+        private readonly string $body,
+        private readonly array $options,
+    ) {
     }
 
-    /** Returns false if the server has refused the copy. */
-    public function send(Connection $connection): bool
+    /** Returns the copy's ID, or null if the server has refused it. */
+    public function send(Connection $connection): ?string
     {
-        $isReplaced = $connection->repeat($this->attempt(...));
-        if ($isReplaced) {
+        $id = $connection->repeat($this->attempt(...));
+        if ($id !== null) {
             $connection->noteAcknowledged($this->job->id);
         }
-        return $isReplaced;
+        return $id;
     }
 
-    private function attempt(Socket $socket, Deadline $deadline): bool
+    private function attempt(Socket $socket, Deadline $deadline): ?string
     {
-        $copy = ['ADDJOB', $this->job->queue, $this->job->body, (int) (AddRequest::REPLICATION_TIMEOUT * 1000)];
+        $copy = ['ADDJOB', $this->job->queue, $this->body, (int) (AddRequest::REPLICATION_TIMEOUT * 1000)];
         $command = ['ACKJOB', $this->job->id, 'TOKEN', $this->job->token, 'THEN', ...$copy, ...$this->options];
         try {
-            $socket->call($command, $deadline->within(AddRequest::REPLICATION_TIMEOUT + AddRequest::REPLY_TIMEOUT));
-            return true;
+            $timeout = AddRequest::REPLICATION_TIMEOUT + AddRequest::REPLY_TIMEOUT;
+            return $socket->call($command, $deadline->within($timeout));
         } catch (Refused $refusal) {
             // A lack of nodes or of disk space can last long, and the worker must go on meanwhile.
             $mayLast = $refusal->startsWith('NOREPL Not enough') || $refusal->startsWith('MISCONF');
-            return $refusal->isTemporary() && !$mayLast ? throw $refusal : false;
+            return $refusal->isTemporary() && !$mayLast ? throw $refusal : null;
         }
     }
 }

@@ -124,3 +124,25 @@ def test_queue_clear_removes_the_waiting_delayed_and_reserved_jobs_of_one_queue(
     assert app.php("return Queue::size()") == 3
     assert "Cleared 3 jobs" in app.artisan("queue:clear")
     assert app.php("return [Queue::size(), Queue::size('default2')]") == [0, 1]
+
+
+def test_a_release_wins_over_delete_and_fail(app):
+    names = ["delete release", "release delete", "release release", "delete release release", "fail release", "delete"]
+    app.for_each(names, "Job::dispatch($name, tries: 2, calls: explode(' ', $name))")
+    worker = app.work()
+    app.wait_for(11)
+    app.finish(worker)
+    assert [[run["attempt"] for run in app.runs(name)] for name in names] == [[1, 2]] * 5 + [[1]]
+
+
+def test_a_job_that_has_thrown_counts_until_it_is_cleared(app):
+    app.dispatch(["a"], "failures: 1, tries: 2, backoff: [3600]")
+    app.artisan("queue:work", "--once")
+    assert app.php("return [Queue::size(), Queue::clear('default'), Queue::size()]") == [1, 1, 0]
+
+
+def test_a_job_that_fails_afterwards_has_still_dispatched_its_child(app):
+    app.dispatch(["a"], "children: ['b'], failures: 1")
+    worker = app.work()
+    app.wait_for(2)
+    assert (app.finish(worker), len(app.failures())) == (["a", "b"], 1)

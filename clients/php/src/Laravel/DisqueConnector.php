@@ -28,7 +28,8 @@ final class DisqueConnector implements ConnectorInterface
         if ($settings->path !== '') {
             throw new InvalidArgumentException('Invalid disque URL: name the queue with the option queue, not a path');
         }
-        $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1), WorkerState::isStopping(...));
+        // Jobs have no delivery limit, because Laravel applies its own and records the failure.
+        $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1), 0, WorkerState::isStopping(...));
         $queue = ($config['queue'] ?? null) ?: 'default';
         return new DisqueQueue($jobs, $queue, (bool) ($config['after_commit'] ?? false));
     }

@@ -19,10 +19,8 @@ final class DisqueJob extends Job implements JobContract
 {
     /** Seconds by which a lease outlasts the job's timeout, so that the worker can still report the timeout. */
     private const LEASE_MARGIN = 10;
-    /** In bytes. The reason becomes an attribute, and the server refuses long ones. */
-    private const LONGEST_REASON = 1024;
 
-    private ?string $reason = null;
+    private ?Throwable $exception = null;
 
     /** @internal */
     public function __construct(
@@ -74,7 +72,23 @@ final class DisqueJob extends Job implements JobContract
     public function release(mixed $delay = 0): void
     {
         parent::release($delay);
-        $this->jobs->release($this->delivery, $this->secondsUntil($delay), $this->reason);
+        if ($this->delivery->isReleased) {
+            return;
+        }
+        $seconds = $this->secondsUntil($delay);
+        // For a user who may not count retrying jobs, the copy stays a delayed one, so that `size` includes it.
+        $asFailure = $this->exception && $seconds > 0 && $this->jobs->statistics($this->queue)->mayCountRetries();
+        $this->jobs->release($this->delivery, $this->delivery->body, $seconds, $this->exception, $asFailure);
+    }
+
+    /**
+     * Returns the delivery if it came from this connection, and has not been ended.
+     *
+     * @internal
+     */
+    public function deliveryFrom(Jobs $jobs): ?Delivery
+    {
+        return $jobs === $this->jobs && !$this->isDeletedOrReleased() ? $this->delivery : null;
     }
 
     /**
@@ -84,7 +98,7 @@ final class DisqueJob extends Job implements JobContract
      */
     public function noteException(Throwable $exception): void
     {
-        $this->reason = mb_strcut($exception::class . ': ' . $exception->getMessage(), 0, self::LONGEST_REASON);
+        $this->exception = $exception;
     }
 
     private function extendLease(int $timeout): void

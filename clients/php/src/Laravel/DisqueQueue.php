@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Disque\Laravel;
 
 use Disque\Jobs;
+use Disque\Statistics;
 use Illuminate\Contracts\Queue\ClearableQueue;
 use Illuminate\Contracts\Queue\Queue as QueueContract;
 use Illuminate\Queue\Attributes\Delay;
@@ -20,6 +21,7 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
     private array $untried = [];
     /** @var list<string> */
     private array $tried = [];
+    private bool $isWorker = false;
 
     /** @internal */
     public function __construct(private readonly Jobs $jobs, private readonly mixed $default, bool $afterCommit)
@@ -74,6 +76,7 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
      */
     public function pop(mixed $queue = null): ?DisqueJob
     {
+        $this->isWorker = true;
         $queue = $this->getQueue($queue);
         $position = array_search($queue, $this->untried, true);
         if ($position !== false) {
@@ -90,28 +93,27 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
 
     public function size(mixed $queue = null): int
     {
-        $statistics = $this->statistics($queue);
-        return $statistics['len'] + $statistics['delayed'] + $statistics['in-flight'];
+        return $this->statistics($queue)->unfinished();
     }
 
     public function pendingSize(mixed $queue = null): int
     {
-        return $this->statistics($queue)['len'];
+        return $this->statistics($queue)->totals()['len'];
     }
 
     public function delayedSize(mixed $queue = null): int
     {
-        return $this->statistics($queue)['delayed'];
+        return $this->statistics($queue)->delayed();
     }
 
     public function reservedSize(mixed $queue = null): int
     {
-        return $this->statistics($queue)['in-flight'];
+        return $this->statistics($queue)->totals()['in-flight'];
     }
 
     public function creationTimeOfOldestPendingJob(mixed $queue = null): ?int
     {
-        $statistics = $this->statistics($queue);
+        $statistics = $this->statistics($queue)->totals();
         return $statistics['len'] > 0 ? $this->currentTime() - $statistics['oldest'] : null;
     }
 
@@ -130,14 +132,13 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
         return method_exists($this, 'resolveQueue') ? $this->resolveQueue($name) : $name;
     }
 
-    /** Sets no delivery limit, because Laravel applies its own and records the failure. */
     private function add(string $payload, mixed $queue, int $delay): string
     {
-        return $this->jobs->add($this->getQueue($queue), $payload, $delay, maxDeliveries: 0);
+        $finished = $this->isWorker ? WorkerState::finishedStep()?->deliveryFrom($this->jobs) : null;
+        return $this->jobs->add($this->getQueue($queue), $payload, $delay, $finished);
     }
 
-    /** @return array{len: int, delayed: int, in-flight: int, oldest: int} */
-    private function statistics(mixed $queue): array
+    private function statistics(mixed $queue): Statistics
     {
         return $this->jobs->statistics($this->getQueue($queue));
     }

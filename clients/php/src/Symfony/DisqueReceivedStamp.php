@@ -6,6 +6,7 @@ namespace Disque\Symfony;
 
 use Disque\Delivery;
 use Symfony\Component\Messenger\Stamp\NonSendableStampInterface;
+use Throwable;
 
 /**
  * Ties a received message to its job.
@@ -14,7 +15,11 @@ use Symfony\Component\Messenger\Stamp\NonSendableStampInterface;
  */
 final class DisqueReceivedStamp implements NonSendableStampInterface
 {
-    public function __construct(public readonly Delivery $delivery)
+    /** The handler's exception, if no queue has accepted the failed message. */
+    public ?Throwable $unsavedFailure = null;
+
+    /** @param int $transportId the `spl_object_id` of the transport that has received the message */
+    public function __construct(public readonly Delivery $delivery, public readonly int $transportId)
     {
     }
 }

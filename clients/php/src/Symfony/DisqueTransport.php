@@ -14,10 +14,14 @@ use Disque\Settings;
 use Disque\Unavailable;
 use JsonException;
 use Symfony\Component\Messenger\Envelope;
+use Symfony\Component\Messenger\Event\WorkerMessageFailedEvent;
+use Symfony\Component\Messenger\Exception\HandlerFailedException;
 use Symfony\Component\Messenger\Exception\LogicException;
 use Symfony\Component\Messenger\Exception\MessageDecodingFailedException;
 use Symfony\Component\Messenger\Exception\TransportException;
 use Symfony\Component\Messenger\Stamp\DelayStamp;
+use Symfony\Component\Messenger\Stamp\RedeliveryStamp;
+use Symfony\Component\Messenger\Stamp\SentToFailureTransportStamp;
 use Symfony\Component\Messenger\Stamp\TransportMessageIdStamp;
 use Symfony\Component\Messenger\Transport\Receiver\MessageCountAwareInterface;
 use Symfony\Component\Messenger\Transport\Serialization\SerializerInterface;
@@ -26,13 +30,14 @@ use Symfony\Component\Messenger\Worker;
 
 /**
  * Messenger's transport on one queue. A job's body is a JSON object with the message's `body` and `headers`.
+ * It begins with the message's `class`, which is only for the dashboard.
  *
  * @internal
  */
 class DisqueTransport implements TransportInterface, MessageCountAwareInterface
 {
     /** Messenger does not count crashes, so without this limit a message could kill workers until it expires. */
-    private const MAX_DELIVERIES = 3;
+    protected const MAX_DELIVERIES = 3;
     /** In seconds. A signal does not interrupt a fetch, so a long `block_for` takes several. */
     private const LONGEST_FETCH = 1;
 
@@ -42,7 +47,8 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
 
     public function __construct(Settings $settings, private readonly SerializerInterface $serializer)
     {
-        $this->jobs = new Jobs($settings, $settings->seconds('lease', 3600, 1), self::isStopping(...));
+        $lease = $settings->seconds('lease', 3600, 1);
+        $this->jobs = new Jobs($settings, $lease, self::MAX_DELIVERIES, self::isStopping(...));
         $this->queue = $settings->path === '' ? 'messages' : $settings->path;
         $this->blockFor = $settings->seconds('block_for', 0, 0);
     }
@@ -51,10 +57,12 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     {
         $encoded = $this->serializer->encode($envelope);
         $delay = ($envelope->last(DelayStamp::class)?->getDelay() ?? 0) / 1000;
-        $id = self::translateErrors(function () use ($encoded, $delay): string {
+        $id = self::translateErrors(function () use ($envelope, $encoded, $delay): string {
             $message = ['body' => $encoded['body'], 'headers' => (object) ($encoded['headers'] ?? [])];
+            $message = ['class' => get_debug_type($envelope->getMessage()), ...$message];
             $body = json_encode($message, JSON_THROW_ON_ERROR | JSON_UNESCAPED_UNICODE | JSON_UNESCAPED_SLASHES);
-            return $this->jobs->add($this->queue, $body, $delay, self::MAX_DELIVERIES);
+            $event = $this->failureBehind($envelope);
+            return $event ? $this->sendFailed($event, $body, $delay) : $this->jobs->add($this->queue, $body, $delay);
         });
         return $envelope->with(new TransportMessageIdStamp($id));
     }
@@ -73,7 +81,8 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
 
     public function ack(Envelope $envelope): void
     {
-        self::translateErrors(fn () => $this->jobs->acknowledge(self::deliveryOf($envelope)));
+        [$job, $error] = [self::deliveryOf($envelope), $envelope->last(DisqueReceivedStamp::class)->unsavedFailure];
+        self::translateErrors(fn () => $error ? $this->jobs->deadLetter($job, $error) : $this->jobs->acknowledge($job));
     }
 
     /** Messenger has already sent any retry as a new message, so returning this one would leave a second copy. */
@@ -84,7 +93,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
 
     public function getMessageCount(): int
     {
-        return self::translateErrors(fn (): int => $this->jobs->statistics($this->queue)['len']);
+        return self::translateErrors(fn (): int => $this->jobs->statistics($this->queue)->totals()['len']);
     }
 
     /** Reads the worker's private flag, which no method or event reveals. */
@@ -100,6 +109,37 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
             ?? throw new LogicException('The message was not received from disque.');
     }
 
+    /** Returns the failure for which the worker sends this message again, or to the failure transport, if it does. */
+    private function failureBehind(Envelope $envelope): ?WorkerMessageFailedEvent
+    {
+        $received = $envelope->last(DisqueReceivedStamp::class);
+        $event = $received?->delivery->isReleased === false ? CallStack::find(WorkerMessageFailedEvent::class) : null;
+        if (!$event || $event->getEnvelope()->last(DisqueReceivedStamp::class) !== $received) {
+            return null;
+        }
+        // The application's own listeners may send the message elsewhere too.
+        $isFromWorker = $event->willRetry()
+            ? $received->transportId === spl_object_id($this)
+            : $envelope->last(SentToFailureTransportStamp::class) !== null;
+        return $isFromWorker ? $event : null;
+    }
+
+    /** Does not throw if the queue refuses the message, because that would end the worker. */
+    private function sendFailed(WorkerMessageFailedEvent $event, string $body, float $delay): string
+    {
+        [$received, $error] = [$event->getEnvelope()->last(DisqueReceivedStamp::class), $event->getThrowable()];
+        $error = $error instanceof HandlerFailedException ? $error->getPrevious() ?? $error : $error;
+        $job = $received->delivery;
+        $id = $event->willRetry() ? $this->jobs->release($job, $body, $delay, $error, asFailure: true) : null;
+        try {
+            return $id ?? $this->jobs->add($this->queue, $body, $delay);
+        } catch (Refused | Unavailable $refusal) {
+            $received->unsavedFailure = $job->isAcknowledged ? throw $refusal : $error;
+            error_log("The disque job $job->id becomes a dead letter: {$refusal->getMessage()}");
+            return $job->id;
+        }
+    }
+
     /** Dead-letters a message that cannot be decoded, so that it can be redriven once the application can read it. */
     private function decode(Delivery $delivery): Envelope
     {
@@ -108,11 +148,17 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
             if (!is_string($message['body'] ?? null) || !is_array($message['headers'] ?? null)) {
                 throw new MessageDecodingFailedException('The job is no JSON object with "body" and "headers".');
             }
-            return $this->serializer->decode($message)
+            unset($message['class']);
+            $received = new DisqueReceivedStamp($delivery, spl_object_id($this));
+            $envelope = $this->serializer->decode($message)
                 ->withoutAll(TransportMessageIdStamp::class)
-                ->with(new TransportMessageIdStamp($delivery->id), new DisqueReceivedStamp($delivery));
+                ->with(new TransportMessageIdStamp($delivery->id), $received);
+            // A retry that has returned the job could not count itself in the body.
+            $returns = $delivery->returns(self::MAX_DELIVERIES);
+            $retries = RedeliveryStamp::getRetryCountFromEnvelope($envelope) + $returns;
+            return $returns > 0 ? $envelope->with(new RedeliveryStamp($retries)) : $envelope;
         } catch (MessageDecodingFailedException $error) {
-            $this->jobs->deadLetter($delivery, $error::class . ': ' . $error->getMessage());
+            $this->jobs->deadLetter($delivery, $error);
             throw $error;
         }
     }

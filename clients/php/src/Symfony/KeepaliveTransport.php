@@ -25,7 +25,7 @@ final class KeepaliveTransport extends DisqueTransport implements KeepaliveRecei
     public function __construct(Settings $settings, SerializerInterface $serializer)
     {
         parent::__construct($settings, $serializer);
-        $this->renewals = new Jobs($settings, $this->jobs->lease, self::isStopping(...));
+        $this->renewals = new Jobs($settings, $this->jobs->lease, self::MAX_DELIVERIES, self::isStopping(...));
     }
 
     public function keepalive(Envelope $envelope, ?int $seconds = null): void

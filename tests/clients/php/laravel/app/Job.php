@@ -22,6 +22,8 @@ class Job implements ShouldQueue
     /**
      * @param bool $waits whether it runs until the test opens the gate
      * @param int $failures how many attempts throw
+     * @param list<string> $children the names of the jobs that it dispatches
+     * @param list<string> $calls its own methods that the first attempt calls
      */
     public function __construct(
         public string $name,
@@ -32,6 +34,8 @@ class Job implements ShouldQueue
         public ?int $timeout = null,
         public ?array $backoff = null,
         public bool $shouldBeEncrypted = false,
+        public array $children = [],
+        public array $calls = [],
     ) {
     }
 
@@ -43,6 +47,12 @@ class Job implements ShouldQueue
         usleep((int) ($this->seconds * 1e6));
         while ($this->waits && !file_exists(getenv('APP_STATE') . '/gate')) {
             usleep(10_000);
+        }
+        foreach ($this->children as $name) {
+            self::dispatch($name);
+        }
+        foreach ($this->attempts() === 1 ? $this->calls : [] as $method) {
+            $this->$method();
         }
         if ($this->attempts() <= $this->failures) {
             throw new RuntimeException("$this->name is broken");

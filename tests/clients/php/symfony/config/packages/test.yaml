@@ -5,13 +5,18 @@ framework:
     failure_transport: failed
     transports:
       async:
-        retry_strategy: { max_retries: 2, delay: 100 }
+        retry_strategy: { max_retries: "%env(int:RETRIES)%", delay: "%env(int:RETRY_DELAY)%" }
       failed: "%env(FAILED_DSN)%"
     routing:
       App\Message: async
 
+parameters:
+  env(RETRIES): "2"
+  env(RETRY_DELAY): "100"
+
 services:
   App\Handler:
+    autowire: true
     tags: [messenger.message_handler]
   bus: { alias: messenger.default_bus, public: true }
   transport: { alias: messenger.transport.async, public: true }
