@@ -48,12 +48,18 @@ final class AddRequest
         }
     }
 
+    /** Returns the seconds for which a node may wait for replicas, so that its refusal arrives before the deadline. */
+    public static function replicationTimeout(Deadline $deadline): float
+    {
+        return max(0.1, min(self::REPLICATION_TIMEOUT, $deadline->secondsLeft() / 2));
+    }
+
     private function attempt(Socket $socket, Deadline $deadline): string
     {
         // The server looks up a key with this prefix only if the command has WITHSTATE, which a resend needs.
         $lookup = $this->key === null ? [] : ['WITHSTATE'];
         $this->key ??= 'disque-resend:' . strtr(base64_encode(random_bytes(12)), '+/', '-_');
-        $timeout = max(0.1, min(self::REPLICATION_TIMEOUT, $deadline->secondsLeft() / 2));
+        $timeout = self::replicationTimeout($deadline);
         $command = ['ADDJOB', $this->queue, $this->body, (int) ($timeout * 1000), ...$this->options];
         $window = max(self::KEY_WINDOW, (int) (2 * $deadline->secondsLeft()));
         $command = [...$command, 'DEDUP', $this->key, 'WINDOW', $window, ...$lookup];

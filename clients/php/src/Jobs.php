@@ -46,6 +46,22 @@ final class Jobs
     }
 
     /**
+     * Stores jobs that no worker gets before their commit. Returns null, and stores none, if the user may not commit.
+     *
+     * @param non-empty-list<string> $bodies
+     * @param non-empty-list<int> $delays one for each body
+     */
+    public function prepare(string $queue, array $bodies, array $delays): ?Batch
+    {
+        $batch = new Batch($this->connection, $this->serverName($queue));
+        if (!$batch->isPermitted()) {
+            return null;
+        }
+        $batch->prepare($bodies, fn (int $index): array => $this->addOptions($delays[$index]));
+        return $batch;
+    }
+
+    /**
      * Leases a job of the first queue that has one, and waits up to `$wait` for it.
      *
      * @param non-empty-list<string> $queues

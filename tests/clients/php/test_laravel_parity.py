@@ -3,6 +3,7 @@
 import signal
 
 import pytest
+from applications import PhpError
 from incidents.processes import Process
 from processes import PATIENCE, wait_until
 from servers import free_port
@@ -146,3 +147,33 @@ def test_a_job_that_fails_afterwards_has_still_dispatched_its_child(app):
     worker = app.work()
     app.wait_for(2)
     assert (app.finish(worker), len(app.failures())) == (["a", "b"], 1)
+
+
+@pytest.mark.parametrize("after_commit", ["false", "true"])
+def test_a_batch_with_a_job_that_cannot_be_encoded_adds_nothing(app, after_commit):
+    app.php(f"config(['queue.connections.' . config('queue.default') . '.after_commit' => {after_commit}])")
+    with pytest.raises(PhpError, match="Unable to JSON encode"):
+        app.php("Bus::batch([new Job('a'), new Job('b'), new Job(chr(255))])->dispatch()")
+    # In Laravel 8, the Redis connection stays in its pipeline.
+    app.producer = None
+    assert app.php("return Queue::size()") == 0
+
+
+def test_bulk_keeps_the_order_raises_events_and_follows_the_transaction(app):
+    app.php(r"""
+        $queued = new ArrayObject();
+        $app['events']->listen(fn (Illuminate\Queue\Events\JobQueued $event) => $queued[] = $event->id);
+        Queue::bulk([]);
+        DB::beginTransaction(); Queue::bulk([(new Job('never'))->afterCommit(), 'key' => new Job('a')]); DB::rollBack();
+        DB::beginTransaction(); Queue::bulk([(new Job('d'))->afterCommit(), new Job('b'), new Job('c')])
+    """)
+    assert app.php("return Queue::size()") == 3
+    ids = app.php("DB::commit(); while ($job = Queue::pop()) { $job->fire(); $ids[] = $job->getJobId(); } return $ids")
+    assert (app.names(), ids) == (list("abcd"), app.php("return (array) $queued"))
+
+
+def test_a_batch_of_chains_finishes(app):
+    batch = app.php("return Bus::batch([[new Job('a'), new Job('c')], new Job('b')])->dispatch()->id")
+    app.work()
+    wait_until(lambda: app.php(f"return Bus::findBatch('{batch}')->finished()"), "the batch has finished")
+    assert app.names() == list("abc")

@@ -8,6 +8,7 @@ from deployment import Cluster, ask
 from incidents.network import Network
 from incidents.processes import Process
 from processes import wait_until
+from proxy import Proxy
 
 JOBS = [str(number) for number in range(600)]
 
@@ -56,3 +57,16 @@ def test_a_busy_worker_leaves_the_node_and_few_jobs_run_twice(request, cluster, 
     assert set(app.names()) == set(JOBS)
     assert len(app.names()) < 1.1 * len(JOBS)
     assert framework != "laravel" or app.failures() == []
+
+
+def test_a_batch_survives_a_node_that_is_cut_off_at_its_commit_and_never_returns(laravel, cluster, cleanup):
+    first = cluster.nodes[0]
+    proxy = cleanup.enter_context(Proxy(first.port, host=first.host))
+    proxy.before("ENQUEUE", 2, lambda: cluster.hit(first, "cut"))
+    laravel.use(url_of(proxy, *cluster.others(first), login=":operator@"), "probe_timeout=2")
+    laravel.php("Queue::bulk(array_map(fn ($n) => new Job((string) $n), range(0, 599)))")
+    assert proxy.count <= 0
+    cluster.hit(first, "kill")
+    worker = laravel.work()
+    laravel.wait_for(len(JOBS))
+    assert sorted(laravel.finish(worker)) == sorted(JOBS)

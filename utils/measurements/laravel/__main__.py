@@ -3,6 +3,7 @@
   worker      empty jobs per second of one `artisan queue:work`, from a backlog
   dispatch    microseconds for one dispatch, in a process that dispatches many
   first       microseconds for the first dispatch after Laravel has booted, which loads the driver and connects
+  batch       microseconds for each job of one `Queue::bulk`, with which `Bus::batch` adds its jobs
 
 Each figure is the median of interleaved rounds, with their range. No server writes to disk. PHP keeps its compiled
 code in OPcache's file cache, so that a new process does not compile it, as under PHP-FPM.
@@ -33,6 +34,13 @@ TIME_DISPATCHES = r"""
     $began = hrtime(true);
     for ($n = 0; $n < {count}; $n++) App\EmptyJob::dispatch();
     return (hrtime(true) - $began) / 1e3 / {count}
+"""
+TIME_BATCH = r"""
+    $jobs = array_map(fn () => new App\EmptyJob(), range(1, {count}));
+    $began = hrtime(true);
+    Queue::bulk($jobs);
+    $each = (hrtime(true) - $began) / 1e3 / {count};
+    return Queue::clear('default') === {count} ? $each : throw new Exception('The batch is incomplete')
 """
 
 
@@ -77,7 +85,8 @@ class Application:
         self.php(["artisan", "queue:work", "--quiet", "--sleep=0", "--stop-when-empty"], settings)
         began, ended = (json.loads(line)["at"] for line in runs.read_text().splitlines())
         rate = (PROCESSES + jobs + 1) / (ended - began)
-        return {"worker": rate, "dispatch": dispatch, "first": statistics.median(firsts)}
+        batch = float(self.evaluate(TIME_BATCH.format(count=jobs), settings))
+        return {"worker": rate, "dispatch": dispatch, "first": statistics.median(firsts), "batch": batch}
 
 
 def start_servers(stack: contextlib.ExitStack, programs: Path) -> dict[str, dict[str, str]]:
@@ -99,10 +108,10 @@ def print_table(results: dict[str, list[dict[str, float]]]) -> None:
         ratio = median / statistics.median(each[figure] for each in results[BASELINE])
         return f"{ratio:.2f}x {median:,.0f} ({min(values):,.0f}-{max(values):,.0f})"
 
-    row = "{:20}{:>30}{:>30}{:>30}".format
-    print(row("", "worker, jobs/s", "dispatch, µs", "first dispatch, µs"))
+    row = "{:20}{:>30}{:>24}{:>30}{:>24}".format
+    print(row("", "worker, jobs/s", "dispatch, µs", "first dispatch, µs", "batch, µs per job"))
     for name in results:
-        print(row(name, *(cell(name, figure) for figure in ("worker", "dispatch", "first"))))
+        print(row(name, *(cell(name, figure) for figure in ("worker", "dispatch", "first", "batch"))))
 
 
 def main() -> None:

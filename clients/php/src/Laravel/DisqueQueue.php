@@ -8,13 +8,14 @@ use Disque\Jobs;
 use Disque\Statistics;
 use Illuminate\Contracts\Queue\ClearableQueue;
 use Illuminate\Contracts\Queue\Queue as QueueContract;
-use Illuminate\Queue\Attributes\Delay;
 use Illuminate\Queue\Queue;
 use UnitEnum;
 
 /** Laravel's queue on disque. Parameters are `mixed` where Laravel's interfaces declare no type. */
 final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
 {
+    use AddsBatches;
+
     private const BLOCK_SECONDS = 1;
 
     /** @var list<string> the worker's queues that it has yet to try in this round */
@@ -45,16 +46,6 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
     public function pushRaw(mixed $payload, mixed $queue = null, array $options = []): string
     {
         return $this->add($payload, $queue, 0);
-    }
-
-    /** Adds the jobs singly, because ADDJOBS takes no keys, and so is not safe to resend. */
-    public function bulk(mixed $jobs, mixed $data = '', mixed $queue = null): void
-    {
-        foreach ((array) $jobs as $job) {
-            $hasAttributes = is_object($job) && method_exists($this, 'getAttributeValue');
-            $delay = $hasAttributes ? $this->getAttributeValue($job, Delay::class, 'delay') : $job->delay ?? null;
-            $this->later($delay, $job, $data, $queue);
-        }
     }
 
     /**

@@ -100,7 +100,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     protected static function isStopping(): bool
     {
         $worker = CallStack::find(Worker::class);
-        return $worker && (fn (): bool => $this->shouldStop ?? false)->call($worker);
+        return $worker && Closure::bind(fn (): bool => $worker->shouldStop ?? false, null, Worker::class)();
     }
 
     protected static function deliveryOf(Envelope $envelope): Delivery

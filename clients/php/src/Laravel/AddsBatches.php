@@ -1,0 +1,109 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Disque\Laravel;
+
+use Closure;
+use Disque\Batch;
+use Disque\CallStack;
+use Illuminate\Bus\DatabaseBatchRepository;
+use Illuminate\Queue\Attributes\Delay;
+use Throwable;
+
+/**
+ * The method `bulk` of `DisqueQueue`. It is a trait, because it needs the protected methods of Laravel's queue.
+ *
+ * @internal
+ */
+trait AddsBatches
+{
+    /** Adds all jobs or none. Those that wait for a database transaction are a batch of their own. */
+    public function bulk(mixed $jobs, mixed $data = '', mixed $queue = null): void
+    {
+        [$name, $immediate, $deferred] = [$this->getQueue($queue), [], []];
+        foreach ((array) $jobs as $job) {
+            $hasAttributes = is_object($job) && method_exists($this, 'getAttributeValue');
+            $delay = $hasAttributes ? $this->getAttributeValue($job, Delay::class, 'delay') : $job->delay ?? null;
+            $member = ['job' => $job, 'delay' => $delay, 'body' => $this->createPayload($job, $name, $data, $delay)];
+            if ($this->shouldDispatchAfterCommit($job)) {
+                $deferred[] = $member;
+            } else {
+                $immediate[] = $member;
+            }
+        }
+        if ($immediate) {
+            $this->addBatch($immediate, $queue);
+        }
+        if ($deferred) {
+            $this->addBatchAfterCommit($deferred, $queue);
+        }
+    }
+
+    /** @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members */
+    private function addBatch(array $members, mixed $queue): void
+    {
+        $batch = $this->prepare($members, $queue);
+        $enqueue = fn () => $this->enqueueMembers($members, $queue, fn (int $index): ?string => $batch?->id($index));
+        if ($batch) {
+            try {
+                $enqueue();
+            } catch (Throwable $error) {
+                $batch->cancel();
+                throw $error;
+            }
+        }
+        $publish = $batch ? $batch->commit(...) : $enqueue;
+        $this->isBatchLocked($members[0]['job']) ? $this->afterCommit($publish) : $publish();
+    }
+
+    /** @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members */
+    private function addBatchAfterCommit(array $members, mixed $queue): void
+    {
+        // Laravel defers each member itself, and runs all these callbacks in their order.
+        $state = (object) ['batch' => null];
+        $this->afterCommit(fn () => $state->batch = $this->prepare($members, $queue));
+        $this->enqueueMembers($members, $queue, fn (int $index): ?string => $state->batch?->id($index));
+        $this->afterCommit(fn () => $state->batch?->commit());
+    }
+
+    /** @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members */
+    private function prepare(array $members, mixed $queue): ?Batch
+    {
+        $delays = array_map(fn (array $member): int => $this->secondsUntil($member['delay'] ?? 0), $members);
+        return $this->jobs->prepare($this->getQueue($queue), array_column($members, 'body'), $delays);
+    }
+
+    /**
+     * Raises Laravel's events for each member, and adds it singly if it was not prepared.
+     *
+     * @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members
+     * @param Closure(int): ?string $preparedId
+     */
+    private function enqueueMembers(array $members, mixed $queue, Closure $preparedId): void
+    {
+        foreach ($members as $index => ['job' => $job, 'delay' => $delay, 'body' => $body]) {
+            $add = fn (): string => $preparedId($index) ?? $this->add($body, $queue, $this->secondsUntil($delay ?? 0));
+            $this->enqueueUsing($job, $body, $queue, $delay, $add);
+        }
+    }
+
+    /**
+     * Whether `Bus::batch` is adding this job in a transaction of its own on SQLite. A worker that finished the job
+     * meanwhile would get "database is locked", where other databases make it wait.
+     */
+    private function isBatchLocked(mixed $job): bool
+    {
+        if (!isset($job->batchId) || !CallStack::find(DatabaseBatchRepository::class)) {
+            return false;
+        }
+        $database = $this->container['db']->connection($this->container['config']['queue.batching.database']);
+        return $database->getDriverName() === 'sqlite' && $database->transactionLevel() === 1;
+    }
+
+    /** Runs a step after the current database transaction, or now if there is none. */
+    private function afterCommit(Closure $step): void
+    {
+        $this->container->bound('db.transactions') ? $this->container['db.transactions']->addCallback($step) : $step();
+    }
+}

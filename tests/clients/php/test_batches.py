@@ -1,0 +1,78 @@
+"""Laravel's `bulk` adds all jobs or none, also while a node fails."""
+
+import signal
+
+import pytest
+from applications import PhpError, fields, url_of
+from processes import start_cluster, wait_until
+from proxy import Proxy
+
+short = pytest.mark.short
+
+
+def jobs(count, delay="null"):
+    return f"array_map(fn ($n) => (new Job((string) $n))->delay({delay}), range(1, {count}))"
+
+
+@pytest.mark.parametrize("rules", [pytest.param("~* +@all", marks=short), "~* +@produce", "%W~default +@all"])
+def test_a_batch_on_sqlite_finishes_beside_an_idle_worker(laravel, node, rules):
+    worker = laravel.work()
+    node.ask("ACL", "SETUSER", "app", "on", ">right", "+@connection", *rules.split())
+    laravel.use(url_of(node, login="app:right@"))
+    wait_until(lambda: node.blocked_clients("default"), "the worker blocks")
+    batch = laravel.php(f"return Bus::batch({jobs(50)})->dispatch()->id")
+    laravel.finish(worker)
+    assert (laravel.failures(), laravel.php(f"return Bus::findBatch('{batch}')->finished()")) == ([], True)
+
+
+@short
+def test_a_refusal_in_the_middle_leaves_no_job(laravel, node, cleanup):
+    proxy = cleanup.enter_context(Proxy(node.port))
+    proxy.before('700\\";', 1, lambda: node.ask("PAUSE", "default", "in"))
+    laravel.use(url_of(proxy))
+    with pytest.raises(PhpError, match="Refused: PAUSED"):
+        laravel.php(f"Bus::batch({jobs(1200, '$n % 2')})->dispatch()")
+    assert node.unfinished("default") == []
+
+
+@short
+def test_a_listener_that_throws_leaves_no_job(laravel, node):
+    laravel.php(r"$app['events']->listen(fn (Illuminate\Queue\Events\JobQueued $event) => throw new Error('no'))")
+    with pytest.raises(PhpError, match="Error: no"):
+        laravel.php(f"Queue::bulk({jobs(3)})")
+    assert node.unfinished("default") == []
+
+
+def test_a_batch_may_exceed_the_limits_of_one_command(laravel, nodes):
+    laravel.use(url_of(*nodes))
+    laravel.php(f"Queue::bulk([new Job(str_repeat('x', 3_000_000)), ...{jobs(25_000, '$n > 24_000 ? $n : 0')}])")
+    totals = fields(nodes[0].ask("QSTAT", "default", "GLOBAL"))
+    assert (totals["len"], totals["delayed"]) == (24_001, 1000)
+
+
+def test_a_batch_may_exceed_max_length_unless_the_queue_is_full(laravel, nodes):
+    laravel.use(url_of(*nodes))
+    nodes[0].ask("QCONF", "SET", "default", "max-length", 10)
+    laravel.php(f"Queue::bulk({jobs(1200)})")
+    with pytest.raises(PhpError, match="Refused: FULL"):
+        laravel.php(f"Queue::bulk({jobs(2)})")
+    assert laravel.php("return Queue::size()") == 1200
+
+
+@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["kill", "freeze"])
+@pytest.mark.parametrize("moment", ["ADDJOBS", "ENQUEUE", "afterwards"])
+def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, fault, moment):
+    first, *others = start_cluster(cleanup, count)
+    proxy = cleanup.enter_context(Proxy(first.port))
+    proxy.before(moment, 2, lambda: first.process.send_signal(fault))
+    laravel.use(url_of(proxy, *others))
+    laravel.php(f"Queue::bulk({jobs(1200)}); posix_kill({first.process.pid}, {int(fault)})")
+    assert moment == "afterwards" or proxy.count <= 0
+    worker = laravel.work()
+    laravel.wait_for(1200)
+    if fault == signal.SIGSTOP:
+        first.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: all(node.sees(count - 1) for node in [first, *others]), "the cluster is whole")
+    assert sorted(map(int, laravel.finish(worker))) == list(range(1, 1201))
+    assert laravel.failures() == []
