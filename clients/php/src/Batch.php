@@ -120,7 +120,8 @@ final class Batch
     }
 
     /**
-     * Sends one ADDJOBS for each run of jobs with the same options, and returns the IDs.
+     * Returns the IDs. Jobs with different options each get an ADDJOB, because a node replicates those concurrently,
+     * but several ADDJOBS one after another.
      *
      * @param list<array{body: string, options: list<string|int>}> $part
      * @return list<string>
@@ -128,17 +129,14 @@ final class Batch
     private function store(array $part, Socket $socket, Deadline $deadline): array
     {
         $timeout = AddRequest::replicationTimeout($deadline);
-        $start = ['ADDJOBS', $this->queue, (int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK];
-        [$commands, $options] = [[], null];
-        foreach ($part as $job) {
-            if ($job['options'] !== $options) {
-                $options = $job['options'];
-                $commands[] = [...$start, ...$options, 'BODIES'];
-            }
-            $commands[count($commands) - 1][] = $job['body'];
-        }
+        $common = [(int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK];
+        $single = fn (array $job): array => ['ADDJOB', $this->queue, $job['body'], ...$common, ...$job['options']];
+        $commands = array_filter($part, fn (array $job): bool => $job['options'] !== $part[0]['options'])
+            ? array_map($single, $part)
+            : [['ADDJOBS', $this->queue, ...$common, ...$part[0]['options'], 'BODIES', ...array_column($part, 'body')]];
         $replies = $socket->pipeline($commands, $deadline->within($timeout + AddRequest::REPLY_TIMEOUT));
-        [$ids, $refusal] = [array_merge(...array_filter($replies, is_array(...))), self::refusalAmong($replies)];
+        $ids = is_array($replies[0]) ? $replies[0] : array_filter($replies, is_string(...));
+        $refusal = self::refusalAmong($replies);
         if ($refusal) {
             $socket->pipeline([['CANCEL', ...$ids]], $deadline->within(AddRequest::REPLY_TIMEOUT));
             throw $refusal;

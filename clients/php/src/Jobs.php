@@ -57,7 +57,9 @@ final class Jobs
         if (!$batch->isPermitted()) {
             return null;
         }
-        $batch->prepare($bodies, fn (int $index): array => $this->addOptions($delays[$index]));
+        $undelayed = $this->addOptions(0);
+        $options = fn (int $index): array => $delays[$index] > 0 ? $this->addOptions($delays[$index]) : $undelayed;
+        $batch->prepare($bodies, $options);
         return $batch;
     }
 

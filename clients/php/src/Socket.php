@@ -59,7 +59,8 @@ final class Socket
     public function pipeline(array $commands, Deadline $deadline): array
     {
         $this->send($commands, $deadline);
-        return array_map(fn (): mixed => $this->nextReply($deadline), $commands);
+        $this->setTimeout($deadline);
+        return $this->check(fn (): mixed => $this->readList(count($commands)));
     }
 
     /** @param list<list<string|int>> $commands */
@@ -79,14 +80,9 @@ final class Socket
     /** Returns a string, an integer, null or a list of those. Throws `Refused` for an error reply. */
     public function receive(Deadline $deadline): mixed
     {
-        $reply = $this->nextReply($deadline);
-        return $reply instanceof Refused ? throw $reply : $reply;
-    }
-
-    private function nextReply(Deadline $deadline): mixed
-    {
         $this->setTimeout($deadline);
-        return $this->check($this->read(...));
+        $reply = $this->check($this->read(...));
+        return $reply instanceof Refused ? throw $reply : $reply;
     }
 
     /** Reads one value. Returns false if the stream ends or times out first. */
