@@ -29,7 +29,8 @@ def test_a_batch_on_sqlite_finishes_beside_an_idle_worker(laravel, node, rules):
 def test_a_refusal_in_the_middle_leaves_no_job(laravel, node, cleanup):
     proxy = cleanup.enter_context(Proxy(node.port))
     proxy.before('700\\";', 1, lambda: node.ask("PAUSE", "default", "in"))
-    laravel.use(url_of(proxy))
+    node.ask("ACL", "SETUSER", "app", "on", ">right", "~default", "+@produce", "+@connection", "+enqueue", "+qstat")
+    laravel.use(url_of(proxy, login="app:right@"))
     with pytest.raises(PhpError, match="Refused: PAUSED"):
         laravel.php(f"Bus::batch({jobs(1200, '$n % 2')})->dispatch()")
     assert node.unfinished("default") == []
@@ -66,7 +67,7 @@ def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, f
     first, *others = start_cluster(cleanup, count)
     proxy = cleanup.enter_context(Proxy(first.port))
     proxy.before(moment, 2, lambda: first.process.send_signal(fault))
-    laravel.use(url_of(proxy, *others))
+    laravel.use(url_of(proxy, *others), "probe_timeout=1")
     laravel.php(f"Queue::bulk({jobs(1200)}); posix_kill({first.process.pid}, {int(fault)})")
     assert moment == "afterwards" or proxy.count <= 0
     worker = laravel.work()
@@ -76,3 +77,17 @@ def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, f
         wait_until(lambda: all(node.sees(count - 1) for node in [first, *others]), "the cluster is whole")
     assert sorted(map(int, laravel.finish(worker))) == list(range(1, 1201))
     assert laravel.failures() == []
+
+
+@pytest.mark.parametrize(
+    ("command", "on", "off"), [("PAUSE default", "in bcast", "none bcast"), ("CLUSTER LEAVING", "yes", "no")]
+)
+def test_a_pause_or_a_drain_just_before_the_commit_loses_no_job(laravel, nodes, cleanup, command, on, off):
+    proxy = cleanup.enter_context(Proxy(nodes[0].port))
+    proxy.before("ENQUEUE", 2, lambda: nodes[0].ask(*f"{command} {on}".split()))
+    laravel.use(url_of(proxy, *nodes[1:]), "probe_timeout=2")
+    laravel.php(f"Queue::bulk({jobs(600)})")
+    nodes[0].ask(*f"{command} {off}".split())
+    worker = laravel.work()
+    laravel.wait_for(600)
+    assert sorted(map(int, laravel.finish(worker))) == list(range(1, 601))

@@ -8,7 +8,6 @@ from processes import wait_until
 
 JOBS = [str(number) for number in range(600)]
 SIGNALS = {"stop": signal.SIGTERM, "kill": signal.SIGKILL, "freeze": signal.SIGSTOP}
-QUEUES = {"laravel": "default", "symfony": "emails"}
 SHORT = {("laravel", "kill"), ("laravel", "freeze"), ("symfony", "drain")}
 
 
@@ -33,7 +32,7 @@ def repair(node, fault):
     ("framework", "fault"),
     [
         pytest.param(framework, fault, marks=[pytest.mark.short] if (framework, fault) in SHORT else [])
-        for framework in QUEUES
+        for framework in ["laravel", "symfony"]
         for fault in [*SIGNALS, "drain"]
     ],
 )
@@ -48,10 +47,21 @@ def test_no_confirmed_job_is_lost_and_no_waiting_job_fails(request, nodes, frame
     wait_until(lambda: set(app.names()) == set(JOBS), "every job has run")
     repair(nodes[0], fault)
     wait_until(lambda: all(node.sees(2) for node in nodes), "the cluster is whole")
-    wait_until(lambda: not any(node.unfinished(QUEUES[framework]) for node in nodes), "every job has ended")
+    wait_until(lambda: not any(node.unfinished(app.queue) for node in nodes), "every job has ended")
     app.stop(worker)
     assert len(app.names()) < 1.1 * len(JOBS)
     assert framework != "laravel" or app.failures() == []
+
+
+@pytest.mark.parametrize("fault", [*SIGNALS, "drain"])
+def test_no_chain_is_cut_short(laravel, nodes, fault):
+    laravel.use(url_of(*nodes), "retry_after=5")
+    laravel.for_each(JOBS[:200], "Bus::chain([new Job('first', seconds: 0.002), new Job($name)])->dispatch()")
+    laravel.work("--tries=3", "--timeout=0")
+    laravel.wait_for(20)
+    hit(nodes[0], fault)
+    wait_until(lambda: set(laravel.names()) == {"first", *JOBS[:200]}, "every step has run")
+    assert laravel.failures() == []
 
 
 @pytest.mark.parametrize("victims", [[0], [1, 2]])
