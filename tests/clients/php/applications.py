@@ -78,7 +78,9 @@ class Application:
         log = self.state / f"{self.started}-{arguments[0].replace('/', '-')}.log"
         with log.open("w") as file:
             options = {"stdin": subprocess.DEVNULL, "stdout": file, "stderr": file, **streams}
-            process = subprocess.Popen([*self.program, *arguments], cwd=self.path, env=os.environ | self.environment, **options)
+            process = subprocess.Popen(
+                [*self.program, *arguments], cwd=self.path, env=os.environ | self.environment, **options
+            )
         self.cleanup.enter_context(process)
         self.cleanup.callback(process.kill)
         process.log = log

@@ -1,5 +1,6 @@
 """Laravel's `bulk` adds all jobs or none, also while a node fails."""
 
+import re
 import signal
 
 import pytest
@@ -12,6 +13,20 @@ short = pytest.mark.short
 
 def jobs(count, delay="null"):
     return f"array_map(fn ($n) => (new Job((string) $n))->delay({delay}), range(1, {count}))"
+
+
+def take(node, count):
+    """Acknowledges at least `count` jobs, much faster than a worker, and returns their sorted numbers."""
+    numbers = []
+
+    def has_enough():
+        fetched = node.ask("GETJOB", "TIMEOUT", 1000, "COUNT", 10_000, "FROM", "default") or []
+        node.ask("ACKJOB", *(job[1] for job in fetched))
+        numbers.extend(int(re.search(rb"name\W+s:\d+:\W+(\d+)", job[2])[1]) for job in fetched)
+        return len(numbers) >= count
+
+    wait_until(has_enough, "all jobs are delivered")
+    return sorted(numbers)
 
 
 @pytest.mark.parametrize("rules", [pytest.param("~* +@all", marks=short), "~* +@produce", "%W~default +@all"])
@@ -36,7 +51,6 @@ def test_a_refusal_in_the_middle_leaves_no_job(laravel, node, cleanup):
     assert node.unfinished("default") == []
 
 
-@short
 def test_a_listener_that_throws_leaves_no_job(laravel, node):
     laravel.php(r"$app['events']->listen(fn (Illuminate\Queue\Events\JobQueued $event) => throw new Error('no'))")
     with pytest.raises(PhpError, match="Error: no"):
@@ -70,13 +84,11 @@ def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, f
     laravel.use(url_of(proxy, *others), "probe_timeout=1")
     laravel.php(f"Queue::bulk({jobs(1200)}); posix_kill({first.process.pid}, {int(fault)})")
     assert moment == "afterwards" or proxy.count <= 0
-    worker = laravel.work()
-    laravel.wait_for(1200)
+    assert take(others[0], 1200) == list(range(1, 1201))
     if fault == signal.SIGSTOP:
         first.process.send_signal(signal.SIGCONT)
         wait_until(lambda: all(node.sees(count - 1) for node in [first, *others]), "the cluster is whole")
-    assert sorted(map(int, laravel.finish(worker))) == list(range(1, 1201))
-    assert laravel.failures() == []
+    assert take(others[0], 0) == []
 
 
 @pytest.mark.parametrize(
@@ -88,6 +100,4 @@ def test_a_pause_or_a_drain_just_before_the_commit_loses_no_job(laravel, nodes, 
     laravel.use(url_of(proxy, *nodes[1:]), "probe_timeout=2")
     laravel.php(f"Queue::bulk({jobs(600)})")
     nodes[0].ask(*f"{command} {off}".split())
-    worker = laravel.work()
-    laravel.wait_for(600)
-    assert sorted(map(int, laravel.finish(worker))) == list(range(1, 601))
+    assert take(nodes[1], 600) == list(range(1, 601))

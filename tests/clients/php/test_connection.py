@@ -298,7 +298,6 @@ def test_a_prefix_keeps_applications_apart(app, node):
     assert (app.names(), node.ask("QLEN", app.queue)) == (["own"], 1)
 
 
-@short
 def test_a_worker_keeps_its_name_when_it_reconnects(app, node):
     worker = app.work()
 

@@ -62,7 +62,6 @@ def test_a_worker_adds_no_more_jobs_to_a_full_cluster_than_it_has_fetched(larave
     assert (name, laravel.names()) == ("a", ["a", "b"]) and "maxmemory" in error
 
 
-@short
 def test_a_chain_continues_after_its_step_has_lost_its_lease(laravel, node):
     laravel.php("Bus::chain([new Job('a'), new Job('b')])->dispatch(); $late = Queue::pop()")
     node.ask("ENQUEUE", *node.unfinished("default"))
@@ -91,7 +90,6 @@ def test_a_message_gets_exactly_its_retries_in_a_full_queue(symfony, node, retri
     assert (node.ask("QLEN", "failed"), node.ask("QLEN", "emails.dead"), node.unfinished("emails")) == (1, 0, [])
 
 
-@short
 def test_a_message_that_the_failure_transport_refuses_becomes_a_dead_letter(symfony, node):
     node.ask("PAUSE", "failed", "in")
     symfony.dispatch(["a"], "fails: true")

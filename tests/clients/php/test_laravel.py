@@ -28,7 +28,13 @@ def test_a_large_job_arrives_whole(laravel):
 
 @pytest.mark.parametrize(
     ("timeout", "option", "lease"),
-    [(600, "--timeout=5", 610), ("null", "--timeout=300", 310), (600, "--once", 610), ("null", "--once --timeout=300", 90), ("null", "--timeout=60", 90)],
+    [
+        (600, "--timeout=5", 610),
+        ("null", "--timeout=300", 310),
+        (600, "--once", 610),
+        ("null", "--once --timeout=300", 90),
+        ("null", "--timeout=60", 90),
+    ],
 )
 def test_the_lease_follows_the_effective_timeout(laravel, node, timeout, option, lease):
     job = push(laravel, f"'a', waits: true, timeout: {timeout}")

@@ -34,7 +34,6 @@ def test_a_retry_has_its_class_error_and_trace(app, node):
     assert len(node.unfinished(app.queue)) == 2
 
 
-@short
 def test_a_retry_that_falls_due_is_behind_the_jobs_that_waited(app, node):
     app.environment["RETRY_DELAY"] = "1000"
     app.dispatch(["broken"], "failures: 1, tries: 2, backoff: [1]" if app.queue == "default" else "fails: true")
@@ -58,7 +57,6 @@ def test_the_size_counts_each_retry_of_five_nodes_once(laravel, cleanup):
     wait_until(lambda: laravel.php(SIZES) == [20, 0], "the retries are due")
 
 
-@short
 def test_the_size_counts_the_retries_of_a_user_without_jscan(laravel, node):
     node.ask("ACL", "SETUSER", "default", "-jscan", "-client|setname")
     fail_for_an_hour(laravel, ["a"])

@@ -124,7 +124,6 @@ def test_keepalive_renews_the_lease_and_survives_a_refusal(symfony, node):
     assert (symfony.names(), node.unfinished("emails")) == (["a"], [])
 
 
-@short
 def test_sigterm_ends_a_long_block_for(symfony, node):
     symfony.use(url_of(node), "block_for=600")
     worker = symfony.work()
