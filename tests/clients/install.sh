@@ -83,19 +83,20 @@ python_environment() {
     micromamba create --quiet --yes --prefix "$here/$1" -c conda-forge "python=$2" pip >&2
 }
 
-# install_own_package ENVIRONMENT MORE-EXTRAS CONSTRAINTS [PACKAGE]: installs our package as its README says, with what its tests need.
+# install_own_package ENVIRONMENT MORE-EXTRAS CONSTRAINTS [PACKAGE...]: installs our package as its README says, with what its tests need.
 install_own_package() {
     # Building leaves files in the source.
     local copy=$work/python-$1
     cp -r ../../clients/python "$copy"
     ".venv/$1/bin/python" -m pip install --quiet --disable-pip-version-check \
         --constraint "$3" "$copy[celery,opentelemetry,reload$2]" \
-        flask-sqlalchemy gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:4}" >&2
+        aiosqlite flask-sqlalchemy gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:4}" >&2
 }
 
 own_package_on_default_python() {
     [ -x .venv/disque-client/bin/python ] || python3 -m venv .venv/disque-client
-    install_own_package disque-client "" requirements/disque-client.txt pytest-xdist
+    install_own_package disque-client "" requirements/disque-client.txt pytest-xdist \
+        asyncpg fastapi "psycopg[binary]" psycopg2-binary
 }
 
 own_package_on_newest_python() {
@@ -179,6 +180,7 @@ install_our_packages() {
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
+    debian_packages postgresql postgresql
     wait
 }
 

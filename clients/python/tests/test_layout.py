@@ -23,7 +23,7 @@ LAYERS = [
     "_worker",
     "_supervision",
     "__init__ __main__ _command asyncio cli worker",
-    "_celery _celery_errors _pytest_plugin _register celery django opentelemetry results testing",
+    "_celery _celery_errors _outbox _pytest_plugin _register celery django opentelemetry results sqlalchemy testing",
 ]
 LAYER_OF = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
 

@@ -150,6 +150,8 @@ class Core:
             send: Callable[[list[Word]], Call[str]]
             if others.get("rerun"):
                 send, others = partial(_rerun.add, self.command, queue, body, timeout, others), _rerun.shared_options(body, others)
+            elif isinstance(others.get("key"), _resending.StoredKey):
+                send = partial(_resending.add_stored, self.command, queue, body, timeout)
             else:
                 send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None, window=window)
             with _tracing.tracer.send(queue, attributes) as sending:

@@ -6,7 +6,7 @@ import base64
 import math
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from typing import Any, Protocol
@@ -28,6 +28,10 @@ MARGIN = 5
 
 #: Set while a task is being enqueued, to the label for its key. It passes through an override of `Disque.add`.
 label: ContextVar[str | None] = ContextVar("label", default=None)
+
+
+class StoredKey(str):
+    """A generated key that outlives its process, so that any sending may be a resend."""
 
 
 class Sender(Protocol):
@@ -99,6 +103,14 @@ def add(
     if _may_be_due_to_key(refusal):
         return None
     raise refusal
+
+
+def add_stored(
+    command: Callable[..., Call[Any]], queue: str, body: str | bytes, timeout: float, options: Sequence[Word]
+) -> Call[str]:
+    """Add a job with a `StoredKey`. It is not cancelled after NOREPL, or its next sending would find it ended."""
+    words = ["ADDJOB", queue, body, milliseconds(timeout), "WITHSTATE", *options]
+    return to_text((yield from command(words, patience=timeout, repeatable=True))[0])
 
 
 def _new_key() -> str:

@@ -1,0 +1,134 @@
+"""Writes and reads the column `job` of the outbox. docs/internals/workers.md specifies this stored format."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Callable, Mapping
+from datetime import datetime, timezone
+from typing import Any, NamedTuple, cast
+
+from .._client._after import CallbackBody
+from .._client._options import JobOptions, milliseconds, option_words, seconds
+from .._defaults import Default, Fallback
+from .._tasks import _task_options
+
+VERSION = 1
+
+
+class StoredJob(NamedTuple):
+    token: str
+    body: str
+    #: The options that the application has stated, as `Disque.add` takes them.
+    options: dict[str, Any]
+
+    def add_options(self, age: float = 0.0) -> dict[str, Any]:
+        """Return the options with the defaults of tasks, for a row that was inserted `age` seconds ago."""
+        options = cast(JobOptions, {**_task_options.DEFAULTS, **self.options})
+        if delay := self.options.get("delay"):
+            options["delay"] = max(0, delay - max(0, age))
+        return _task_options.for_add(options, options)
+
+
+class _Codec(NamedTuple):
+    is_valid: Callable[[Any], bool]
+    write: Callable[[Any], Any]
+    read: Callable[[Any], Any] = lambda stored: stored
+
+
+def _text(value: object) -> str:
+    """Return what the client would send for a value. Raises `UnicodeError` unless that is UTF-8."""
+    if isinstance(value, (str, bytes)):
+        return (value.encode() if isinstance(value, str) else value).decode()
+    if isinstance(value, (int, float)) and not isinstance(value, bool):
+        return repr(value if isinstance(value, float) else int(value))
+    raise TypeError(f"a {type(value).__name__} is neither text nor a number")
+
+
+def _is_integer(value: object) -> bool:
+    return type(value) is int and abs(value) < 2**53
+
+
+def _are_texts(values: object) -> bool:
+    return isinstance(values, list) and all(isinstance(each, str) for each in values)
+
+
+_TEXT = _Codec(lambda value: isinstance(value, str), _text)
+_DURATION = _Codec(
+    lambda ms: _is_integer(ms) and ms >= 0, lambda span: milliseconds(seconds(span)), lambda ms: ms / 1e3
+)
+_INTEGER = _Codec(_is_integer, lambda number: int(_text(number)))
+_OPTIONS = {
+    **dict.fromkeys(["delay", "retry", "ttl", "window", "keep"], _DURATION),
+    **dict.fromkeys(["replicate", "max_len", "priority", "max_deliveries"], _INTEGER),
+    **dict.fromkeys(["sync", "replace", "rerun"], _Codec(lambda value: isinstance(value, bool), bool)),
+    **dict.fromkeys(["key", "group"], _TEXT),
+    "backoff": _Codec(_TEXT.is_valid, lambda backoff: option_words(backoff=backoff)[1]),
+    "after": _Codec(_are_texts, list),
+    "at": _Codec(
+        _is_integer, lambda at: round(at.timestamp() * 1e3), lambda ms: datetime.fromtimestamp(ms / 1e3, timezone.utc)
+    ),
+    "attributes": _Codec(
+        lambda pairs: isinstance(pairs, dict) and _are_texts(list(pairs.values())),
+        lambda pairs: {_text(name): _text(value) for name, value in pairs.items() if value is not None},
+    ),
+}
+
+
+def encode(queue: str, body: str, options: Mapping[str, Any]) -> str:
+    """Raises `TypeError` or `ValueError` for a job that cannot go through the outbox."""
+    _check(queue, options)
+    stored = {
+        name: None if value is None else _write_option(name, value)
+        for name, value in options.items()
+        if name in _OPTIONS and not isinstance(value, (Default, Fallback))
+    }
+    job: dict[str, Any] = {"version": VERSION, "token": secrets.token_urlsafe(12), "body": body, "options": stored}
+    if isinstance(body, CallbackBody):
+        job["members"] = body.member_ids
+    return json.dumps(job, separators=(",", ":"))
+
+
+def decode(text: str) -> StoredJob:
+    """Raises `ValueError` unless it understands the version and every option."""
+    try:
+        job = json.loads(text)
+        if job["version"] != VERSION:
+            raise ValueError(f"it has version {job['version']}, and this package reads version {VERSION}")
+        token, body = job["token"], job["body"]
+        if not (token and _are_texts([token, body]) and _are_texts(job.get("members", []))):
+            raise ValueError("its token, body or members are invalid")
+        if "members" in job:
+            body = CallbackBody(body)
+            body.member_ids = job["members"]
+        return StoredJob(token, body, {name: _read_option(name, value) for name, value in job["options"].items()})
+    except Exception as error:
+        raise ValueError(f"the row is unreadable: {error}") from None
+
+
+def _check(queue: str, options: Mapping[str, Any]) -> None:
+    conflicts = [name for name in ("asynchronous", "barrier") if options.get(name)]
+    conflicts += ["prepared"] if options.get("prepared") is not None else []
+    conflicts += ["a lease of 0"] if options.get("retry") is not None and not options["retry"] else []
+    if conflicts:
+        raise ValueError(f"the outbox cannot be combined with {conflicts[0]}")
+    if options.get("key") is None and (options.get("replace") or options.get("window") is not None):
+        raise ValueError("window and replace need a key")
+    if b"\0" in queue.encode():
+        raise ValueError("the outbox cannot store a queue name with a NUL character")
+
+
+def _write_option(name: str, value: object) -> object:
+    try:
+        stored = _OPTIONS[name].write(value)
+    except (TypeError, ValueError) as error:
+        kind = TypeError if isinstance(error, TypeError) else ValueError
+        raise kind(f"the option {name} is invalid: {error}") from None
+    _read_option(name, stored)
+    return stored
+
+
+def _read_option(name: str, stored: object) -> object:
+    if name not in _OPTIONS or not (stored is None or _OPTIONS[name].is_valid(stored)):
+        raise ValueError(f"the option {name} is invalid")
+    return None if stored is None else _OPTIONS[name].read(stored)

@@ -1,0 +1,96 @@
+"""The table `disque_outbox` and its SQL statements. All times come from the database's clock."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from datetime import datetime
+from typing import Any
+
+import sqlalchemy as sql
+from sqlalchemy.dialects import postgresql, sqlite
+from sqlalchemy.ext.compiler import compiles
+from sqlalchemy.sql.compiler import SQLCompiler
+from sqlalchemy.sql.functions import FunctionElement
+
+#: The row that a sender holds as its lock. Its `job` names the owner, and its `due` is when the lock expires.
+LOCK_ID = -1
+LOCK_SECONDS = 10
+#: How long a row waits after a refusal that concerns only that row.
+POSTPONE_SECONDS = 60
+
+
+class _Clock(FunctionElement[datetime]):
+    """The current time plus some seconds. It is compiled late, because a test's session may have another dialect."""
+
+    type = sql.DateTime(timezone=True)
+    inherit_cache = True
+
+
+@compiles(_Clock)
+def _compile_clock(clock: _Clock, compiler: SQLCompiler, **options: Any) -> str:
+    seconds = compiler.process(clock.clauses, **options)
+    if compiler.dialect.name == "sqlite":
+        return f"strftime('%Y-%m-%d %H:%M:%f000', 'now', '{seconds} seconds')"
+    # `now()` would be the start of the transaction.
+    return "statement_timestamp()" if seconds == "0" else f"(statement_timestamp() + interval '{seconds} seconds')"
+
+
+def _now(plus: int = 0) -> _Clock:
+    return _Clock(sql.literal_column(str(plus)))
+
+
+class OutboxTable:
+    def __init__(self, metadata: sql.MetaData, dialect: str) -> None:
+        if dialect not in ("postgresql", "sqlite"):
+            raise ValueError(f"the outbox needs PostgreSQL or SQLite, not {dialect}")
+        self._table = sql.Table(
+            "disque_outbox",
+            metadata,
+            sql.Column("id", sql.BigInteger().with_variant(sql.Integer(), "sqlite"), primary_key=True),
+            sql.Column("queue", sql.Text, nullable=False),
+            sql.Column("job", sql.Text, nullable=False),
+            sql.Column("created", sql.DateTime(timezone=True), nullable=False),
+            sql.Column("due", sql.DateTime(timezone=True)),
+            sql.Column("error", sql.Text),
+            # Otherwise SQLite reuses IDs, and a slow sender deletes a new row instead of the one that it has sent.
+            sqlite_autoincrement=True,
+            keep_existing=True,
+        )
+        self._upsert = sqlite.insert(self._table) if dialect == "sqlite" else postgresql.insert(self._table)
+        #: Takes the parameters `queue` and `job`.
+        self.insert = self._table.insert().values(created=_now()).inline()
+
+    def probe(self, skipped: Collection[str]) -> sql.Executable:
+        """Select one due row, unless a sender has the lock."""
+        row = self._table.c
+        is_locked = sql.exists().where(row.id == LOCK_ID, row.due > _now()).correlate(None)
+        return sql.select(row.id).where(self._is_due(skipped), ~is_locked).order_by(row.id).limit(1)
+
+    def lock(self, owner: str) -> sql.Executable:
+        """Take the lock, and return a row if that has succeeded."""
+        row, lock = self._table.c, {"job": owner, "created": _now(), "due": _now(LOCK_SECONDS)}
+        insert = self._upsert.values(id=LOCK_ID, queue="", **lock)
+        return insert.on_conflict_do_update(index_elements=["id"], set_=lock, where=row.due <= _now()).returning(row.id)
+
+    def read(self, skipped: Collection[str], limit: int) -> sql.Executable:
+        """Select from the lowest ID each time, because transactions do not commit in the order of their IDs."""
+        row = self._table.c
+        columns = sql.select(row.id, row.queue, row.job, row.created, _now().label("now"))
+        return columns.where(self._is_due(skipped)).order_by(row.id).limit(limit)
+
+    def record_error(self, ids: Collection[int], error: str, *, postpone: bool) -> sql.Executable:
+        row = self._table.c
+        update = self._table.update().where(row.id.in_(ids)).values(error=error)
+        return (
+            update.values(due=_now(POSTPONE_SECONDS)) if postpone else update.where(row.error.is_distinct_from(error))
+        )
+
+    def delete(self, ids: Collection[int], owner: str = "") -> sql.Executable:
+        """Delete rows, and release the lock if `owner` still has it."""
+        row = self._table.c
+        return self._table.delete().where(row.id.in_(ids) | ((row.id == LOCK_ID) & (row.job == owner)))
+
+    def _is_due(self, skipped: Collection[str]) -> sql.ColumnElement[bool]:
+        row = self._table.c
+        is_due = (row.id > 0) & (row.due.is_(None) | (row.due <= _now()))
+        return is_due & row.queue.not_in(list(skipped)) if skipped else is_due

@@ -1,0 +1,159 @@
+"""A transactional outbox for SQLAlchemy: a task runs if, and only if, its database transaction commits."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, ParamSpec
+
+from sqlalchemy import Connection, Engine, MetaData
+from sqlalchemy.orm import Session, scoped_session
+
+from . import asyncio as aio
+from ._client import _tracing
+from ._client._options import Duration, seconds
+from ._connection._protocol import Call
+from ._outbox import _format
+from ._outbox._drivers import AsyncDriver, BlockingDriver, Driver
+from ._outbox._sender import RateLimitedLog, Sender
+from ._outbox._table import OutboxTable
+from ._tasks import _capture
+from .tasks import Task
+from .worker import Worker
+
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
+
+    _Session = Session | scoped_session[Any] | Connection
+    _AsyncSession = AsyncSession | async_scoped_session[Any] | AsyncConnection
+
+__all__ = ["Outbox"]
+
+P = ParamSpec("P")
+
+
+class Outbox:
+    """Adds the table `disque_outbox` to `metadata`. A running worker sends the committed rows every `poll` seconds."""
+
+    def __init__(
+        self, worker: Worker | aio.Worker, engine: Engine | AsyncEngine, metadata: MetaData, *, poll: Duration = 0.25
+    ) -> None:
+        self._is_async = _is_async_instance(engine, "AsyncEngine")
+        if not isinstance(worker, (Worker, aio.Worker)):
+            raise TypeError(f"the outbox needs a Worker, not {type(worker).__name__}")
+        if not (self._is_async or isinstance(engine, Engine)):
+            raise TypeError(f"the outbox needs an Engine or an AsyncEngine, not {type(engine).__name__}")
+        if self._is_async and not worker._is_async:
+            raise TypeError("an AsyncEngine needs disque.asyncio.Worker; give the outbox of a thread worker an Engine")
+        if not isinstance(metadata, MetaData):
+            raise TypeError(f"the outbox needs a MetaData, such as Base.metadata, not {type(metadata).__name__}")
+        self._poll = seconds(poll)
+        if not (isinstance(self._poll, (int, float)) and 0 < self._poll < math.inf):
+            raise ValueError(f"poll must be a positive number of seconds, not {poll!r}")
+        self._table = OutboxTable(metadata, engine.dialect.name)
+        # A sender that froze within a transaction would keep all others from taking over its lock.
+        is_sqlite = engine.dialect.name == "sqlite"
+        self._engine = engine if is_sqlite else engine.execution_options(isolation_level="AUTOCOMMIT")
+        self._worker, self._producer = worker, worker._task_producer
+        #: The enqueued tasks by queue, for a capture. They may belong to other workers.
+        self._tasks: dict[str, Task[..., Any]] = {}
+        self._log = RateLimitedLog()
+        worker._services.append(self._asending if worker._is_async else self._sending)
+
+    def enqueue(self, session: _Session, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Insert the task's job in the session's transaction. This needs no connection to disque."""
+        _check_session(session, "enqueue")
+        with self._new_row(task, args, kwargs) as row:
+            session.execute(self._table.insert, row)
+
+    async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        _check_async_session(session, "enqueue")
+        with self._new_row(task, args, kwargs) as row:
+            await session.execute(self._table.insert, row)
+
+    def flush(self, session: _Session | None = None) -> None:
+        """Send rows until none is sendable, or another sender has the lock. Errors of the database are raised.
+
+        Within `capture`, move the rows into the capture. Only there, they can be read through a test's `session`.
+        """
+        if session is not None:
+            _check_session(session, "flush")
+        elif self._is_async:
+            raise TypeError("with an AsyncEngine, use aflush")
+        driver = BlockingDriver(self._producer, self._engine, session)
+        driver.run(self._flush(driver, session))
+
+    async def aflush(self, session: _AsyncSession | None = None) -> None:
+        if session is not None:
+            _check_async_session(session, "flush")
+        elif not self._is_async:
+            return await asyncio.to_thread(self.flush)
+        driver = AsyncDriver(self._producer, self._engine, session)
+        await driver.run(self._flush(driver, session))
+
+    @contextmanager
+    def _new_row(self, task: Task[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Iterator[dict[str, str]]:
+        if not isinstance(task, Task):
+            raise TypeError(f"the outbox needs a task, as @worker.task returns it, not {type(task).__name__}")
+        body, options = task._single_job(args, kwargs)
+        self._tasks[task.queue] = task
+        with _tracing.tracer.send(task.queue, options.get("attributes")) as sending:
+            if sending.attributes:
+                options["attributes"] = sending.attributes
+            yield {"queue": task.queue, "job": _format.encode(task.queue, task._wrap(body), options)}
+
+    def _flush(self, driver: Driver, session: object) -> Call[None]:
+        if _capture.active:
+            return self._move_to_capture(driver)
+        if session is not None:
+            raise ValueError("flush takes a session only within capture, since it would send uncommitted rows")
+        return Sender(self._table, driver, self._log).flush()
+
+    def _move_to_capture(self, driver: Driver) -> Call[None]:
+        """Move one row at a time, because an eager capture runs its task, which may raise, enqueue or flush."""
+        while rows := (yield from driver.query(self._table.read((), 1))):
+            row, job = rows[0], _format.decode(rows[0].job)
+            if not (task := self._tasks.get(row.queue) or self._worker._tasks.get(row.queue)):
+                raise LookupError(f"disque_outbox has a row for {row.queue}, which is no task of this worker")
+            yield from driver.query(self._table.delete([row.id]))
+            yield "call", partial(driver.add_task, task, row.queue, job.body, job.add_options())
+
+    @contextmanager
+    def _sending(self) -> Iterator[None]:
+        driver = BlockingDriver(self._producer, self._engine)
+        with driver.in_background(Sender(self._table, driver, self._log).poll(self._poll)):
+            yield
+
+    @asynccontextmanager
+    async def _asending(self) -> AsyncIterator[None]:
+        if self._is_async:
+            driver = AsyncDriver(self._producer, self._engine)
+            async with driver.in_background(Sender(self._table, driver, self._log).poll(self._poll)):
+                yield
+        else:
+            with ExitStack() as sending:
+                sending.enter_context(self._sending())
+                yield
+                await asyncio.to_thread(sending.close)
+
+
+def _is_async_instance(value: object, *classes: str) -> bool:
+    """Importing SQLAlchemy's asyncio extension would fail in an application without greenlet."""
+    module = sys.modules.get("sqlalchemy.ext.asyncio")
+    return module is not None and isinstance(value, tuple(getattr(module, name) for name in classes))
+
+
+def _check_session(session: object, method: str) -> None:
+    if not isinstance(session, (Session, scoped_session, Connection)):
+        kind = type(session).__name__
+        raise TypeError(f"{method} needs a Session or a Connection, not {kind}; a{method} takes those of asyncio")
+
+
+def _check_async_session(session: object, method: str) -> None:
+    if not _is_async_instance(session, "AsyncSession", "async_scoped_session", "AsyncConnection"):
+        kind = type(session).__name__
+        raise TypeError(f"a{method} needs an AsyncSession or an AsyncConnection, not {kind}; {method} takes the others")

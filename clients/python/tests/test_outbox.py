@@ -1,0 +1,195 @@
+"""The outbox's API, on SQLite. tests/clients/outbox has the sender's rules, PostgreSQL and faults."""
+
+import asyncio
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import uuid
+from datetime import timedelta
+from unittest import mock
+
+import pydantic
+from disque import Worker, opentelemetry
+from disque import asyncio as aio
+from disque.sqlalchemy import Outbox
+from disque.testing import capture
+from opentelemetry.sdk.trace import TracerProvider
+from servers import PATIENCE, eventually
+from sqlalchemy import MetaData, create_engine, event, exc, text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from support import ServerTest
+
+
+class Parcel(pydantic.BaseModel, extra="forbid"):
+    weight: int = 1
+
+
+class OutboxTest(ServerTest):
+    def setUp(self):
+        self.node, self.shipped, metadata = self.server(), [], MetaData()
+        self.path = self.enter(tempfile.TemporaryDirectory()) + "/shop.db"
+        self.engine = create_engine(f"sqlite:///{self.path}")
+        self.addCleanup(self.engine.dispose)
+        self.worker = Worker(self.node.address)
+        self.ship = self.worker.task(queue="ship")(lambda order: self.shipped.append(order))
+        self.outbox = Outbox(self.worker, self.engine, metadata, poll=timedelta(milliseconds=10))
+        metadata.create_all(self.engine)
+
+    def commit(self, task, *values):
+        with self.engine.begin() as connection:
+            for value in values:
+                self.assertIsNone(self.outbox.enqueue(connection, task, value))
+
+    def count(self):
+        with self.engine.connect() as connection:
+            return connection.scalar(text("SELECT count(*) FROM disque_outbox"))
+
+
+class Enqueueing(OutboxTest):
+    def test_a_row_follows_its_savepoint_and_its_transaction(self):
+        with capture(eager=True), Session(self.engine) as session:
+            for end in ("rollback", "commit"):
+                self.outbox.enqueue(session, self.ship, end)
+                with session.begin_nested():
+                    self.outbox.enqueue(session, self.ship, f"released before {end}")
+                with session.begin_nested() as savepoint:
+                    self.outbox.enqueue(session, self.ship, "undone")
+                    savepoint.rollback()
+                self.outbox.flush()
+                self.assertEqual(self.shipped, [])
+                getattr(session, end)()
+            self.outbox.flush()
+        self.assertEqual((self.shipped, self.count()), (["commit", "released before commit"], 0))
+
+    def test_a_capture_reads_through_the_session_of_a_test(self):
+        task = self.worker.task(lambda session, task: None).using(delay=5, max_len=3)
+        session = scoped_session(sessionmaker(self.engine))
+        self.addCleanup(session.remove)
+        with capture() as tasks:
+            self.outbox.enqueue(session, task, session=1, task=2)
+            self.outbox.flush(session)
+            task.enqueue(session=1, task=2)
+        moved, direct = tasks.enqueued
+        self.assertEqual((moved.arguments, moved.options), (direct.arguments, direct.options))
+
+    def test_bad_input_raises_before_any_sql_and_good_input_takes_one_statement(self):
+        statements, session = [], self.enter(Session(self.engine))
+        event.listen(self.engine, "before_cursor_execute", lambda *args: statements.append(args[2]))
+        options = [{"prepared": 1}, {"asynchronous": True}, {"group": "g", "barrier": True}, {"lease": timedelta(0)}]
+        options += [{"rerun": True}, {"window": 1}, {"replace": True}, {"priority": "high"}, {"priority": 1.5}]
+        options += [{"key": uuid.uuid4()}, {"key": b"\xff"}, {"group": "\ud800"}, {"attributes": {"a": []}}]
+        tasks = [print, "ship", self.worker.task(queue="\0")(abs), *(self.ship.using(**each) for each in options)]
+        calls = [(session, task, 1) for task in tasks] + [(session, self.ship), (session, self.ship, object())]
+        calls += [(other, self.ship, 1) for other in (self.engine, self.engine.pool, None, AsyncSession())]
+        for call in calls:
+            self.assertRaises((TypeError, ValueError), self.outbox.enqueue, *call)
+        self.assertRaisesRegex(TypeError, "AsyncSession", asyncio.run, self.outbox.aenqueue(session, self.ship, 1))
+        self.assertRaisesRegex(ValueError, "only within capture", self.outbox.flush, session)
+        self.outbox.enqueue(session, self.ship.using(key=17, group=b"g", barrier=False, prepared=None), 1)
+        self.assertEqual(len(statements), 1)
+
+    def test_the_constructor_checks_its_arguments(self):
+        for poll in (0, -1, float("nan"), "often", None):
+            self.assertRaisesRegex(ValueError, "poll", Outbox, self.worker, self.engine, MetaData(), poll=poll)
+        for engine in (create_async_engine("sqlite+aiosqlite://"), "sqlite://", Session()):
+            self.assertRaisesRegex(TypeError, "Engine", Outbox, self.worker, engine, MetaData())
+        mysql = create_engine("mysql://", module=mock.MagicMock(paramstyle="format"))
+        self.assertRaisesRegex(ValueError, "not mysql", Outbox, self.worker, mysql, MetaData())
+
+    def test_sqlalchemy_and_greenlet_are_optional(self):
+        for missing, module in (("sqlalchemy", "disque.asyncio"), ("greenlet", "disque.sqlalchemy")):
+            program = f"import sys; sys.modules['{missing}'] = None; import {module}"
+            subprocess.run([sys.executable, "-c", program], check=True)
+
+
+class Sending(OutboxTest):
+    def test_the_body_keeps_its_markers(self):
+        @self.worker.task
+        def weigh(parcel: Parcel):
+            pass
+
+        self.commit(weigh.using(key="stored"), Parcel())
+        self.outbox.flush()
+        weigh.using(key="direct").enqueue(Parcel())
+        bodies = [job.text for job in self.client(self.node).fetch("weigh", count=2)]
+        self.assertEqual(bodies, ['{"parcel":{"weight" \t :1}}  '] * 2)
+
+    def test_the_job_continues_the_trace_of_its_producer(self):
+        opentelemetry.enable(provider := TracerProvider())
+        self.addCleanup(opentelemetry.disable)
+        with provider.get_tracer("shop").start_as_current_span("request") as span:
+            self.commit(self.ship, 1)
+        self.outbox.flush()
+        [job] = self.client(self.node).fetch("ship")
+        self.assertIn(f"{span.get_span_context().trace_id:032x}", job.attributes["traceparent"])
+
+    def test_flush_raises_the_errors_of_the_database(self):
+        self.assertRaises(exc.OperationalError, Outbox(self.worker, create_engine("sqlite://"), MetaData()).flush)
+
+    def test_a_worker_sends_only_between_its_start_and_stop_hooks(self):
+        seen = []
+        for register in (self.worker.on_start, self.worker.on_stop):
+            register(lambda: seen.append("disque-outbox" in [each.name for each in threading.enumerate()]))
+        self.commit(self.ship, 1)
+        (thread := threading.Thread(target=self.worker.run, daemon=True)).start()
+        eventually(lambda: self.shipped and not self.count(), "the task has run")
+        self.worker.stop()
+        thread.join(PATIENCE)
+        self.assertEqual(seen, [False, False])
+
+    def test_asyncio(self):
+        async def main():
+            worker, engine = aio.Worker(self.node.address), create_async_engine(f"sqlite+aiosqlite:///{self.path}")
+            outbox = Outbox(worker, engine, MetaData())
+            self.assertRaisesRegex(TypeError, "use aflush", outbox.flush)
+
+            @worker.task
+            async def stop():
+                worker.stop()
+
+            async with engine.begin() as connection:
+                with capture(eager=True):
+                    await outbox.aenqueue(connection, self.ship, 1)
+                    await outbox.aflush(connection)
+                await outbox.aenqueue(connection, stop)
+            await asyncio.wait_for(worker.run(), PATIENCE)
+            await engine.dispose()
+
+        asyncio.run(main())
+        self.assertEqual((self.shipped, self.count()), ([1], 0))
+
+    def test_a_sender_reads_fewer_rows_if_a_batch_takes_all_its_time(self):
+        self.commit(self.ship, *range(10))
+        self.slow_down(1)
+        self.outbox.flush()
+        self.assertEqual(self.client(self.node).length("ship"), 10)
+
+    def test_a_sender_starts_no_send_when_its_time_is_up(self):
+        self.commit(self.ship, 1)
+        self.slow_down(5)
+        self.assertRaises(TimeoutError, self.outbox.flush)
+        self.assertEqual(self.count(), 1)
+
+    def test_failing_queues_do_not_take_turns_in_blocking_another(self):
+        for queue in ("paused-1", "paused-2"):
+            self.client(self.node).command("PAUSE", queue, "in")
+            self.commit(self.worker.task(queue=queue, group="g")(abs), *range(200))
+        self.commit(self.ship, 1)
+        self.slow_down(0.011)
+        with self.assertLogs("disque", "WARNING"):
+            self.outbox.flush()
+        self.assertEqual(self.count(), 400)
+
+    def slow_down(self, seconds):
+        """Make each row that the sender asks for seem to take so long."""
+        lags = []
+        self.enter(mock.patch("disque._outbox._sender.time", monotonic=lambda: time.monotonic() + sum(lags)))
+
+        @event.listens_for(self.engine, "before_cursor_execute")
+        def lag(connection, cursor, statement, parameters, *_):
+            if " AS now" in statement:
+                *_, limit, _offset = parameters
+                lags.append(seconds * limit)
