@@ -21,6 +21,7 @@ const { duration, milliseconds } = require('./words.js');
  * @property {Word[]} options
  * @property {'own' | 'generated' | 'none'} key
  * @property {number} [window] That of a generated key.
+ * @property {boolean} [withState] The job's own key has the prefix of generated ones, and must be looked up.
  * @property {import('./deadline.js').Deadline} [deadline]
  */
 
@@ -94,7 +95,7 @@ async function addJob(cluster, adding) {
  * @param {Adding} adding
  * @param {import('./cluster.js').Sendings} sendings
  */
-async function send(cluster, { job, timeout, options, key: kind, window = WINDOW, deadline }, sendings) {
+async function send(cluster, { job, timeout, options, key: kind, window = WINDOW, withState, deadline }, sendings) {
   const key = kind === 'generated' ? generateKey() : undefined;
   /** @type {number | undefined} */
   let firstSentAt;
@@ -103,6 +104,7 @@ async function send(cluster, { job, timeout, options, key: kind, window = WINDOW
     firstSentAt ??= performance.now();
     if (key && sendings.loss && performance.now() - firstSentAt > window - MARGIN) throw sendings.loss;
     const keyWords = key ? ['DEDUP', key, 'WINDOW', duration(window), ...(isResend ? ['WITHSTATE'] : [])] : [];
+    if (withState) keyWords.push('WITHSTATE');
     return ['ADDJOB', ...job, isResend && deadline ? deadline.fit(timeout) : timeout, ...keyWords, ...options];
   };
   try {

@@ -3,6 +3,7 @@ import type { ConnectionOptions } from 'node:tls';
 
 import type { JsonTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
+export * from './outbox.js';
 export * from './tasks.js';
 
 /** PEM text, or the path of a PEM file. Files are read again for each new connection. */

@@ -4,7 +4,8 @@
 'use strict';
 
 const { Disque } = require('./client.js');
+const { Outbox } = require('./outbox/outbox.js');
 const { Then } = require('./then.js');
 const { Worker } = require('./worker.js');
 
-module.exports = { Disque, Then, Worker, ...require('./errors.js') };
+module.exports = { Disque, Outbox, Then, Worker, ...require('./errors.js') };

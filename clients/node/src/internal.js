@@ -20,6 +20,12 @@ const PREPARE = Symbol('prepare');
 const SUPERVISOR = Symbol('supervisor');
 /** A method of `Worker` that returns the functions to run a task's job without a server. */
 const RUN_HERE = Symbol('runHere');
+/** A method of a task that resolves to the body and the stated options of a job, without a server. */
+const SERIALIZE = Symbol('serialize');
+/** The functions that a `Worker` calls after its start hooks. Each returns one that it awaits before its stop hooks. */
+const SERVICES = Symbol('services');
+/** A method of `Worker` that gives an error to its listeners, or logs it. */
+const REPORT = Symbol('report');
 
 /**
  * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
@@ -31,4 +37,18 @@ const RUN_HERE = Symbol('runHere');
 /** @type {{ current?: TaskRecorder }} */
 const CAPTURE = {};
 
-module.exports = { CLUSTER, POLICIES, STATE, ROUTE, CALL, DECLARATION, PREPARE, SUPERVISOR, RUN_HERE, CAPTURE };
+module.exports = {
+  CLUSTER,
+  POLICIES,
+  STATE,
+  ROUTE,
+  CALL,
+  DECLARATION,
+  PREPARE,
+  SUPERVISOR,
+  RUN_HERE,
+  SERIALIZE,
+  SERVICES,
+  REPORT,
+  CAPTURE,
+};

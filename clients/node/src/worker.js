@@ -14,7 +14,7 @@ const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, DECLARATION, RUN_HERE, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, REPORT, RUN_HERE, SERVICES, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
@@ -68,6 +68,7 @@ class Worker extends EventEmitter {
   #around = [];
   #startHooks = [];
   #stopHooks = [];
+  #services = [];
   /** Whether this run fetches from a queue. */
   #isChosen;
   #slots = new Slots();
@@ -159,6 +160,14 @@ class Worker extends EventEmitter {
     return { protocol: PROTOCOL, serve: (settings) => serve(this, settings) };
   }
 
+  get [SERVICES]() {
+    return this.#services;
+  }
+
+  [REPORT](error) {
+    this.#tell(error);
+  }
+
   [RUN_HERE](queue) {
     const task = this.#tasks.get(queue);
     return task && { run: (job) => this.#call(() => task.handleInTest(job), job), afterDeadLetter: (job, error) => task.afterDeadLetter(job, error) };
@@ -202,7 +211,8 @@ class Worker extends EventEmitter {
       if (!(await this.#runStartHooks(hurry.signal))) return;
       this.#startKeeper();
       supervisor?.send({ type: 'ready', connection: this.#connection, name: CONNECTION_NAME, grace: this.grace, queues: this.#served() });
-      await this.#serve(hurry.signal);
+      const stops = supervisor?.isIsolator ? [] : this.#services.map((start) => start());
+      await this.#serve(hurry.signal).finally(() => Promise.all(stops.map((stop) => stop())));
       for (const hook of this.#stopHooks) await this.#callers.run(hook).catch((error) => this.#tell(error));
     } finally {
       leaveSignals();

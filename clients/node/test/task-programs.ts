@@ -2,11 +2,13 @@
 
 import { mock } from 'node:test';
 
+import { Pool } from 'pg';
 import { z } from 'zod';
 
 import {
   Disque,
   type Job,
+  Outbox,
   type ResultOf,
   type RunningJob,
   type RunOptions,
@@ -157,3 +159,21 @@ worker.task('dated', ({ at }) => at, {
 worker.task('wrong', (data: number) => data, { onFinalFailure: (data: string) => data });
 const shared: RunOptions = { concurrency: 1 };
 await worker.task('shared', () => {}, shared).enqueue();
+
+export async function outboxes(pool: Pool) {
+  const [outbox, client] = [new Outbox(worker, pool, { poll: 100 }), await pool.connect()];
+  const ship = worker.task('ship', (data: { order: number }) => data.order);
+  const remind = worker.task('remind', () => {}, { schema: z.object({ at: z.date() }) });
+  const tick = worker.task('tick', () => {});
+  await outbox.enqueue(client, ship, { order: 17 }, { delay: 1, after: [ship.handle('id')] });
+  await outbox.enqueue(client, remind, { at: new Date() });
+  await outbox.enqueue({ sql: (parts, ...values) => client.query(parts.join('?'), values) }, tick);
+  // @ts-expect-error The data has another type.
+  await outbox.enqueue(client, ship, { order: '17' });
+  // @ts-expect-error The data is missing.
+  await outbox.enqueue(client, ship);
+  // @ts-expect-error A pool has no transaction.
+  await outbox.enqueue(pool, ship, { order: 17 });
+  // @ts-expect-error The outbox has no such option.
+  await outbox.enqueue(client, ship, { order: 17 }, { prepared: 1 });
+}

@@ -6,7 +6,7 @@ const { isDeepStrictEqual } = require('node:util');
 
 const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
-const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE } = require('../internal.js');
+const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
 const { warnOnce, withCall } = require('../options.js');
@@ -105,6 +105,18 @@ class Task {
       [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) =>
         this.#prepare(request, predecessorQueue),
     });
+  }
+
+  /**
+   * @param {unknown} data
+   * @param {Options} [given]
+   */
+  async [SERIALIZE](data, given) {
+    const { jsons, changes, options, batch } = this.#request([data], given);
+    if (options.rerun) checkRerun(options, batch !== undefined);
+    const json = await this.#check(jsons[0], changes[0]);
+    const marker = this.#schema && options.key != null ? TYPED : '';
+    return { body: encodeBody(json + marker, batch), options, members: batch?.members.map(([, id]) => id) };
   }
 
   /** @param {string} id */

@@ -1,0 +1,110 @@
+// A transactional outbox for PostgreSQL: a task runs if, and only if, its database transaction commits.
+
+'use strict';
+
+const { DisqueError } = require('../errors.js');
+const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
+const { given, refuseUnknown } = require('../options.js');
+const { withPlainDefaults } = require('../tasks/options.js');
+const { Task } = require('../tasks/task.js');
+const { atMost, sleep } = require('../timing.js');
+const { tracing } = require('../tracing.js');
+const { Worker } = require('../worker.js');
+const { decodeJob, encodeJob } = require('./format.js');
+const { Sender } = require('./sender.js');
+const { SCHEMA, OutboxTable } = require('./table.js');
+
+const LOG_INTERVAL = 10_000;
+/** How long a stopping worker waits for its sender to release the lock. */
+const STOP_TIME = 3000;
+
+class Outbox {
+  static schema = SCHEMA;
+
+  #worker;
+  #table;
+  /** @type {Map<string, number>} */
+  #silentUntil = new Map();
+
+  /**
+   * @param {Worker} worker
+   * @param {import('../outbox.d.ts').OutboxPool} pool
+   * @param {import('../outbox.d.ts').OutboxOptions} [options]
+   */
+  constructor(worker, pool, options) {
+    if (!(worker instanceof Worker)) throw new TypeError('the outbox needs a Worker');
+    refuseUnknown(options, ['poll']);
+    const { poll = 250 } = given(options);
+    if (!(Number.isFinite(poll) && poll > 0))
+      throw new TypeError(`poll must be a positive number of milliseconds, not ${poll}`);
+    this.#worker = worker;
+    this.#table = OutboxTable.inPool(pool);
+    worker[SERVICES].push(() => this.#start(pool, poll));
+  }
+
+  /**
+   * @param {unknown} client
+   * @param {Task} task
+   * @param {unknown} data
+   * @param {import('../tasks/options.js').Options} [options]
+   */
+  async enqueue(client, task, data, options) {
+    const table = OutboxTable.inTransaction(client);
+    if (!(task instanceof Task)) throw new TypeError('the outbox needs a task, as worker.task returns it');
+    const queue = String(task.queue);
+    const job = await task[SERIALIZE](data, options);
+    await tracing.tracer.send({ queue, attributes: job.options.attributes }, (attributes) =>
+      table.insert(queue, encodeJob(queue, { ...job, options: { ...job.options, attributes } })),
+    );
+  }
+
+  /** @param {unknown} [client] */
+  async flush(client) {
+    const capture = CAPTURE.current;
+    if (!capture && client != null)
+      throw new TypeError('flush takes a client only within capture, since it would send uncommitted rows');
+    if (!capture) return new Sender(this.#table, this.#worker.disque, this.#warn).flush();
+    const table = client == null ? this.#table : OutboxTable.inTransaction(client);
+    // Rows move one at a time, because an eager capture runs their tasks, which may throw, enqueue or flush.
+    for (let row; (row = await table.first());) {
+      const { body, options } = decodeJob(row.job);
+      await table.delete([row.id]);
+      await capture.add(row.queue, [body], withPlainDefaults(options));
+    }
+  }
+
+  /**
+   * Starts to poll, and returns the function that stops it. During a capture, the rows are left to the test.
+   *
+   * @param {import('../outbox.d.ts').OutboxPool} pool
+   * @param {number} interval
+   */
+  #start(pool, interval) {
+    const stopping = new AbortController();
+    const sender = new Sender(this.#table, this.#worker.disque, this.#warn, stopping.signal);
+    /** @param {NodeJS.ErrnoException} error */
+    const onError = (error) => this.#warn('the table cannot be used', error.message || String(error.code), error);
+    // Without a listener, the loss of the sender's idle connection would end the process.
+    pool.on('error', onError);
+    const polling = (async () => {
+      while (!stopping.signal.aborted) {
+        if (!CAPTURE.current) await sender.flush().catch(onError);
+        await sleep(interval, stopping.signal);
+      }
+      pool.off('error', onError);
+    })();
+    return () => {
+      stopping.abort();
+      return atMost(polling, STOP_TIME);
+    };
+  }
+
+  /** @type {(subject: string, text: string, cause: unknown) => void} */
+  #warn = (subject, text, cause) => {
+    if (performance.now() < (this.#silentUntil.get(subject) ?? 0)) return;
+    this.#silentUntil.set(subject, performance.now() + LOG_INTERVAL);
+    this.#worker[REPORT](new DisqueError(`disque_outbox: ${subject}: ${text}`, { cause }));
+  };
+}
+
+module.exports = { Outbox };

@@ -1,0 +1,171 @@
+// Sends the committed rows of the outbox, and deletes them.
+
+'use strict';
+
+const { randomUUID } = require('node:crypto');
+
+const { RESEND_PREFIX } = require('../adding.js');
+const { DEFAULT_TIMEOUT, Deadline } = require('../deadline.js');
+const { DisqueError, Refused } = require('../errors.js');
+const { POLICIES } = require('../internal.js');
+const { withCall } = require('../options.js');
+const { isOutage, wasAdmitted } = require('../replies.js');
+const { withDefaults } = require('../tasks/options.js');
+const { decodeJob } = require('./format.js');
+
+/**
+ * @typedef {import('./table.js').Row} Row
+ * @typedef {import('./format.js').StoredJob} StoredJob
+ * @typedef {object} Round What a sender does while it has the lock.
+ * @property {number} sendsUntil
+ * @property {string[]} sent
+ * @property {{ id: string, error: string, postpone: boolean }[]} failures
+ * @property {Set<string>} failedQueues
+ */
+
+const BATCH_ROWS = 200;
+/** The time in which a round starts sends. With the deadline of the last one, the round ends before its lock does. */
+const SEND_TIME = 4000;
+/** How long a queue is skipped after a failure that concerns all its rows. */
+const SKIP_TIME = 2000;
+/** The time for which a generated key finds the job of a row that was sent but not deleted. */
+const WINDOW = 3_600_000;
+
+class Sender {
+  #table;
+  #disque;
+  #warn;
+  #stopping;
+  /** @type {Map<string, number>} */
+  #skippedUntil = new Map();
+  #limit = BATCH_ROWS;
+
+  /**
+   * @param {import('./table.js').OutboxTable} table
+   * @param {import('../client.js').Disque} disque
+   * @param {(subject: string, text: string, cause: unknown) => void} warn
+   * @param {AbortSignal} [stopping]
+   */
+  constructor(table, disque, warn, stopping) {
+    this.#table = table;
+    this.#disque = disque;
+    this.#warn = warn;
+    this.#stopping = stopping;
+  }
+
+  async flush() {
+    this.#resumeQueues();
+    while (!this.#stopping?.aborted && (await this.#table.probe([...this.#skippedUntil.keys()]))) {
+      const owner = randomUUID();
+      /** @type {Round} */
+      const round = { sendsUntil: performance.now() + SEND_TIME, sent: [], failures: [], failedQueues: new Set() };
+      if (!(await this.#table.lock(owner))) return;
+      try {
+        if (!(await this.#sendBatch(round))) return;
+      } finally {
+        await this.#table.delete(round.sent, owner);
+      }
+    }
+  }
+
+  /** Resolves to whether more rows may be due. @param {Round} round */
+  async #sendBatch(round) {
+    const limit = this.#limit;
+    const rows = await this.#table.read([...this.#skippedUntil.keys()], limit);
+    // Rows may be so large that reading a whole batch leaves no time to send any.
+    const isLate = performance.now() >= round.sendsUntil;
+    this.#limit = isLate ? 1 : Math.min(BATCH_ROWS, 2 * limit);
+    if (isLate && limit === 1)
+      throw new DisqueError(`locking and reading disque_outbox took more than ${SEND_TIME} ms`);
+    await this.#sendInOrder(rows, round);
+    for (const queue of round.failedQueues) this.#skippedUntil.set(queue, performance.now() + SKIP_TIME);
+    // After a failure, resuming would let failing queues take turns in filling every batch.
+    if (round.failedQueues.size === 0) this.#resumeQueues();
+    if (round.failures.length > 0) await this.#table.recordErrors(round.failures);
+    return rows.length === limit || performance.now() >= round.sendsUntil;
+  }
+
+  #resumeQueues() {
+    for (const [queue, end] of this.#skippedUntil) if (performance.now() >= end) this.#skippedUntil.delete(queue);
+  }
+
+  /**
+   * Sends each row after the previous ones with its group or key. Those are one namespace, since `rerun` groups by its key.
+   *
+   * @param {Row[]} rows
+   * @param {Round} round
+   */
+  async #sendInOrder(rows, round) {
+    /** @type {Map<string, Promise<boolean>>} */
+    const latest = new Map();
+    const sends = rows.map((row) => {
+      let job;
+      try {
+        job = decodeJob(row.job);
+      } catch (error) {
+        return this.#fail(row, error, {}, round);
+      }
+      const createdAt = performance.now() - Math.max(0, Number(row.age));
+      const names = [job.options.group, job.options.key].flatMap((name) =>
+        name == null ? [] : `${row.queue}\0${name}`,
+      );
+      const send = Promise.all(names.map((name) => latest.get(name) ?? true)).then(
+        (earlier) => earlier.every(Boolean) && this.#send(row, job, createdAt, round),
+      );
+      for (const name of names) latest.set(name, send);
+      return send;
+    });
+    await Promise.all(sends);
+  }
+
+  /**
+   * Resolves to whether later rows may follow.
+   *
+   * @param {Row} row
+   * @param {StoredJob} job
+   * @param {number} createdAt
+   * @param {Round} round
+   */
+  async #send(row, { token, body, options, members }, createdAt, round) {
+    if (this.#stopping?.aborted || performance.now() >= round.sendsUntil) return false;
+    try {
+      const deadline = Deadline.ofTask(DEFAULT_TIMEOUT);
+      const policy = await this.#disque[POLICIES].of(row.queue, deadline);
+      const withState = options.key == null;
+      const delay = options.delay && Math.max(0, Math.ceil(createdAt + options.delay - performance.now()));
+      const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
+      const memberIds = members && [...(options.after ?? []), ...members];
+      const adding = withCall(withDefaults(stated, policy, memberIds), { deadline, memberIds, withState });
+      await this.#disque.add(row.queue, body, adding);
+      round.sent.push(row.id);
+      return true;
+    } catch (error) {
+      return this.#fail(row, error, options, round);
+    }
+  }
+
+  /**
+   * Returns whether later rows may follow.
+   *
+   * @param {Row} row
+   * @param {any} error
+   * @param {StoredJob['options']} options
+   * @param {Round} round
+   */
+  #fail({ id, queue }, error, { replicate }, round) {
+    const postpone =
+      error instanceof Refused && !isOutage(error)
+        ? error.code === 'ERR' || (error.code === 'NOREPL' && replicate != null)
+        : error instanceof TypeError || error instanceof RangeError;
+    // PostgreSQL stores neither NUL nor half a surrogate pair.
+    const text = Buffer.from(String(error?.message).replaceAll('\0', ' ')).toString('utf8', 0, 1000);
+    round.failures.push({ id: String(id), error: text, postpone });
+    this.#warn(`a job for ${queue} stays unsent`, `row ${id}: ${text}`, error);
+    // A replication timeout takes a whole round, so other queues get the next one.
+    if (postpone && !wasAdmitted(error)) return true;
+    round.failedQueues.add(queue);
+    return false;
+  }
+}
+
+module.exports = { Sender };

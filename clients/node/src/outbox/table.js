@@ -1,0 +1,121 @@
+// The table `disque_outbox` and its SQL statements. All times come from the database's clock.
+//
+// Row -1 is the sender's lock. Its `job` names the owner, and its `due` is when the lock expires.
+
+'use strict';
+
+/**
+ * @typedef {(parts: TemplateStringsArray, ...values: any[]) => PromiseLike<any>} Sql Runs a statement, with its values as parameters.
+ * @typedef {{ id: string, queue: string, job: string, age: string }} Row `age` is in milliseconds.
+ */
+
+const SCHEMA = `CREATE TABLE IF NOT EXISTS disque_outbox (
+  id bigserial PRIMARY KEY,
+  queue text NOT NULL,
+  job text NOT NULL,
+  created timestamptz NOT NULL,
+  due timestamptz,
+  error text
+)`;
+
+/** @param {any} value */
+const isPool = (value) => typeof value?.query === 'function' && typeof value.totalCount === 'number';
+
+/** @type {(client: import('../outbox.d.ts').OutboxClient | import('../outbox.d.ts').OutboxPool) => Sql} */
+function sqlOf(client) {
+  return (parts, ...values) => {
+    const text = parts.reduce((start, part, number) => `${start}$${number}${part}`);
+    return client.query(text, values);
+  };
+}
+
+class OutboxTable {
+  #sql;
+
+  /** @param {Sql} sql */
+  constructor(sql) {
+    this.#sql = sql;
+  }
+
+  /** Each statement commits by itself, so a frozen sender holds no lock of the database. @param {any} pool */
+  static inPool(pool) {
+    if (!isPool(pool)) throw new TypeError('the outbox needs a Pool of node-postgres');
+    return new OutboxTable(sqlOf(pool));
+  }
+
+  /** @param {any} client A client of node-postgres, or an adapter. */
+  static inTransaction(client) {
+    if (isPool(client)) throw new TypeError('the outbox needs the client of a transaction, not a pool');
+    if (['query', 'connect', 'end'].every((name) => typeof client?.[name] === 'function'))
+      return new OutboxTable(sqlOf(client));
+    if (typeof client?.sql !== 'function')
+      throw new TypeError('the outbox needs a client of node-postgres, or an adapter { sql } for another library');
+    return new OutboxTable((...query) => {
+      const result = client.sql(...query);
+      // Drizzle and Knex run a query only when it is awaited.
+      if (typeof result?.then !== 'function') throw new TypeError("the adapter's sql must return its query's promise");
+      return result;
+    });
+  }
+
+  /** `now()` would be the start of the transaction. @param {string} queue @param {string} job */
+  async insert(queue, job) {
+    await this.#sql`INSERT INTO disque_outbox (queue, job, created) VALUES (${queue}, ${job}, statement_timestamp())`;
+  }
+
+  /** Resolves to whether a row is due, and no sender has the lock. @param {string[]} skipped */
+  async probe(skipped) {
+    const { rows } = await this.#sql`
+      SELECT id FROM disque_outbox
+      WHERE id > 0 AND (due IS NULL OR due <= now()) AND queue <> ALL(${skipped})
+        AND NOT EXISTS (SELECT FROM disque_outbox WHERE id = -1 AND due > now())
+      ORDER BY id LIMIT 1`;
+    return rows.length > 0;
+  }
+
+  /** Resolves to whether `owner` has got the lock. @param {string} owner */
+  async lock(owner) {
+    const { rowCount } = await this.#sql`
+      INSERT INTO disque_outbox (id, queue, job, created, due)
+      VALUES (-1, '', ${owner}, now(), now() + interval '10 seconds')
+      ON CONFLICT (id) DO UPDATE SET job = excluded.job, created = excluded.created, due = excluded.due
+      WHERE disque_outbox.due <= now()`;
+    return rowCount > 0;
+  }
+
+  /**
+   * Reads from the lowest ID each time, because transactions do not commit in the order of their IDs.
+   *
+   * @param {string[]} skipped
+   * @param {number} limit
+   * @returns {Promise<Row[]>}
+   */
+  async read(skipped, limit) {
+    const { rows } = await this.#sql`
+      SELECT id, queue, job, 1000 * extract(epoch FROM now() - created) AS age FROM disque_outbox
+      WHERE id > 0 AND (due IS NULL OR due <= now()) AND queue <> ALL(${skipped})
+      ORDER BY id LIMIT ${limit}`;
+    return rows;
+  }
+
+  /** @param {{ id: string, error: string, postpone: boolean }[]} failures */
+  async recordErrors(failures) {
+    await this.#sql`
+      UPDATE disque_outbox SET error = failure.error, due = CASE WHEN postpone THEN now() + interval '1 minute' END
+      FROM json_to_recordset(${JSON.stringify(failures)}) AS failure (id bigint, error text, postpone boolean)
+      WHERE disque_outbox.id = failure.id AND (postpone OR disque_outbox.error IS DISTINCT FROM failure.error)`;
+  }
+
+  /** Deletes rows, and releases the lock if `owner` still has it. @param {string[]} ids @param {string} [owner] */
+  async delete(ids, owner = '') {
+    // The array is one text, because Drizzle would make a parameter of each element.
+    await this.#sql`DELETE FROM disque_outbox WHERE id = ANY(${`{${ids}}`}) OR (id = -1 AND job = ${owner})`;
+  }
+
+  /** @returns {Promise<Omit<Row, 'age'> | undefined>} */
+  async first() {
+    return (await this.#sql`SELECT id, queue, job FROM disque_outbox WHERE id > 0 ORDER BY id LIMIT 1`).rows[0];
+  }
+}
+
+module.exports = { SCHEMA, OutboxTable };
