@@ -7,7 +7,7 @@ manual.py runs the examples that use other libraries. The words after a fence's 
     ```sh python          Run these commands; likewise `sh node` and `sh both`. Workers and servers stay running.
     ```text output        The worker, or else the last command, has printed these lines since the previous such block.
 
-Only the ports differ from the page.
+Only the ports differ from the page. An example that reads DATABASE_URL gets a PostgreSQL server.
 """
 
 import os
@@ -17,6 +17,7 @@ import signal
 import subprocess
 import sys
 
+import postgres
 import pytest
 from installations import NODE_PACKAGE, ROOT
 from processes import PATIENCE, wait_until
@@ -41,6 +42,7 @@ class Session:
         modules = self.directory / "node_modules"
         (modules / ".bin").mkdir(parents=True)
         (modules / "disque-client").symlink_to(NODE_PACKAGE)
+        (modules / "pg").symlink_to(NODE_PACKAGE / "node_modules/pg")
         (modules / ".bin" / "disque-worker").symlink_to(NODE_PACKAGE / "src/processes/cli.js")
 
     def write(self, name, text):
@@ -136,7 +138,9 @@ SESSIONS = [
 
 
 @pytest.mark.parametrize("steps", SESSIONS)
-def test_example_prints_what_the_page_shows(steps, cleanup, tmp_path):
+def test_example_prints_what_the_page_shows(steps, cleanup, tmp_path, monkeypatch):
+    if any("env.DATABASE_URL" in text for _, _, text in steps):
+        monkeypatch.setenv("DATABASE_URL", cleanup.enter_context(postgres.started()).new_database())
     session = Session(tmp_path)
     cleanup.callback(session.close)
     assert any(kind == "text" for kind, _, _ in steps), "no output block follows the example"

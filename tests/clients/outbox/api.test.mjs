@@ -1,0 +1,181 @@
+// The outbox's API in Node.js: adapters, bad input, captures and tracing. test_workers.py runs it with a database.
+
+import assert from 'node:assert/strict';
+import { createRequire } from 'node:module';
+import { after, beforeEach, test } from 'node:test';
+
+const require = createRequire(`${process.env.DISQUE_NODE_PACKAGE}/`);
+const { Outbox, Worker } = require('disque-client');
+const { capture, startServer } = require('disque-client/testing');
+const { sql } = require('drizzle-orm');
+const { Pool } = require('pg');
+const { z } = require('zod');
+
+const connection = { connectionString: process.env.DATABASE_URL };
+const pool = new Pool(connection);
+const drizzle = require('drizzle-orm/node-postgres').drizzle(pool);
+const knex = require('knex')({ client: 'pg', connection });
+const server = await startServer();
+const worker = new Worker(server.address);
+const ship = worker.task('ship', () => {}, { schema: z.object({ name: z.string() }) });
+const outbox = new Outbox(worker, pool);
+await pool.query(Outbox.schema);
+
+beforeEach(() => pool.query('DELETE FROM disque_outbox'));
+after(() => Promise.all([pool.end(), knex.destroy(), worker.disque.close(), server.stop()]));
+
+const rows = async () => (await pool.query('SELECT * FROM disque_outbox ORDER BY id')).rows;
+
+async function transaction(run) {
+  const client = await pool.connect();
+  try {
+    await client.query('BEGIN');
+    await run(client);
+    await client.query('COMMIT');
+  } finally {
+    client.release(true);
+  }
+}
+
+function captured(t, options) {
+  const jobs = capture(options);
+  t.after(() => jobs.restore());
+  return jobs;
+}
+
+const libraries = {
+  'node-postgres': transaction,
+  Drizzle: (run) => drizzle.transaction((tx) => run({ sql: (...query) => tx.execute(sql(...query)) })),
+  Knex: (run) => knex.transaction((trx) => run({ sql: (parts, ...values) => trx.raw(parts.join('?'), values) })),
+};
+
+for (const [library, inTransaction] of Object.entries(libraries)) {
+  test(`${library}: a row follows its transaction`, async (t) => {
+    const [jobs, data] = [captured(t), { name: "'; ? $1 \\ \0 😀" }];
+    const fail = (client) => outbox.enqueue(client, ship, { name: 'no' }).then(() => assert.fail('roll back'));
+    await assert.rejects(inTransaction(fail), /roll back/);
+    await inTransaction(async (client) => assert.equal(await outbox.enqueue(client, ship, data), undefined));
+    await outbox.flush();
+    assert.deepEqual([jobs.dataOf(ship), await rows()], [[data], []]);
+  });
+
+  test(`${library}: a capture reads through the test's transaction`, async (t) => {
+    const jobs = captured(t, { worker, eager: true });
+    await inTransaction(async (client) => {
+      await outbox.enqueue(client, ship, { name: 'a' }, { delay: 5000, maxLength: 3 });
+      await outbox.flush();
+      assert.deepEqual(jobs.enqueued, []);
+      await outbox.flush(client);
+    });
+    await ship.enqueue({ name: 'a' }, { delay: 5000, maxLength: 3 });
+    const [moved, direct] = jobs.enqueued;
+    assert.deepEqual(moved, { ...direct, id: moved.id });
+    assert.equal((await ship.handle(moved.id).status()).state, 'succeeded');
+  });
+}
+
+test('a COMMIT that resolves after a failed statement leaves no row', async () => {
+  await transaction(async (client) => {
+    await outbox.enqueue(client, ship, { name: 'a' });
+    await assert.rejects(client.query('SELECT 1 / 0'));
+  });
+  assert.deepEqual(await rows(), []);
+});
+
+test('bad input throws before any SQL, and good input takes one statement', async (t) => {
+  const data = { name: 'a' };
+  const options = [
+    ...[{ prepared: 1000 }, { asynchronous: true }, { group: 'g', barrier: true }, { lease: 0 }, { rerun: true }],
+    ...[{ attempts: 1 }, { delay: -1 }, { ttl: Infinity }, { priority: 'high' }, { after: ['id'] }],
+    ...[{ window: 1000 }, { replace: true }, { key: Buffer.of(255) }],
+  ];
+  const calls = [['ship', data], [undefined], [ship, { name: 1 }], [worker.disque.task('a\0'), data]];
+  await transaction(async (client) => {
+    const { mock } = t.mock.method(client, 'query');
+    for (const call of [...calls, ...options.map((each) => [ship, data, each])])
+      await assert.rejects(outbox.enqueue(client, ...call), TypeError);
+    await assert.rejects(outbox.flush(client), /only within capture/);
+    await outbox.enqueue(client, ship, data, { key: 17, group: Buffer.from('é'), barrier: false, prepared: null });
+    assert.equal(mock.callCount(), 1);
+  });
+  const { body, options: stored } = JSON.parse((await rows())[0].job);
+  assert.deepEqual([body, stored], ['{"name":"a"}  ', { key: '17', group: 'é' }]);
+});
+
+test('what is neither a client nor an adapter is refused', async () => {
+  const refuse = (client) => assert.rejects(outbox.enqueue(client, ship, { name: 'a' }), TypeError);
+  for (const client of [pool, null, undefined, {}, knex, drizzle, { sql }]) await refuse(client);
+  await knex.transaction(refuse);
+  await drizzle.transaction(refuse);
+  await drizzle.transaction((tx) => refuse({ sql: (...query) => void tx.execute(sql(...query)) }));
+  assert.deepEqual(await rows(), []);
+});
+
+test('the constructor checks its arguments', () => {
+  const options = [{ poll: 0 }, { poll: -1 }, { poll: NaN }, { poll: 'often' }, { interval: 1 }];
+  for (const args of [[pool, worker], [worker], [worker, knex], ...options.map((each) => [worker, pool, each])])
+    assert.throws(() => new Outbox(...args), TypeError);
+});
+
+test('a delay counts from the call, not from the start of the transaction', () =>
+  transaction(async (client) => {
+    await outbox.enqueue(client, ship, { name: 'a' });
+    assert.equal((await client.query('SELECT FROM disque_outbox WHERE created > now()')).rowCount, 1);
+  }));
+
+/** Returns an outbox for which reading each row seems to take `ms`. */
+function slowOutbox(t, ms) {
+  const now = performance.now.bind(performance);
+  let lag = 0;
+  t.mock.method(performance, 'now', () => now() + lag);
+  const query = async (...args) => {
+    const result = await pool.query(...args);
+    lag += ms * result.rows.filter((row) => row.job).length;
+    return result;
+  };
+  return new Outbox(worker, { totalCount: 1, query });
+}
+
+async function fill(queue, count) {
+  await transaction(async (client) => {
+    for (let n = 0; n < count; n++) await outbox.enqueue(client, worker.disque.task(queue), n, { group: 'g' });
+  });
+}
+
+test('a sender reads fewer rows if a batch takes all its time', async (t) => {
+  await fill('large', 10);
+  await slowOutbox(t, 1000).flush();
+  assert.deepEqual(await rows(), []);
+});
+
+test('a sender starts no send when its time is up', async (t) => {
+  await fill('late', 1);
+  await assert.rejects(slowOutbox(t, 5000).flush(), /took more than/);
+  assert.equal((await rows()).length, 1);
+});
+
+test('failing queues do not take turns in blocking another', async (t) => {
+  worker.on('error', () => {});
+  for (const queue of ['paused-1', 'paused-2']) {
+    await worker.disque.command('PAUSE', queue, 'in');
+    await fill(queue, 200);
+  }
+  await fill('open', 1);
+  await slowOutbox(t, 11).flush();
+  assert.equal((await rows()).length, 400);
+});
+
+test('the job continues the trace of its producer', async (t) => {
+  const tracing = require('disque-client/opentelemetry');
+  const provider = new (require('@opentelemetry/sdk-trace-node').NodeTracerProvider)();
+  provider.register();
+  tracing.enable();
+  t.after(() => tracing.disable());
+  const { traceId } = await provider.getTracer('shop').startActiveSpan('request', async (span) => {
+    await transaction((client) => outbox.enqueue(client, ship, { name: 'a' }));
+    return span.spanContext();
+  });
+  await outbox.flush();
+  const [job] = await worker.disque.fetch('ship');
+  assert.equal(job.attributes.traceparent.split('-')[1], traceId);
+});
