@@ -1,0 +1,1 @@
+"""`utils/measure outbox`."""
