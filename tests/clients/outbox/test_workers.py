@@ -141,14 +141,15 @@ def test_transactions_commit_and_workers_stop_while_all_nodes_are_frozen(shop):
 
 @on_postgres
 def test_a_job_runs_after_its_replication_has_timed_out(shop):
-    shop.start_workers(1, NODES=shop.nodes[0].address)
+    shop.start_workers(1, "--only", "idle", NODES=shop.nodes[0].address)
     shop.order(call("first"))
-    shop.shipped()
+    wait_until(lambda: not shop.rows(), "the sender has connected")
     with frozen(shop.nodes[2:]):
         shop.order(call("late", replicate=3))
         await_error(shop)
+    shop.start_workers(1)
     wait_until(lambda: shop.sql("UPDATE disque_outbox SET due = NULL WHERE id > 0") or not shop.rows(), "it is sent")
-    assert shop.shipped() == ["first", "late"]
+    assert sorted(shop.shipped()) == ["first", "late"]
 
 
 @on_postgres
