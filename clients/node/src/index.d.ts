@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
+import type { OutboxAdapter, OutboxCall, OutboxClient, OutboxOptions, OutboxPool } from './outbox.js';
 import type { JsonTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
 export * from './outbox.js';
@@ -505,4 +506,22 @@ export class CommitUnconfirmed extends DisqueError {
   readonly id: string;
   /** What the transaction resolved to. */
   readonly result: unknown;
+}
+
+/** A transactional outbox: a task runs if, and only if, its transaction commits. The running worker sends the rows. */
+export class Outbox {
+  /** The SQL that creates the table `disque_outbox`, for a migration. */
+  static readonly schema: string;
+  constructor(worker: Worker, pool: OutboxPool, options?: OutboxOptions);
+  /** Inserts the task's job in the client's transaction. This needs no connection to disque. */
+  enqueue<T extends Task<never, unknown>>(
+    client: OutboxClient | OutboxAdapter,
+    task: T,
+    ...call: OutboxCall<Parameters<T['successor']>[0]>
+  ): Promise<void>;
+  /**
+   * Sends rows until none is sendable, or another sender has the lock. Rejects with errors of the database.
+   * Within `capture`, it moves the rows into the capture. Only there, they can be read through a test's `client`.
+   */
+  flush(client?: OutboxClient | OutboxAdapter): Promise<void>;
 }
