@@ -71,71 +71,83 @@ pub struct Header {
 
 /// The protocol extensions that a node supports, as a bit set. A feature is used on a link only after the
 /// peer has announced it. Unknown bits are preserved and ignored.
+///
+/// Only bits 8, 9, 13 and 27 are free, and they are kept for state. Bits 11 and 22 are retired: 0.2 and 0.3 used the first
+/// for claims, and 0.5 the second for another encoding of body references.
+///
+/// The next capability that must be negotiated therefore brings a protocol level, and takes no bit. Releases are linear, so
+/// one number covers all later capabilities. Send it as a `LinkNote` before the PONG, and reset it with the link. A peer that
+/// sends none has level 0. The released bits must still be announced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Features(u32);
 
 impl Features {
     /// An announcement without any feature.
     pub const NONE: Features = Features(0);
+
+    // Capabilities, which depend on the release.
+
     /// Verifies the checksum in a frame's header.
-    pub const CHECKSUM: Features = Features(1);
+    pub const CHECKSUM: Features = Features(1 << 0);
     /// Accepts batch frames, which hold many messages in a compact form, including kinds that RC1 does not
     /// know.
-    pub const BATCH: Features = Features(2);
+    pub const BATCH: Features = Features(1 << 1);
     /// Answers [`Message::LostJobs`](super::Message::LostJobs), with which a node that has lost records asks
     /// which jobs it should hold.
-    pub const LOSSES: Features = Features(4);
-    /// Has an append-only file, and on request confirms a replica only once it is on disk
-    /// ([`Message::SyncJob`](super::Message::SyncJob)). Announced only while the node has the file.
-    pub const DISK: Features = Features(8);
+    pub const LOSSES: Features = Features(1 << 2);
     /// Skips unknown length-prefixed messages in a batch.
-    pub const SKIPS: Features = Features(16);
+    pub const SKIPS: Features = Features(1 << 4);
     /// Reads jobs with [`Extras`](crate::types::Extras), the optional fields of a job.
-    pub const EXTRAS: Features = Features(32);
+    pub const EXTRAS: Features = Features(1 << 5);
     /// Takes part in routing jobs to workers ([`Message::Match`](super::Message::Match)).
-    pub const MATCHES: Features = Features(64);
+    pub const MATCHES: Features = Features(1 << 6);
     /// Answers which job has a unique key ([`Message::AskKey`](super::Message::AskKey)).
-    pub const KEYS: Features = Features(128);
+    pub const KEYS: Features = Features(1 << 7);
     /// Understands the messages about failures, long leases, end reasons, outcomes and forwarded commands.
-    pub const EXTENSIONS: Features = Features(1024);
-    /// Gives each job one owner, and sends the reason when a job ends. Bit 2048 is retired: 0.2 and 0.3 used
-    /// it for claims.
-    pub(crate) const OWNERSHIP: Features = Features(4096);
-    /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
-    pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
+    pub const EXTENSIONS: Features = Features(1 << 10);
+    /// Gives each job one owner, and sends the reason when a job ends.
+    pub(crate) const OWNERSHIP: Features = Features(1 << 12);
     /// Answers SENTINEL and ROLE, so that libraries in Sentinel mode can be sent to it.
     pub(crate) const SENTINEL: Features = Features(1 << 14);
     /// Refuses the replica of a tentative job whose key is taken. It came in the same release as `SENTINEL`.
     pub(crate) const CHECKS_KEYS: Features = Features::SENTINEL;
-    /// Knows that clients use this cluster in Sentinel mode. Members repeat that to each other.
-    pub(crate) const SENTINEL_IN_USE: Features = Features(1 << 17);
-    /// Accepts no client connections for now, because it has `maxclients` of them.
-    pub(crate) const AT_MAXCLIENTS: Features = Features(1 << 18);
+    /// Answers ASKUNWRITTEN.
+    pub(crate) const UNWRITTEN: Features = Features(1 << 15);
+    /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
+    pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// Answers ASKREPLICAS.
     pub(crate) const REPLICA_STATUS: Features = Features(1 << 19);
     /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.
     pub(crate) const QUEUE_CONTROLS: Features = Features(1 << 20);
-    /// Accepts no replicas for now, because it is short of memory or disk space.
-    pub(crate) const FULL: Features = Features(1 << 21);
-    /// Reads replicas that name another job in place of their body. Bit 22 is retired: 0.5 used it for
-    /// another encoding.
+    /// Reads replicas that name another job in place of their body.
     pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
     /// Reports silent members, and moves their coordinators before the node timeout.
     pub(crate) const SILENCE: Features = Features(1 << 24);
-    /// Coordinates no queues for now, because it has crashed repeatedly.
-    pub(crate) const UNSTABLE: Features = Features(1 << 25);
-    /// Coordinates no queues for now, because it has restarted with many jobs and is learning which have ended.
-    pub(crate) const CATCHING_UP: Features = Features(1 << 26);
     /// Evaluates the extended criteria of job searches, and reports failure groups and the activity of queues.
     pub(crate) const CRITERIA: Features = Features(1 << 28);
-    /// Evaluates a list of job IDs in a bulk operation.
-    pub(crate) const ID_LISTS: Features = Features(1 << 31);
     /// Sends several jobs for one `GETJOB NOHANG COUNT`.
     pub(crate) const BATCH_POLLS: Features = Features(1 << 29);
     /// Holds jobs that wait for other jobs, and answers ASKJOBS.
     pub(crate) const DEPENDENCIES: Features = Features(1 << 30);
-    /// Answers ASKUNWRITTEN.
-    pub(crate) const UNWRITTEN: Features = Features(1 << 15);
+    /// Evaluates a list of job IDs in a bulk operation.
+    pub(crate) const ID_LISTS: Features = Features(1 << 31);
+
+    // State, which changes while a node runs.
+
+    /// Has an append-only file, and on request confirms a replica only once it is on disk
+    /// ([`Message::SyncJob`](super::Message::SyncJob)). Announced only while the node has the file.
+    pub const DISK: Features = Features(1 << 3);
+    /// Knows that clients use this cluster in Sentinel mode. Members repeat that to each other.
+    pub(crate) const SENTINEL_IN_USE: Features = Features(1 << 17);
+    /// Accepts no client connections for now, because it has `maxclients` of them.
+    pub(crate) const AT_MAXCLIENTS: Features = Features(1 << 18);
+    /// Accepts no replicas for now, because it is short of memory or disk space.
+    pub(crate) const FULL: Features = Features(1 << 21);
+    /// Coordinates no queues for now, because it has crashed repeatedly.
+    pub(crate) const UNSTABLE: Features = Features(1 << 25);
+    /// Coordinates no queues for now, because it has restarted with many jobs and is learning which have ended.
+    pub(crate) const CATCHING_UP: Features = Features(1 << 26);
+
     /// The features that this version always announces.
     pub const OURS: Features = Features::CHECKSUM
         .union(Features::BATCH)
