@@ -80,7 +80,7 @@ pub(super) fn add_targets(
     let mut purged_until = None;
     // At-most-once jobs must have no replicas, but older members would create some, and a group needs them.
     let allows_at_most_once =
-        local.nodes.current() == local.nodes.members() && job.extras.get(GROUP).is_none();
+        local.nodes.with_ownership() == local.nodes.members() && job.extras.get(GROUP).is_none();
     for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
     {
         // A queue that matches several bindings gets the job once.

@@ -278,8 +278,8 @@ impl Cluster {
     }
 
     /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
-    pub(in crate::engine) fn extended(&self) -> NodeSet {
-        self.table.extended()
+    pub(in crate::engine) fn with_batches(&self) -> NodeSet {
+        self.table.with_batches()
     }
 
     /// Returns the members that have announced all of `features`.

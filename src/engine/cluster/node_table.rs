@@ -353,7 +353,7 @@ impl NodeTable {
     }
 
     /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
-    pub(super) fn extended(&self) -> NodeSet {
+    pub(super) fn with_batches(&self) -> NodeSet {
         self.extended
     }
 
@@ -376,12 +376,12 @@ impl NodeTable {
     }
 
     /// Returns the members that have announced the ownership protocol.
-    pub(super) fn current(&self) -> NodeSet {
+    pub(super) fn with_ownership(&self) -> NodeSet {
         self.current
     }
 
     /// Returns the members that have answered on their current link without announcing the ownership protocol.
-    pub(super) fn legacy(&self) -> NodeSet {
+    pub(super) fn without_ownership(&self) -> NodeSet {
         self.legacy
     }
 

@@ -143,14 +143,14 @@ impl Cluster {
 
     /// Returns the members that are known to speak the ownership protocol.
     #[inline]
-    pub(in crate::engine) fn current(&self) -> NodeSet {
-        self.table.current()
+    pub(in crate::engine) fn with_ownership(&self) -> NodeSet {
+        self.table.with_ownership()
     }
 
     /// Returns the members that are known not to speak the ownership protocol: Disque 1.0-rc1, and versions before
     /// 0.4.
     #[inline]
-    pub(in crate::engine) fn legacy(&self) -> NodeSet {
-        self.table.legacy()
+    pub(in crate::engine) fn without_ownership(&self) -> NodeSet {
+        self.table.without_ownership()
     }
 }

@@ -261,7 +261,7 @@ impl Forwards {
         let legacy = if silent.is_empty() {
             silent
         } else {
-            peers(local).intersection(local.nodes.legacy()).without(silent)
+            peers(local).intersection(local.nodes.without_ownership()).without(silent)
         };
         let asked = worker.holder.map_or(legacy, NodeSet::only).intersection(peers(local));
         if asked.is_empty()
@@ -358,7 +358,7 @@ impl JobCommands {
             .find(&id)
             .map(|index| &local.store.jobs[index])
             .filter(|job| job.phase != Phase::Ended);
-        let runs = job.is_some_and(|job| match local.nodes.legacy().contains(sender) {
+        let runs = job.is_some_and(|job| match local.nodes.without_ownership().contains(sender) {
             // A legacy sender also expects an answer from the holder that ranks first for this job.
             true => {
                 job.is_in_flight()

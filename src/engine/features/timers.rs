@@ -153,7 +153,9 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         Phase::BackingOff if retry::dead_letter_if_exhausted(local, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
         // A legacy holder may have continued the job, and objects only when it is asked.
-        Phase::Standby if !is_at_most_once && !holders.intersection(local.nodes.legacy()).is_empty() => {
+        Phase::Standby
+            if !is_at_most_once && !holders.intersection(local.nodes.without_ownership()).is_empty() =>
+        {
             local.store.mark_ownership_uncertain(index, Stage::Dequeued, now);
             return replicator.watch(local, index);
         }

@@ -127,7 +127,7 @@ impl Local {
         self.coordinators.legacy = self.nodes.members_known_without(Features::MATCHES);
         // A node's other features change only together with its link, so they need not be part of the comparison.
         let active = ActiveNodes {
-            peers: others.intersection(self.nodes.extended()),
+            peers: others.intersection(self.nodes.with_batches()),
             includes_me: !self.nodes.is_leaving(),
         };
         let unstable = self.nodes.unstable_coordinators();

@@ -201,8 +201,11 @@ impl Replicator {
     /// Transfers a queued job to a confirmed holder, and takes the next step towards removing the job's record.
     fn drain_job(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
         let job = &local.store.jobs[index];
-        let capable =
-            job.replicas().confirmed().intersection(target_nodes(local)).intersection(local.nodes.current());
+        let capable = job
+            .replicas()
+            .confirmed()
+            .intersection(target_nodes(local))
+            .intersection(local.nodes.with_ownership());
         if job.phase == Phase::Queued && !job.is_at_most_once() && !capable.is_empty() {
             transfer::hand_to_any(local, index, out);
         }
@@ -235,7 +238,7 @@ impl Replicator {
             is_owned: job.is_owned(),
             is_stub: job.is_stub(),
             owner: match job.owner().filter(|owner| local.nodes.possible_holders().contains(*owner)) {
-                Some(owner) if local.nodes.current().contains(owner) => Owner::Answering(owner),
+                Some(owner) if local.nodes.with_ownership().contains(owner) => Owner::Answering(owner),
                 Some(_) => Owner::Alive,
                 None => Owner::Lost,
             },
@@ -243,7 +246,7 @@ impl Replicator {
             is_worth_moving: is_leased
                 && is_at_most_once
                 && may_hold_key_or_permit()
-                && local.nodes.legacy().is_empty(),
+                && local.nodes.without_ownership().is_empty(),
             has_replicas_elsewhere: is_leased && !is_at_most_once && has_replicas_elsewhere(local, index),
             disk_fails: local.store.disk.fails,
         }
@@ -348,7 +351,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let may_have_left = local.nodes.is_leaving() || !self.drain.given_away.to.is_empty();
-        if may_have_left && local.nodes.extended().contains(holder) {
+        if may_have_left && local.nodes.with_batches().contains(holder) {
             // The node that took the job may be unreachable by now.
             let earlier = self.drain.given_away.to.intersection(local.nodes.members());
             let targets = target_nodes(local).union(earlier).without(NodeSet::only(holder));
@@ -370,7 +373,7 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
     let new_holders = if legacy::rc1_holders(local, index).is_empty() {
         capable
     } else {
-        capable.intersection(local.nodes.extended())
+        capable.intersection(local.nodes.with_batches())
     };
     capable.intersection(local.store.jobs[index].holders()).union(new_holders)
 }

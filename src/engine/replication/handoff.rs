@@ -164,8 +164,10 @@ pub(super) fn send_successor_ahead(
     for why in [Derivation::DeadLetter, Derivation::Move] {
         let Some(successor) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
         plan.must_keep_source = nodes;
-        let (legacy, confirmed) =
-            (nodes.intersection(local.nodes.legacy()), local.store.jobs[successor].replicas().confirmed());
+        let (legacy, confirmed) = (
+            nodes.intersection(local.nodes.without_ownership()),
+            local.store.jobs[successor].replicas().confirmed(),
+        );
         // An earlier confirmation of the successor is not relied on in two cases. A repeated END goes to holders that
         // have not confirmed the end, which they withhold while they lack the successor. And a legacy node cannot be
         // told to keep the source. Resetting the confirmations makes `send_successor` send it again.
@@ -261,10 +263,10 @@ pub(super) fn is_kept_for_another(
         let job = &local.store.jobs[index];
         // An owner normally announces its changes to the holders. `keep_until_replaced` records the instructing
         // node as the owner without that flag, which tells a kept source from one whose owner has only announced the
-        // hand-off. The instruction counts while that node is `current` (not legacy), connected and not suspected.
+        // hand-off. The instruction counts while that node is not legacy, connected and not suspected.
         let is_other = |node| {
             node != sender
-                && local.nodes.current().contains(node)
+                && local.nodes.with_ownership().contains(node)
                 && local.nodes.reliable_owners().contains(node)
         };
         job.stage() == Stage::HandingOff
@@ -331,7 +333,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
             .filter(|successor| successor.phase != Phase::Ended && successor.is_in_first_term())
             .and_then(Job::owner);
         creator.is_some_and(|node| {
-            local.nodes.current().contains(node) && local.nodes.reliable_owners().contains(node)
+            local.nodes.with_ownership().contains(node) && local.nodes.reliable_owners().contains(node)
         })
     };
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(is_made_elsewhere)

@@ -83,7 +83,7 @@ pub(super) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId]
         JobState::WaitReplication => local.store.add_holders(index, new_holders),
         JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
             local.store.add_holders(index, new_holders);
-            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.legacy()));
+            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.without_ownership()));
         }
         JobState::Active | JobState::Queued => local.store.confirm_replicas(index, new_holders),
         // The new holders have yet to confirm the job's end.
@@ -98,7 +98,8 @@ pub(super) fn learn_holders(local: &mut Local, index: JobIndex, nodes: &[NodeId]
 /// node. It does not know who has the job now either, so it is sent all members as possible holders.
 #[cold]
 fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
-    if !local.nodes.current().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id) {
+    if !local.nodes.with_ownership().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id)
+    {
         return collect::answer_for_removed_job(local, holder, id, out);
     }
     let members = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
@@ -130,7 +131,7 @@ pub(super) fn give_up_replica(local: &mut Local, index: JobIndex, out: &mut Effe
     debug_assert!(!local.store.jobs[index].is_owned(), "the job would have no owner");
     let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     local.store.drop_record(index);
-    for node in holders.intersection(local.nodes.extended()).iter() {
+    for node in holders.intersection(local.nodes.with_batches()).iter() {
         ownership::report_no_replica(local, node, id, out);
     }
 }

@@ -135,7 +135,8 @@ pub(super) fn image_with_reference(
     let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
     let mut flags = job.flags;
     // A legacy node would write this bit to its AOF, where it has another meaning.
-    if flags.contains(JobFlags::GROWS) && !local.nodes.current().contains_all(local.nodes.recipients()) {
+    if flags.contains(JobFlags::GROWS) && !local.nodes.with_ownership().contains_all(local.nodes.recipients())
+    {
         flags.remove(JobFlags::GROWS);
     }
     if flags.contains(JobFlags::TENTATIVE)

@@ -8,9 +8,9 @@
 //! - The holders that a job lists may have a replica. A holder is *confirmed* if it is believed to have one.
 //! - A *stub* is what the sender of an at-most-once job keeps until the new owner confirms the transfer.
 //! - An *at-most-once* job has `RETRY 0`. It may be lost, but is never delivered twice.
-//! - *RC1* is Disque 1.0-rc1. The cluster calls a member `legacy` if it lacks the ownership protocol (RC1, and versions
-//!   before 0.4), `current` if it has that protocol, and `extended` if it has any extension to RC1. On a new link a
-//!   member is none of these until it has announced its features.
+//! - *RC1* is Disque 1.0-rc1. A *legacy* member lacks the ownership protocol: it runs RC1, or a version before 0.4. The
+//!   cluster lists members as `with_ownership`, `without_ownership`, and `with_batches` if they have any extension to
+//!   RC1. On a new link a member is in none of these sets until it has announced its features.
 //!
 //! # Invariants
 //!

@@ -41,7 +41,7 @@ pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
 /// Returns the other nodes that can be asked for a replica now.
 pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     let mut reachable = local.nodes.replica_targets();
-    let extended = local.nodes.extended();
+    let extended = local.nodes.with_batches();
     if !extended.contains_all(reachable) {
         // Exclude a node that has just returned and has not announced its features, since it would not get the job's
         // attributes.
@@ -124,7 +124,7 @@ pub(super) fn trial_holders(local: &mut Local, index: JobIndex, nodes: NodeSet) 
     if local.nodes.avoided_targets().is_empty() || job.replicate() < 2 || job.waits_for_disks() {
         return NodeSet::EMPTY;
     }
-    local.nodes.begin_trials(nodes.intersection(local.nodes.current()), local.store.now)
+    local.nodes.begin_trials(nodes.intersection(local.nodes.with_ownership()), local.store.now)
 }
 
 /// Chooses `wanted` of `nodes` at random, or all of them if there are no more.

@@ -104,7 +104,7 @@ impl Replicator {
             .filter(|index| local.store.jobs[*index].phase == Phase::Ended);
         // If the job has ended here, END precedes GOTJOB, or the sender could deliver the job between the two. A legacy
         // node expects the opposite order.
-        let is_end_first = ended.is_some() && local.nodes.current().contains(sender);
+        let is_end_first = ended.is_some() && local.nodes.with_ownership().contains(sender);
         if let Some(index) = ended.filter(|_| is_end_first) {
             collect::send_end_to(local, sender, index, out);
         }
@@ -130,7 +130,7 @@ impl Replicator {
         debug_assert!(local.store.jobs.find(&image.id).is_none(), "{} is here already", image.id);
         let report = report_in(&local.store, &image);
         let index = local.store.insert_replica(image, name, others, sender);
-        let is_current = report.is_some() || local.nodes.current().contains(sender);
+        let is_current = report.is_some() || local.nodes.with_ownership().contains(sender);
         local.store.begin_as_replica(index, Some(sender), is_current);
         match report {
             None => self.watch(local, index),
@@ -178,7 +178,7 @@ impl Replicator {
     ) {
         holders::learn_holders(local, index, &image.nodes, out);
         local.store.merge_failures(index, &image.extras);
-        if local.store.jobs[index].phase == Phase::Ended || !local.nodes.current().contains(sender) {
+        if local.store.jobs[index].phase == Phase::Ended || !local.nodes.with_ownership().contains(sender) {
             return;
         }
         // An image without a report implies that its sender is the first owner.
@@ -264,7 +264,13 @@ fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, o
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(others);
     legacy::announce_as_holder(local, index, others, out);
     if id.is_at_least_once() {
-        send::send_notice_to_all(local, owner.intersection(local.nodes.current()), id, Notice::GotJob, out);
+        send::send_notice_to_all(
+            local,
+            owner.intersection(local.nodes.with_ownership()),
+            id,
+            Notice::GotJob,
+            out,
+        );
     }
 }
 
@@ -298,7 +304,7 @@ fn needs_no_capacity(local: &Local, image: &JobImage<'_>) -> bool {
 #[cold]
 pub(super) fn report_refusal(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
-        && local.nodes.current().contains(sender)
+        && local.nodes.with_ownership().contains(sender)
         && local.store.jobs.find(&image.id).is_none()
     {
         local.rt.outbox.report_missing(sender, image.id);

@@ -112,7 +112,7 @@ pub(super) fn send_replicas(
     let replication = replication_of(&local.store, index);
     let candidates = placement::candidates(local, replication);
     let candidates = match resend {
-        Resend::UnconfirmedAddingNoRc1 => candidates.intersection(local.nodes.extended()),
+        Resend::UnconfirmedAddingNoRc1 => candidates.intersection(local.nodes.with_batches()),
         Resend::Unconfirmed | Resend::No => candidates,
     };
     let unasked = candidates.without(local.store.jobs[index].holders());
@@ -220,7 +220,7 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let receivers = receivers.intersection(possible_receivers(local, index));
     removed_bindings::send_ahead(local, index, receivers, out);
     let report_receivers = if needs_report(local, index) {
-        receivers.intersection(local.nodes.current())
+        receivers.intersection(local.nodes.with_ownership())
     } else {
         NodeSet::EMPTY
     };

@@ -33,7 +33,7 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
     if job.is_at_most_once() {
         return job.is_owned() && !job.flags.contains(JobFlags::DELIVERED);
     }
-    let (now, legacy) = (local.store.now, job.holders().intersection(local.nodes.legacy()));
+    let (now, legacy) = (local.store.now, job.holders().intersection(local.nodes.without_ownership()));
     match job.owner() {
         // Legacy nodes know no owners, so with one among the holders only the rank decides.
         Some(NodeIndex::MYSELF) if legacy.is_empty() => true,

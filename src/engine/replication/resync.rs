@@ -261,7 +261,7 @@ fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut 
             .intersection(events.back.union(events.lost))
             .union(events.holders_to_verify(job));
         ownership::report(local, peers, index);
-        remind_legacy(local, index, peers.intersection(local.nodes.legacy()), out);
+        remind_legacy(local, index, peers.intersection(local.nodes.without_ownership()), out);
         repair::check_replicas(local, index);
     }
 }

@@ -149,7 +149,7 @@ impl Delivery {
     ) {
         let now = local.store.now;
         let supports_have_jobs =
-            local.nodes.extended().intersection(local.coordinators.old_members()).contains(sender);
+            local.nodes.with_batches().intersection(local.coordinators.old_members()).contains(sender);
         let found = local.store.queues.find_queue(name).map(|(queue_id, _)| queue_id);
         // Create an unknown queue only if the sender is to be remembered as its requester.
         let Some(queue_id) = found.or_else(|| supports_have_jobs.then(|| local.store.queues.intern(name)))

@@ -29,10 +29,10 @@ impl Delivery {
         self.pull_among(local, local.coordinators.peers(), queue_id, out);
     }
 
-    /// Sends NEEDJOBS to those of `nodes` that are `current`, which means that they run version 0.4 or later. Sends
+    /// Sends NEEDJOBS to those of `nodes` that run version 0.4 or later. Sends
     /// nothing if this node cannot use more jobs.
     fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
-        let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.current()));
+        let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.with_ownership()));
         let queue = local.store.queues.open(queue_id, now);
         // `begin` schedules the next pull, even if this one is not sent. It returns how many jobs local workers have
         // taken since the previous pull.

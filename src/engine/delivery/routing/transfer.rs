@@ -21,7 +21,7 @@ impl Delivery {
         count: u32,
         out: &mut Effects,
     ) {
-        if local.nodes.current().contains(sender) {
+        if local.nodes.with_ownership().contains(sender) {
             return self.serve_pull(local, sender, name, count, out);
         }
         self.serve_legacy(local, sender, name, count, out);

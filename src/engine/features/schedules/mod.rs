@@ -196,8 +196,9 @@ impl Schedules {
         let noticed = *plan.noticed.get_or_insert(now);
         // A node that was down or partitioned first waits to learn what the others did meanwhile. Nodes that are
         // answering have already sent that at the start barrier.
-        let is_unheard =
-            |node| !local.nodes.current().contains(node) || !local.nodes.reliable_owners().contains(node);
+        let is_unheard = |node| {
+            !local.nodes.with_ownership().contains(node) || !local.nodes.reliable_owners().contains(node)
+        };
         let was_away =
             noticed.since(store.engine_time(due)) > timeout && local.nodes.members().iter().any(is_unheard);
         let acts_at = noticed + if was_away { delay.max(timeout) } else { delay };

@@ -35,10 +35,13 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
         Phase::Replicating => send::send_notice(local, sender, id, Notice::Working, out),
         // The sender only took this node for a legacy one, because their link was new. QUEUED has no version, so it
         // could displace a newer owner.
-        _ if local.nodes.current().contains(sender) => ownership::report(local, NodeSet::only(sender), index),
+        _ if local.nodes.with_ownership().contains(sender) => {
+            ownership::report(local, NodeSet::only(sender), index)
+        }
         // Answer all legacy holders, since their timers are about to fire too.
         Phase::Queued => {
-            let nodes = job.holders().intersection(local.nodes.legacy()).union(NodeSet::only(sender));
+            let nodes =
+                job.holders().intersection(local.nodes.without_ownership()).union(NodeSet::only(sender));
             announce(local, nodes, index, Counts::NONE, out)
         }
         _ => announce(local, NodeSet::only(sender), index, Counts::NONE, out),

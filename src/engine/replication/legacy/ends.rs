@@ -65,7 +65,7 @@ pub(in crate::engine::replication) fn send_at_most_once_ack(
     id: JobId,
     out: &mut Effects,
 ) {
-    let extended = nodes.intersection(local.nodes.extended());
+    let extended = nodes.intersection(local.nodes.with_batches());
     send::send_notice_to_all(
         local,
         extended,
@@ -143,7 +143,7 @@ impl Replicator {
         if is_news {
             collect::collect_later(local, index);
         }
-        if !is_holder || digest != 0 && local.nodes.extended().contains(sender) {
+        if !is_holder || digest != 0 && local.nodes.with_batches().contains(sender) {
             // The numbers of holders need no comparison: the sender holds no replica, or has sent a digest.
             receive::confirm(local, sender, index, digest, out);
         } else if local.store.jobs[index].holders().len() <= nodes_known {

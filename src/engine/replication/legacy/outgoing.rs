@@ -118,7 +118,8 @@ pub(in crate::engine::replication) fn send_no_replica(
     out: &mut Effects,
 ) -> bool {
     let message = Message::Holders { job: id, nodes: Vec::new().into() };
-    local.nodes.extended().contains(node) && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
+    local.nodes.with_batches().contains(node)
+        && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
 }
 
 /// Sends a queue's pause state to nodes that do not support queue policies.
@@ -155,7 +156,7 @@ pub(in crate::engine::replication) fn hand_over(
         send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if local.nodes.members_with(Features::EXTENSIONS).contains(to) {
         // This node keeps a stub of the job, which sends RELEASE.
-    } else if local.nodes.extended().contains(to) && job.phase != Phase::Queued {
+    } else if local.nodes.with_batches().contains(to) && job.phase != Phase::Queued {
         send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if delay.is_zero() {
         // RC1 refuses to queue its replica of an at-most-once job. It does queue one that it imports, but only at once.
@@ -176,7 +177,8 @@ pub(in crate::engine::replication) fn release(
     owner: NodeIndex,
     out: &mut Effects,
 ) {
-    let (job, to) = (&local.store.jobs[index], NodeSet::only(owner).intersection(local.nodes.legacy()));
+    let (job, to) =
+        (&local.store.jobs[index], NodeSet::only(owner).intersection(local.nodes.without_ownership()));
     let delay =
         if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(local.store.now) };
     let message = Message::Release { job: job.id, delay };
@@ -189,7 +191,8 @@ pub(in crate::engine::replication) fn release(
 /// report.
 pub(in crate::engine::replication) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effects) {
     let job = &local.store.jobs[index];
-    let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(local.nodes.legacy());
+    let owner =
+        job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(local.nodes.without_ownership());
     local.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
 }
 
@@ -208,7 +211,9 @@ pub(in crate::engine::replication) fn announce_as_holder(
 
 /// Returns the other holders that are not known to support any extension to RC1.
 pub(in crate::engine::replication) fn rc1_holders(local: &Local, index: JobIndex) -> NodeSet {
-    local.store.jobs[index].holders().without(local.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF)))
+    local.store.jobs[index]
+        .holders()
+        .without(local.nodes.with_batches().union(NodeSet::only(NodeIndex::MYSELF)))
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl Replicator {
         received: &JobReport,
         out: &mut Effects,
     ) {
-        let others = local.store.jobs[index].holders().intersection(local.nodes.current());
+        let others = local.store.jobs[index].holders().intersection(local.nodes.with_ownership());
         others
             .without(NodeSet::only(sender))
             .iter()

@@ -201,8 +201,9 @@ impl Takeovers {
 
     /// Returns when to bid for a replica, or `None` while its owner can be relied on.
     fn bid_time(&self, local: &Local, job: &Job) -> Option<UnixMillis> {
-        let (now, is_reliable) =
-            (local.store.now, |owner| local.nodes.members().without(local.nodes.legacy()).contains(owner));
+        let (now, is_reliable) = (local.store.now, |owner| {
+            local.nodes.members().without(local.nodes.without_ownership()).contains(owner)
+        });
         // The time since which the owner has been silent. An owner that announces nothing counts as always silent.
         let since = match job.owner() {
             // The record names this node, but is uncertain, for example after a restart.
@@ -276,7 +277,7 @@ impl Takeovers {
             .min()
             .unwrap_or(PING_INTERVAL);
         self.watched = self.recheck.advance(local, self.watched, shortest);
-        let reliable = local.nodes.members().without(local.nodes.legacy());
+        let reliable = local.nodes.members().without(local.nodes.without_ownership());
         let mut late = NodeSet::EMPTY;
         for node in self.watched.iter() {
             late.set(node, self.late_since(local, node).is_some());
@@ -314,7 +315,7 @@ fn ranks_first(local: &Local, job: &Job) -> bool {
     let rivals = job
         .replicas()
         .confirmed()
-        .intersection(local.nodes.current())
+        .intersection(local.nodes.with_ownership())
         .intersection(local.nodes.expected_targets());
     let mut rivals = rivals.iter().filter(|node| !local.nodes.is_lost_owner(*node, local.store.now));
     let own = rank(NodeIndex::MYSELF);

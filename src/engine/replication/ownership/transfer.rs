@@ -32,7 +32,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     if let Some(first) = jobs.first() {
         removed_bindings::send_ahead(local, *first, NodeSet::only(to), out);
     }
-    let is_current = local.nodes.current().contains(to);
+    let is_current = local.nodes.with_ownership().contains(to);
     // Whether the receiver supports the two phases.
     let reserves = local.nodes.members_with(Features::EXTENSIONS).contains(to);
     let (two_phase, others): (Vec<JobIndex>, _) =
@@ -47,7 +47,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
         let is_at_most_once = local.store.jobs[index].is_at_most_once();
         local.store.issue_term(
             index,
-            (to, local.nodes.current().contains(to)),
+            (to, local.nodes.with_ownership().contains(to)),
             Stage::Waiting,
             UnixMillis::NEVER,
         );
@@ -77,7 +77,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
 pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
     let is_answer =
         local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < BID_TIMEOUT)
-            && local.nodes.current().intersection(local.nodes.expected_targets()).contains(to);
+            && local.nodes.with_ownership().intersection(local.nodes.expected_targets()).contains(to);
     if is_answer {
         removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
         let mark = out.images_mark();
@@ -94,8 +94,13 @@ fn reserve_at(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effec
     local.store.set_due(index, Due::In(RESERVATION_TIMEOUT));
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::HANDED_ON);
-    let image =
-        image_of(local, index, Span32::ZERO, Report::attached_if(local.nodes.current().contains(to)), out);
+    let image = image_of(
+        local,
+        index,
+        Span32::ZERO,
+        Report::attached_if(local.nodes.with_ownership().contains(to)),
+        out,
+    );
     local.nodes.send(to, Outgoing::ReplJob { image, no_reply: false, late_holder: false }, out);
 }
 
@@ -131,9 +136,10 @@ pub(in crate::engine::replication) fn hand_over(
         return false;
     }
     removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
-    let is_current = local.nodes.current().contains(to);
+    let is_current = local.nodes.with_ownership().contains(to);
     // A node without a link, or on a new link, is neither current nor legacy, and cannot take the job.
-    if !(is_current || local.nodes.legacy().contains(to) && legacy::hand_over(local, index, to, &record, out))
+    if !(is_current
+        || local.nodes.without_ownership().contains(to) && legacy::hand_over(local, index, to, &record, out))
     {
         return false;
     }
@@ -145,7 +151,7 @@ pub(in crate::engine::replication) fn hand_over(
     if is_new {
         local.store.activate(index);
     }
-    local.store.issue_term(index, (to, local.nodes.current().contains(to)), record.stage, record.due);
+    local.store.issue_term(index, (to, local.nodes.with_ownership().contains(to)), record.stage, record.due);
     if is_at_most_once {
         local.store.jobs.marks(index).set_term_repeats(0);
         repeat_term(local, index, out);
@@ -167,8 +173,11 @@ pub(in crate::engine::replication) fn hand_to_any(
         .replicas()
         .confirmed()
         .intersection(placement::candidates(local, Replication::Sync));
-    let tiers =
-        [capable.intersection(local.nodes.current()), capable.intersection(local.nodes.extended()), capable];
+    let tiers = [
+        capable.intersection(local.nodes.with_ownership()),
+        capable.intersection(local.nodes.with_batches()),
+        capable,
+    ];
     let best = tiers.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or(NodeSet::EMPTY);
     placement::choose(local, best, 1).iter().next().is_some_and(|to| hand_over(local, index, to, out))
 }
@@ -205,7 +214,7 @@ impl Replicator {
         // itself.
         let is_counted_here = job.delay().is_zero()
             && !local.store.jobs.is_parked_job(index)
-            && local.nodes.current().contains_all(job.holders());
+            && local.nodes.with_ownership().contains_all(job.holders());
         // `open` creates the queue if it does not exist.
         local.store.queues.open(queue, local.store.now);
         if !hand_to_any(local, index, out) {
