@@ -29,6 +29,8 @@
     not(all(feature = "server", feature = "tools")),
     allow(dead_code, reason = "the modules that are left out would use them")
 )]
+#![warn(clippy::too_many_lines)]
+#![cfg_attr(test, allow(clippy::too_many_lines, reason = "a test may list many cases"))]
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "`internals` would export them"))]
 #![cfg_attr(
     not(all(feature = "server", feature = "tools", feature = "internals")),

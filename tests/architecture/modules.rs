@@ -47,7 +47,6 @@ const IMPURE: [&str; 10] = [
 ];
 
 const MAX_FILE_LINES: usize = 600;
-const MAX_FUNCTION_LINES: usize = 70;
 
 /// Returns the path and text of every Rust file below `src/{module}`.
 pub(crate) fn sources(module: &str) -> Vec<(PathBuf, String)> {
@@ -164,7 +163,7 @@ fn only_the_allocator_has_unsafe_code() {
 }
 
 #[test]
-fn files_and_functions_are_within_their_length_limits() {
+fn files_are_within_their_length_limit() {
     let mut wrong = Vec::new();
     for (module, _) in MODULES {
         for (path, text) in sources(module) {
@@ -172,29 +171,7 @@ fn files_and_functions_are_within_their_length_limits() {
             if lines > MAX_FILE_LINES {
                 wrong.push(format!("{}: {lines} lines", path.display()));
             }
-            wrong.extend(long_functions(&path, &code(&path, &text)));
         }
     }
     assert!(wrong.is_empty(), "too long:\n{}", wrong.join("\n"));
-}
-
-/// Lists the functions that are too long. After `cargo fmt`, a function ends at the first brace with its own indentation.
-fn long_functions(path: &Path, code: &[String]) -> Vec<String> {
-    let mut long = Vec::new();
-    for (start, line) in code.iter().enumerate() {
-        let indent = line.len() - line.trim_start().len();
-        let is_function = line.trim_start().split("fn ").next().is_some_and(|before| {
-            line.contains("fn ")
-                && before.split_whitespace().all(|word| word.starts_with("pub") || word == "const")
-        });
-        if !is_function || line.trim_end().ends_with(';') {
-            continue;
-        }
-        let close = format!("{}}}", " ".repeat(indent));
-        let length = code[start..].iter().position(|line| line.trim_end() == close).unwrap_or(0) + 1;
-        if length > MAX_FUNCTION_LINES {
-            long.push(format!("{}: {} has {length} lines", path.display(), line.trim()));
-        }
-    }
-    long
 }
