@@ -10,11 +10,11 @@ use disque::resp::Value;
 use crate::support::{Connection, Scratch, Server, free_port, run_again, runs_again, skip_without};
 use crate::tools::{info_number, launch, launch_at, wait_until, words};
 
-const HERE: &str = "192.0.2.1";
+pub const HERE: &str = "192.0.2.1";
 const THERE: &str = "192.0.2.2";
 
 /// Returns false in the test program, which runs the calling test again in a new namespace.
-fn enter_network() -> bool {
+pub fn enter_network() -> bool {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--net"]);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 
+use super::protected_bus::{HERE, enter_network};
 use crate::support::{PATIENCE, Scratch, Server, request};
 use crate::tools::{error, launch, text, words};
 
@@ -105,25 +106,16 @@ fn several_sections_and_parameters_are_asked_for_and_set_at_once() {
     assert!(matches!(client.run("CONFIG SET timeout 8 hz"), Value::Error(_)));
 }
 
-/// An address of this machine that is not the loopback, as clients of other machines would use.
-fn outer_address() -> Option<std::net::IpAddr> {
-    let socket = std::net::UdpSocket::bind("0.0.0.0:0").ok()?;
-    // Nothing is sent: the system only chooses the way.
-    socket.connect("192.0.2.1:9").ok()?;
-    socket.local_addr().ok().map(|addr| addr.ip()).filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
-}
-
 #[test]
 fn protected_mode_serves_only_local_clients() {
+    if !enter_network() {
+        return;
+    }
     let dir = Scratch::new();
     let args = |more: &'static str| move |port: &str| words(&format!("--port {port} {more}"));
-    let Some(outside) = outer_address() else {
-        println!("this machine has no address but the loopback: nothing to be tried");
-        return;
-    };
     let answer = |server: &Server| {
         let mut stream =
-            TcpStream::connect((outside, server.port)).expect("the server listens on all addresses");
+            TcpStream::connect((HERE, server.port)).expect("the server listens on all addresses");
         stream.set_read_timeout(Some(PATIENCE)).expect("an option can be set");
         stream.write_all(b"PING\r\nQUIT\r\n").expect("little fits");
         let mut answer = Vec::new();
