@@ -1,6 +1,5 @@
 //! What only some jobs have goes where the job goes.
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use crate::net::Net;
@@ -25,7 +24,7 @@ fn copies_and_jobs_that_are_handed_over_keep_their_attributes() {
 #[test]
 fn a_node_of_an_older_version_gets_the_job_without_its_attributes() {
     let mut net = Net::cluster(2);
-    net.turn_old(1, Features::from_bits(7));
+    net.turn_old(1, "0.1.0");
     let job = net.add_job(0, ADD);
     assert_eq!(net.show(0, &job, "attributes"), Some("2".to_owned()));
     assert_eq!(net.show(1, &job, "body"), Some("hello".to_owned()));

@@ -3,7 +3,7 @@
 use disque::internals::{Message, Request};
 use disque::types::Millis;
 
-use crate::net::{LEGACY, Net, NodeNumber, id};
+use crate::net::{Net, NodeNumber, id};
 
 /// Three nodes with append-only files.
 fn cluster() -> Net {
@@ -162,7 +162,7 @@ fn jobs_that_end_early_cost_no_announcement() {
 fn an_older_holder_keeps_asking_and_its_owner_is_watched_by_timers() {
     for old in 0..3 {
         let mut net = cluster();
-        net.turn_old(old, LEGACY);
+        net.turn_old(old, "0.2.0");
         let jobs = add_jobs(&mut net, 0, 4, "RETRY 2");
         net.run(Millis(10_000));
         assert_eq!(cost(&mut net, Millis(10_000)).1, 0, "unchanged counters are not logged");

@@ -1,6 +1,5 @@
 //! GETJOB COUNT gets several jobs when the backlog is on another node.
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use crate::net::Net;
@@ -80,9 +79,8 @@ fn a_limit_on_jobs_in_flight_holds() {
 
 #[test]
 fn beside_an_older_member_a_poll_gets_one_job() {
-    const BATCH_POLLS: u32 = 1 << 29;
     let mut net = with_backlog("q", 40, 3);
-    net.turn_old(2, Features::from_bits(Features::OURS.bits() & !BATCH_POLLS));
+    net.turn_old(2, "0.5.8");
     net.run(Millis(3000));
     assert_eq!(jobs_in(&net.call(1, "GETJOB NOHANG COUNT 10 FROM q")), 1);
 }

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::bus::Features;
 use disque::internals::Message;
 use disque::types::Millis;
 
@@ -32,9 +31,9 @@ fn one_message_brings_all_jobs_to_a_node_and_one_confirms_them() {
 
 #[test]
 fn nodes_of_older_versions_and_of_rc1_get_each_job_alone() {
-    for turn in [(|net: &mut Net| net.turn_rc1(1, true)) as fn(&mut Net), |net: &mut Net| {
-        net.turn_old(1, Features::BATCH)
-    }] {
+    for turn in
+        [(|net: &mut Net| net.turn_rc1(1, true)) as fn(&mut Net), |net: &mut Net| net.turn_old(1, "0.1.0")]
+    {
         let mut net = Net::cluster(3);
         turn(&mut net);
         let jobs = ids_in(&net.call(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c"));

@@ -1,6 +1,5 @@
 //! ENQUEUE IN and CANCEL IN: one node is told, and all see to their jobs.
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use crate::net::Net;
@@ -46,14 +45,13 @@ fn a_delayed_job_that_was_queued_early_is_not_queued_again_when_its_time_comes()
 
 #[test]
 fn listed_jobs_are_handled_on_all_nodes_if_they_are_in_the_state() {
-    const ID_LISTS: u32 = 1 << 31;
     let mut net = cluster();
     let ids = [(0, "DELAY 900"), (1, "DELAY 900"), (2, "DELAY 900"), (2, "")]
         .map(|(place, delay)| net.add_job(place, format!("ADDJOB q x 0 REPLICATE 1 {delay}").trim()));
     let command = format!("CANCEL IN q STATE delayed IDS {},{}", ids.join(","), ids[0]);
     assert_eq!(net.call(1, &command), ":3");
     assert_eq!(net.call(1, "ENQUEUE IN q STATE delayed"), ":3", "the jobs that were not listed");
-    net.turn_old(2, Features::from_bits(Features::OURS.bits() & !ID_LISTS));
+    net.turn_old(2, "0.6.0");
     net.run(Millis(3000));
     assert!(net.call(1, &command).starts_with('-'), "an older member would skip its jobs");
 }

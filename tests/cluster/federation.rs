@@ -1,11 +1,11 @@
 //! Jobs flow to their consumers (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Counts, Features, Header, Notice};
+use disque::bus::{Counts, Notice};
 use disque::internals::Message;
 use disque::types::{JobId, Millis};
 
 use crate::clients::job_in;
-use crate::net::{Net, ip};
+use crate::net::Net;
 
 #[test]
 fn a_blocked_consumer_is_served_from_another_node_within_some_round_trips() {
@@ -54,15 +54,15 @@ fn a_node_that_waits_for_jobs_of_rc1_asks_as_rc1_does() {
 #[test]
 fn a_worker_at_a_node_of_version_0_1_0_is_served_at_once() {
     let mut net = Net::cluster(2);
-    let old = Features::from_bits(7);
-    net.turn_old(1, old);
-    let client = net.send(1, "GETJOB FROM q");
+    // A node's support of coordinators is read only when its link is new.
+    net.kill(1);
+    net.run(Millis(20_000));
+    let old = net.restart(1);
+    net.turn_old(old, "0.1.0");
+    let client = net.send(old, "GETJOB FROM q");
     net.run(Millis(100));
-    let sender = net.nodes[1].engine.me();
-    let header = Header { sender, ip: None, port: 7711, bus_port: None, leaving: false, features: Some(old) };
-    net.inject(0, ip(2), &header, Message::NeedJobs { queue: b"q".into(), count: 1 });
     let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
-    let answer = net.await_answer(1, client, Millis(100)).expect("it is told of the job, and asks for it");
+    let answer = net.await_answer(old, client, Millis(100)).expect("it is told of the job, and asks for it");
     assert_eq!(job_in(&answer), Some(job));
 }
 

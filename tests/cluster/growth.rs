@@ -1,6 +1,5 @@
 //! A cluster that grows gives its jobs more replicas, and an empty node is ready only when it has its share.
 
-use disque::bus::Features;
 use disque::engine::{EngineSettings, Persistence};
 use disque::internals::Control;
 use disque::types::Millis;
@@ -168,10 +167,9 @@ fn an_operator_can_end_the_wait_for_good() {
 
 #[test]
 fn an_empty_node_among_older_nodes_is_ready_only_with_its_replicas() {
-    let of_0_7 = Features::from_bits(Features::OURS.bits() & !(1 << 19));
     for is_before_0_7 in [false, true] {
         let mut net = cluster_with_jobs(30);
-        (0..3).for_each(|place| net.nodes[place].announces = Some(of_0_7));
+        (0..3).for_each(|place| net.nodes[place].knows = Some(crate::releases::features_of("0.7.0")));
         net.lose = Some(Box::new(move |_, _, message| is_before_0_7 && message.name() == "ASKREPAIRED"));
         let new = replace_by_full_node(&mut net);
         net.set_short_of_memory(new, false);

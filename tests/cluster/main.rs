@@ -53,6 +53,7 @@ mod prepared;
 mod purge_guard;
 mod rate_shares;
 mod reclaiming;
+mod releases;
 mod removals;
 mod repair;
 mod replacing;

@@ -4,7 +4,7 @@ use disque::types::Millis;
 
 use crate::budget::{sample, sized};
 use crate::clients::job_in;
-use crate::net::{LEGACY, Net, NodeNumber};
+use crate::net::{Net, NodeNumber};
 
 /// Messages by which jobs found their workers, and jobs that came from other nodes, over all nodes.
 fn matching(net: &Net) -> (u64, u64) {
@@ -244,7 +244,7 @@ fn a_coordinator_learns_the_workers_of_a_rejoined_node_at_once() {
 #[test]
 fn a_job_that_reaches_an_older_node_after_its_nack_keeps_its_backoff() {
     let mut net = Net::cluster(2);
-    net.turn_old(1, LEGACY);
+    net.turn_old(1, "0.2.0");
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     let worker = net.send(1, "GETJOB FROM q");

@@ -22,10 +22,6 @@ use crate::budget::is_full;
 use crate::clients;
 
 pub const START: UnixMillis = UnixMillis(1_800_000_000_000);
-/// The features of version 0.3 that this one knows.
-pub const LEGACY: Features = Features::from_bits(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024);
-/// The feature bit that no older node knows.
-const OWNERSHIP: u32 = 4096;
 const LATENCY: Millis = Millis(1);
 const SLOW_LATENCY: Millis = Millis(20);
 
@@ -57,10 +53,8 @@ pub struct Node {
     pub features: Vec<(LinkId, bool)>,
     /// It speaks and understands only what Disque 1.0-rc1 does.
     pub rc1: bool,
-    /// It is of an older version, which announces these features and no others.
-    old: Option<Features>,
-    /// It announces these features, but unlike an `old` node knows the ownership protocol.
-    pub announces: Option<Features>,
+    /// It is of an older release, which announces and reads only these features.
+    pub knows: Option<Features>,
     /// Whether each step is audited, which takes time in proportion to the jobs and queues.
     pub is_audited: bool,
     steps: u64,
@@ -85,6 +79,12 @@ pub struct Node {
 }
 
 impl Node {
+    fn drop_unknown_features(&self, header: &mut Header) {
+        if let (Some(features), Some(known)) = (&mut header.features, self.knows) {
+            *features = Features::from_bits(features.bits() & known.bits());
+        }
+    }
+
     /// Tells the engine that its records are written, unless the disk is in trouble.
     pub fn report_writes(&mut self, now: UnixMillis) {
         if !self.disk_hangs && !self.disk_fails {
@@ -203,8 +203,7 @@ impl Net {
             opened: Vec::new(),
             features: Vec::new(),
             rc1: false,
-            old: None,
-            announces: None,
+            knows: None,
             is_audited: true,
             steps: 0,
             peers: BTreeMap::new(),
@@ -286,9 +285,9 @@ impl Net {
         self.run(Millis(16_000));
     }
 
-    /// A node is of an older version from now on, with these features; the others notice.
-    pub fn turn_old(&mut self, place: NodeNumber, features: Features) {
-        self.nodes[place].old = Some(features);
+    /// A node is of an older release from now on; the others notice.
+    pub fn turn_old(&mut self, place: NodeNumber, release: &str) {
+        self.nodes[place].knows = Some(crate::releases::features_of(release));
         self.run(Millis(16_000));
     }
 
@@ -398,9 +397,7 @@ impl Net {
         if self.nodes[to].rc1 {
             header.features = None;
         }
-        if self.nodes[to].old.is_some() {
-            header.features = header.features.map(|told| Features::from_bits(told.bits() & !OWNERSHIP));
-        }
+        self.nodes[to].drop_unknown_features(&mut header);
         let mut notices = Vec::new();
         for message in messages {
             let message = message.expect("nodes send messages that can be read");
@@ -567,14 +564,12 @@ impl Net {
                 .find(|wire| wire.to == sender && wire.peer_link == link)
                 .map(|wire| &self.nodes[wire.from])
                 .filter(|node| !node.rc1)
-                .and_then(|node| node.old.or(node.engine.header().features)),
+                .and_then(|node| node.knows.or(node.engine.header().features)),
         });
         if self.nodes[sender].rc1 {
             header = Header { features: None, ip: None, bus_port: None, ..header };
         }
-        if let Some(features) = self.nodes[sender].old.or(self.nodes[sender].announces) {
-            header.features = Some(features);
-        }
+        self.nodes[sender].drop_unknown_features(&mut header);
         let now = self.now + self.nodes[sender].skew;
         if !writer.push_message(&header, &message, now) {
             return assert!(self.drops_unknown, "the peer knows {}", message.name());

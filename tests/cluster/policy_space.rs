@@ -1,12 +1,8 @@
 //! The limits of the policy map: tombstones do not fill it, and are not dropped before every node has them.
 
-use disque::bus::Features;
 use disque::types::{Millis, PolicyRow};
 
 use crate::net::{Net, NodeNumber};
-
-/// What 3518359 announces.
-const EARLIER_RELEASE: Features = Features::from_bits(255);
 
 /// A name of 40 KB, so that a hundred rows fill the map.
 fn long(number: usize) -> String {
@@ -73,7 +69,7 @@ fn a_deleted_value_does_not_come_back_from_a_node_that_was_away() {
 #[test]
 fn beside_an_earlier_release_tombstones_stay_and_bindings_keep_its_limit() {
     let mut net = Net::cluster(2);
-    net.turn_old(1, EARLIER_RELEASE);
+    net.turn_old(1, "3518359");
     assert_eq!(churn(&mut net, 0..30), 30);
     net.run(Millis(3000));
     assert_eq!(tombstones(&net, 0), 30);

@@ -1,6 +1,5 @@
 //! A purge waits until the holders have written which jobs have left its queue.
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use crate::net::Net;
@@ -79,7 +78,7 @@ fn a_purge_passes_over_members_that_cannot_answer() {
     assert_eq!(net.call_within(1, "QPURGE a.from", Millis(5)), "+OK", "only the first one waits");
 
     let mut net = Net::cluster(3);
-    net.nodes[0].announces = Some(Features::from_bits(Features::ALL.bits() & !(1 << 15)));
+    net.turn_old(0, "0.8.0");
     net.enable_aof(&[0, 1, 2]);
     assert_eq!(net.call(1, "QPURGE q"), "+OK");
     assert_eq!(net.delivered["ASKUNWRITTEN"], 1, "a node of 0.8.0 is not asked");

@@ -1,6 +1,5 @@
 //! ENQUEUE IN and CANCEL IN select jobs by exception, filter, whole body, and the ID of a dead letter's job.
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber};
@@ -79,10 +78,9 @@ fn the_id_in_a_workers_log_selects_the_dead_letter_also_after_a_redrive() {
 
 #[test]
 fn the_new_conditions_are_refused_while_an_older_node_is_a_member() {
-    const CRITERIA: u32 = 1 << 28;
     let mut net = Net::cluster(3);
     fail(&mut net, 0, "x 0", "no");
-    net.turn_old(2, Features::from_bits(Features::OURS.bits() & !CRITERIA));
+    net.turn_old(2, "0.5.8");
     net.run(Millis(3000));
     assert!(
         net.call(0, "CANCEL IN q STATE dead ERROR no").starts_with("-ERR A node of the cluster is too old")

@@ -1,6 +1,5 @@
 //! Which node libraries in Sentinel mode are sent to, and when their subscriptions get an event.
 
-use disque::bus::Features;
 use disque::internals::{Control, Demotion, FailoverDetector, SentinelView};
 use disque::types::{Millis, NodeId};
 
@@ -129,9 +128,8 @@ fn a_master_that_returns_briefly_repeats_the_event() {
 
 #[test]
 fn an_older_node_is_never_named_but_counts_as_reached() {
-    const SENTINEL: u32 = 1 << 14;
     let (mut net, [first, second, third]) = cluster();
-    net.turn_old(first, Features::from_bits(Features::OURS.bits() & !SENTINEL));
+    net.turn_old(first, "0.7.0");
     assert_eq!(answer(&net, third), Some(me(&net, second)));
     net.freeze(second);
     assert_eq!(answer_after(&mut net, third, 3300), Some(me(&net, third)));

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use disque::bus::{Features, Notice};
+use disque::bus::Notice;
 use disque::internals::Message;
 use disque::types::Millis;
 
@@ -255,7 +255,7 @@ fn a_replica_that_names_a_job_which_has_not_arrived_is_sent_again_at_once() {
 #[test]
 fn a_node_of_an_earlier_version_gets_whole_replicas() {
     let mut net = large_fan_out();
-    net.turn_old(3, Features::from_bits(Features::OURS.bits() & !(1 << 23)));
+    net.turn_old(3, "0.4.0");
     net.run(Millis(5000));
     let bodies = count_bodies(&mut net, 0);
     net.call(0, "CLUSTER LEAVING yes");

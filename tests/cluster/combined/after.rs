@@ -1,6 +1,5 @@
 //! ADDJOB … AFTER across nodes, restarts and versions, and with many jobs.
 
-use disque::bus::Features;
 use disque::internals::Control;
 use disque::types::Millis;
 
@@ -8,7 +7,6 @@ use super::support::{DAY, HOUR, assert_error, cluster, each, pairs, values};
 use crate::net::Net;
 
 const FOREIGN: &str = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-05a1";
-const DEPENDENCIES: u32 = 1 << 30;
 
 pub(super) fn after(members: &[String]) -> String {
     members.iter().fold(format!("AFTER {}", members.len()), |words, id| words + " " + id)
@@ -186,7 +184,7 @@ fn the_wait_counts_neither_as_age_nor_towards_the_working_limit() {
 #[test]
 fn after_is_refused_while_a_node_is_too_old() {
     let mut net = cluster(3);
-    net.turn_old(2, Features::from_bits(Features::OURS.bits() & !DEPENDENCIES));
+    net.turn_old(2, "0.6.0");
     net.run(Millis(10_000));
     let reply = net.call(0, &format!("ADDJOB q x 1000 AFTER 1 {FOREIGN}"));
     assert_error(&reply, "ERR");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use disque::types::Millis;
 
 use super::support::{assert_error, cluster, each, pairs, values};
-use crate::net::{LEGACY, Net, NodeNumber};
+use crate::net::{Net, NodeNumber};
 
 /// Adds members at all nodes in turn, and returns their IDs.
 fn add_members(net: &mut Net, count: usize, replicate: usize) -> BTreeSet<String> {
@@ -103,7 +103,7 @@ fn a_barrier_is_refused_beside_an_older_node_and_waits_for_one_that_comes_later(
     net.call_ok(2, "ADDJOB q member 1000 REPLICATE 1 GROUP g");
     let member = net.fetch(2, "FROM q");
     net.call_ok(0, "ADDJOB q finish 1000 REPLICATE 1 GROUP g BARRIER");
-    net.turn_old(2, LEGACY);
+    net.turn_old(2, "0.2.0");
     assert_error(&net.call(0, "ADDJOB q b 1000 GROUP h BARRIER"), "ERR A node of the cluster is too old");
     assert_eq!(net.try_fetch(0, "FROM q"), None);
     net.call_ok(2, &format!("ACKJOB {}", member.id));

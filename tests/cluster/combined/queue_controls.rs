@@ -1,6 +1,5 @@
 //! Timed pauses, overflow by deadline and filters on bodies, across nodes, restarts and versions.
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use super::support::{assert_error, cluster, each, values};
@@ -75,7 +74,7 @@ fn a_node_that_has_missed_a_renewal_does_not_end_the_renewed_pause() {
 #[test]
 fn new_options_are_refused_while_a_member_is_of_0_4_0_even_if_it_is_down() {
     let mut net = Net::cluster(3);
-    net.turn_old(2, Features::from_bits(Features::OURS.bits() & 0x1_ffff));
+    net.turn_old(2, "0.4.0");
     for _ in 0..2 {
         for line in [
             "PAUSE q out bcast FOR 1s",
