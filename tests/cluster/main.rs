@@ -40,6 +40,7 @@ mod leaving;
 mod limits;
 mod matching;
 mod message_cost;
+mod mild_faults;
 mod moves;
 mod nack_nocount;
 mod net;

@@ -239,7 +239,7 @@ fn schedules_tick_after_a_node_has_run_an_hour_ahead() {
 }
 
 /// Nodes in as many zones as `zones` says, in turn.
-fn in_zones(nodes: usize, zones: usize) -> Net {
+pub fn in_zones(nodes: usize, zones: usize) -> Net {
     let mut net = Net::cluster(nodes);
     label(&mut net, zones);
     net
@@ -253,7 +253,7 @@ fn label(net: &mut Net, zones: usize) {
 }
 
 /// In how many of the `zones` a job has replicas.
-fn zones_of(net: &mut Net, job: &str, zones: usize) -> usize {
+pub fn zones_of(net: &mut Net, job: &str, zones: usize) -> usize {
     let places: Vec<NodeNumber> = (0..net.nodes.len()).filter(|place| net.nodes[*place].up).collect();
     let held: Vec<NodeNumber> =
         places.into_iter().filter(|place| net.show(*place, job, "state").is_some()).collect();

@@ -7,7 +7,7 @@ use crate::combined::support::{each, pairs};
 use crate::net::Net;
 
 /// Fetches the jobs that wait at node 0, and returns their bodies.
-fn fetch_bodies(net: &mut Net) -> Vec<String> {
+pub fn fetch_bodies(net: &mut Net) -> Vec<String> {
     let next = || {
         let answer = net.call_in_transaction(0, "GETJOB FROM q");
         answer.rsplit_once(' ').map(|(_, body)| body.to_owned())

@@ -27,7 +27,7 @@ fn refused_at_a_cut(line: &str) -> Net {
 }
 
 /// Heals the network, then runs all jobs and returns their IDs.
-fn heal_and_run_jobs(net: &mut Net) -> Vec<String> {
+pub fn heal_and_run_jobs(net: &mut Net) -> Vec<String> {
     net.heal();
     net.run(Millis(20_000));
     let mut jobs = Vec::new();

@@ -319,9 +319,7 @@ fn roll_out(seed: u64, troubles: &[Trouble]) {
 }
 
 fn seeds(all: u32) -> std::ops::Range<u64> {
-    let Ok(range) = std::env::var("ROLLOUT_SEEDS") else { return 0..tries(all).into() };
-    let bounds = range.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
-    bounds.expect("ROLLOUT_SEEDS is a range such as 7..8")
+    crate::budget::seeds("ROLLOUT_SEEDS", tries(all).into())
 }
 
 #[test]

@@ -15,7 +15,6 @@ mod generator;
 mod regressions;
 mod runner;
 
-use std::ops::Range;
 use std::panic::catch_unwind;
 
 /// What went wrong in a script, if anything did.
@@ -38,18 +37,13 @@ fn shrink(mut script: Vec<String>) -> Vec<String> {
     script
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(range) = std::env::var("DISQUE_CROSS_SEEDS") else { return 0..crate::budget::sized(20, 1000) };
-    let ends = range.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    ends.unwrap_or_else(|| panic!("DISQUE_CROSS_SEEDS is a range such as 0..100, not {range}"))
-}
-
 #[test]
 fn random_scripts_keep_the_invariants() {
     if let Ok(script) = std::env::var("DISQUE_CROSS_SCRIPT") {
         return runner::play(&script.parse().map_or(script, |seed| generator::script(seed).join("; ")));
     }
-    let reports = seeds().filter_map(|seed| {
+    let seeds = crate::budget::seeds("DISQUE_CROSS_SEEDS", crate::budget::sized(20, 1000));
+    let reports = seeds.filter_map(|seed| {
         let script = generator::script(seed);
         failure(&script)?;
         let script = shrink(script);

@@ -22,3 +22,10 @@ pub fn tries(all: u32) -> u32 {
 pub fn sample<T>(cases: Vec<T>) -> Vec<T> {
     cases.into_iter().step_by(if is_full() { 1 } else { 5 }).collect()
 }
+
+/// Returns the range of seeds that an environment variable gives, such as `0..100`, or else the first `count`.
+pub fn seeds(variable: &str, count: u64) -> std::ops::Range<u64> {
+    let Ok(range) = std::env::var(variable) else { return 0..count };
+    let ends = range.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    ends.unwrap_or_else(|| panic!("{variable} is a range such as 0..100, not {range}"))
+}
