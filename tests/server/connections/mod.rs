@@ -2,6 +2,7 @@
 
 pub mod commands;
 pub mod disconnects;
+pub mod interleaving;
 pub mod isolation;
 pub mod large_requests;
 pub mod many_clients;

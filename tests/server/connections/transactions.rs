@@ -85,7 +85,7 @@ fn jobs_that_a_transaction_fetched_return_if_its_reply_is_not_sent() {
 }
 
 /// Starts three nodes, of which the first knows that the others have an AOF.
-fn cluster_with_aof() -> [Server; 3] {
+pub fn cluster_with_aof() -> [Server; 3] {
     let nodes = [(); 3].map(|()| Server::start(&["--appendonly", "yes"]));
     crate::cli::cluster::created(&nodes);
     let mut producer = nodes[0].connect();
