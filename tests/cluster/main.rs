@@ -67,6 +67,7 @@ mod schedules;
 mod searches;
 mod selection;
 mod sentinel;
+mod stalled_coordinators;
 mod throttling;
 mod topics;
 mod unique_keys;

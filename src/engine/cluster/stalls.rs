@@ -214,6 +214,20 @@ impl Cluster {
         self.readiness_sources().without(self.with(Pace::Slow)).without(NodeSet::only(node)).iter().take(2)
     }
 
+    /// Returns from when on the unanswered ping of a member shows a stall, or `None` if there is no such ping.
+    pub(in crate::engine) fn ping_late_at(&self, node: NodeIndex) -> Option<UnixMillis> {
+        let row = &self.table[node];
+        Some(row.ping_sent? + MIN_STALL + row.lag.distance() + row.lag.distance())
+    }
+
+    /// Pings those of `nodes` that have no unanswered ping.
+    pub(in crate::engine) fn ping_unless_pinged(&mut self, nodes: NodeSet, step: &mut StepContext<'_>) {
+        nodes
+            .filter(|node| self.table[node].ping_sent.is_none())
+            .iter()
+            .for_each(|node| self.ping(node, step));
+    }
+
     /// Pings a member now, or when it has answered the outstanding ping.
     fn measure_distance(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         if self.table[node].ping_sent.is_some() {

@@ -31,9 +31,12 @@ impl Delivery {
         }
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        let doubts_coordinator =
+            queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.doubts_coordinator(now));
         if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_requesters()) {
             self.notify_requesters(local, queue_id, out);
         }
+        let check_at = if doubts_coordinator { self.check_coordinator(local, queue_id, out) } else { None };
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         // Each running vote on a grouped job is likely to serve one worker, which then needs no job from elsewhere.
         let waiting = queue.line.blocking_count().saturating_sub(queue.open_votes());
@@ -51,8 +54,11 @@ impl Delivery {
         let repetition = if demand.is_repeat_due(now) { demand.repeat() } else { 0 };
         let review_at = loop {
             let queue = local.store.queues.queue_mut(queue_id).expect("it was found above");
-            let (report, review_at) = queue.traffic_mut(now).demand.review(load, now);
-            let Some(report) = report else { break review_at };
+            let demand = &mut queue.traffic_mut(now).demand;
+            let (report, review_at) = demand.review(load, now);
+            let Some(report) = report else {
+                break review_at.into_iter().chain(check_at.or(demand.answer_due)).min();
+            };
             self.send_to_coordinator(local, queue_id, report, repetition, out);
         };
         if let Some(at) = review_at {
@@ -81,12 +87,20 @@ impl Delivery {
             !local.coordinators.is_available(&local.nodes, &coordinator, now)
                 || local.nodes.find_member(&coordinator).is_some_and(is_silent_for_others)
         });
-        let fallback = fallback_coordinator(local, queue_id, repetition.max(is_unavailable.into()));
+        let mut fallback = fallback_coordinator(local, queue_id, repetition.max(is_unavailable.into()));
+        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        let demand = &mut queue.traffic_mut(now).demand;
+        demand.reported_to = coordinator;
+        if demand.bypasses_coordinator {
+            // The bypass reaches every node with an offer, and this one with the other reports.
+            fallback = fallback
+                .filter(|node| (*node == local.nodes.me()) == matches!(report, DemandUpdate::Offer(_)));
+            self.report_around_coordinator(local, queue_id, message, out);
+        } else if repetition == 0 && coordinator != Some(local.nodes.me()) {
+            demand.note_report(report, now);
+        }
         for recipient in coordinator.into_iter().chain(fallback) {
             self.send_match(local, recipient, queue_id, message, out);
-        }
-        if let Some(queue) = local.store.queues.queue_mut(queue_id) {
-            queue.traffic_mut(now).demand.reported_to = coordinator;
         }
     }
 
@@ -150,7 +164,17 @@ impl Delivery {
         if let Matching::AskPermits { .. } | Matching::Permits { .. } = message {
             return self.receive_permit_message(local, from, queue_id, message, out);
         }
-        let directory = &mut queue.traffic_mut(now).demand.directory;
+        let demand = &mut queue.traffic_mut(now).demand;
+        match message {
+            Matching::Call { .. } | Matching::Nothing => demand.answer_due = None,
+            // The sender may be bypassing the coordinator, which has left this node's workers waiting too.
+            Matching::Offer { jobs: 1.. } if demand.seeks_at_other_than(local.nodes.me()) => {
+                demand.answer_due = Some(now);
+                local.store.agenda.ready.push(queue_id);
+            }
+            _ => {}
+        }
+        let directory = &mut demand.directory;
         match message {
             Matching::Seek { jobs, in_all } => directory.seek(from, jobs, in_all, now),
             Matching::Withdraw { jobs } => directory.withdraw(from, jobs, now),

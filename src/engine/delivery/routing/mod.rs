@@ -10,7 +10,8 @@
 //! 3. `polls.rs`: serves `GETJOB NOHANG`.
 //! 4. `pulling.rs`: serves workers that never block, because they always find a local job.
 //! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed.
-//! 6. `legacy.rs`: the protocol of nodes that are too old to support coordinators.
+//! 6. `bypass.rs`: does without a coordinator that stalls.
+//! 7. `legacy.rs`: the protocol of nodes that are too old to support coordinators.
 //!
 //! `rules.rs` has their decisions on how many jobs to request and to send, as pure functions.
 //!
@@ -21,6 +22,7 @@
 //! * A [`Matching`] message from this node to itself is queued, and handled before the step ends.
 //! * A queue has an entry in `Delivery::queue_reviews` exactly if its `Traffic::ask_at` is set, and with that time.
 
+mod bypass;
 pub(super) mod legacy;
 mod matching;
 pub(super) mod polls;

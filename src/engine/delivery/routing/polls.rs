@@ -4,6 +4,7 @@
 //! calls on a node that has offered jobs (`matching.rs`), or answers NOTHING. The client's node then polls for the
 //! client's next queue, and after the last one it replies that there is no job.
 
+use super::bypass;
 use crate::bus::internal::Message;
 use crate::bus::{Features, MAX_JOBS, Matching};
 use crate::engine::api::{Effects, Outgoing};
@@ -39,7 +40,15 @@ impl Delivery {
             }
             polls.push_back(key);
             let jobs = self.waiters.batch_size(key, queue);
+            let member = local.nodes.find_member(&coordinator);
+            if member.is_some_and(|node| bypass::is_stalled(local, node)) {
+                bypass::assume_offers(local, queue_id);
+                return self.call_for_poll(local, local.nodes.me(), queue_id, jobs, out);
+            }
             if self.send_poll(local, coordinator, queue_id, jobs, out) {
+                if member.is_some() {
+                    self.expect_answer_to_poll(local, queue_id);
+                }
                 return;
             }
         }

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use super::directory::Directory;
 use super::line::WaiterKey;
 use crate::engine::api::reply::Moved;
+use crate::engine::timeouts::MIN_STALL;
 use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
 /// A job that a local worker will take within this time is not transferred, because the transfer would take as long.
@@ -123,6 +124,11 @@ pub(crate) struct Demand {
     repeats: u8,
     /// The node to which the last message was sent.
     pub(crate) reported_to: Option<NodeId>,
+    /// When the coordinator is checked, unless a report or a poll has had an effect by then (`delivery/routing/bypass.rs`).
+    pub(crate) answer_due: Option<UnixMillis>,
+    pub(crate) bypasses_coordinator: bool,
+    /// Whether the last imported job had waited for this node's request, so that more are likely to wait.
+    imports_backlog: bool,
     /// The rates at which local workers take jobs, and at which jobs are added here.
     taken: RateMeter,
     added: RateMeter,
@@ -151,6 +157,9 @@ impl Demand {
             served_at: UnixMillis(0),
             repeats: 0,
             reported_to: None,
+            answer_due: None,
+            bypasses_coordinator: false,
+            imports_backlog: false,
             taken: RateMeter::new(now),
             added: RateMeter::new(now),
             imported_at: UnixMillis(0),
@@ -179,6 +188,7 @@ impl Demand {
         self.repeats = 0;
         self.moved.came += 1;
         self.imported_at = now;
+        (self.answer_due, self.imports_backlog) = (None, created < self.sent_at);
         was_asked_for.then(|| now.since(self.sent_at.max(created)).clamp(Millis(1), MAX_FETCH_TIME))
     }
 
@@ -229,11 +239,13 @@ impl Demand {
     /// `jobs` is the number already queued.
     pub(crate) fn promise(&mut self, jobs: u32, now: UnixMillis) -> bool {
         let others_know = jobs > 0 || self.offered > 0 || self.asked > 0;
-        let is_for_others = !others_know && self.taken.within(LOCAL_DELIVERY_WINDOW, now) == 0;
+        let is_for_others =
+            !others_know && !self.bypasses_coordinator && self.taken.within(LOCAL_DELIVERY_WINDOW, now) == 0;
         if is_for_others {
             self.promised += 1;
             self.offered += 1;
             self.sent_at = now;
+            self.expect_answer(now);
         }
         is_for_others
     }
@@ -358,6 +370,34 @@ impl Demand {
     /// Resets what was reported, because another node has become the coordinator.
     pub(crate) fn reset_reports(&mut self) {
         (self.asked, self.offered, self.repeats, self.reported_to) = (0, 0, 0, None);
+    }
+
+    /// Records that the coordinator was sent a message which should have an effect soon.
+    pub(crate) fn expect_answer(&mut self, now: UnixMillis) {
+        self.answer_due.get_or_insert(now + MIN_STALL);
+    }
+
+    /// Records a report to another node. The demand of an idle worker expects no answer, or each job would cost a ping.
+    pub(crate) fn note_report(&mut self, report: DemandUpdate, now: UnixMillis) {
+        match report {
+            DemandUpdate::Offer(1..) => self.expect_answer(now),
+            DemandUpdate::Seek { .. } if self.imports_backlog || self.directory.has_offers(now) => {
+                self.expect_answer(now)
+            }
+            DemandUpdate::Offer(0) if self.polls.is_empty() => self.answer_due = None,
+            _ => {}
+        }
+    }
+
+    /// Whether the coordinator's answer is late, or it was stalled at the last check.
+    #[inline]
+    pub(crate) fn doubts_coordinator(&self, now: UnixMillis) -> bool {
+        self.bypasses_coordinator || self.answer_due.is_some_and(|due| due <= now)
+    }
+
+    /// Whether this node has asked a coordinator other than `node` for jobs that have not come yet.
+    pub(crate) fn seeks_at_other_than(&self, node: NodeId) -> bool {
+        self.asked > 0 && self.reported_to != Some(node)
     }
 
     /// Whether other nodes believe that this node seeks or offers jobs.

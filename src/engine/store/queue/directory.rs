@@ -77,6 +77,10 @@ impl Directory {
         self.take(wanted, now, &can_give).or_else(|| Some((last(self)?.0, 1)))
     }
 
+    pub(crate) fn has_offers(&self, now: UnixMillis) -> bool {
+        self.offering.iter().any(|entry| entry.until > now)
+    }
+
     /// Adds one job to a node's offer.
     pub(crate) fn offer_more(&mut self, node: NodeId, now: UnixMillis) {
         let before = jobs_of(&self.offering, node);

@@ -1,0 +1,103 @@
+//! Keeps a queue's jobs moving while its coordinator stalls, long before another node would replace it.
+//!
+//! A node whose report or poll has had no effect for a moment pings the coordinator. While that ping is late, the node
+//! *bypasses* the coordinator: it sends its offers to all other nodes too, and matches its own workers with the offers in its
+//! own directory. Any node answers a CALL from any other, so this needs no further message.
+//!
+//! The coordinator stays the same, because limits depend on it. It still gets all reports, since other nodes may hear it.
+
+use crate::bus::Matching;
+use crate::engine::api::Effects;
+use crate::engine::delivery::Delivery;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::demand::Demand;
+use crate::engine::timeouts::MIN_STALL;
+use crate::types::{NodeIndex, NodeSet, UnixMillis};
+
+impl Delivery {
+    /// Pings a queue's coordinator if an answer is late, and begins or ends the bypass. Returns when to check again, unless
+    /// no answer is awaited or it is not late yet.
+    #[cold]
+    pub(super) fn check_coordinator(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        out: &mut Effects,
+    ) -> Option<UnixMillis> {
+        let now = local.store.now;
+        let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
+        let is_stalled = coordinator.is_some_and(|node| is_stalled(local, node));
+        if is_stalled != demand_of(local, queue_id).bypasses_coordinator {
+            self.switch_bypass(local, queue_id, is_stalled, out);
+        }
+        let due = demand_of(local, queue_id).answer_due.take_if(|due| is_stalled || *due <= now)?;
+        let node =
+            coordinator.filter(|node| !is_stalled && !local.nodes.answered_since(due).contains(*node))?;
+        local.in_cluster(out, |nodes, step| nodes.ping_unless_pinged(NodeSet::only(node), step));
+        let late_at = local.nodes.ping_late_at(node)?;
+        demand_of(local, queue_id).answer_due = Some(due);
+        Some(late_at)
+    }
+
+    fn switch_bypass(&mut self, local: &mut Local, queue_id: QueueId, is_on: bool, out: &mut Effects) {
+        let (me, now) = (local.nodes.me(), local.store.now);
+        let demand = demand_of(local, queue_id);
+        demand.bypasses_coordinator = is_on;
+        demand.directory.seek(me, 0, true, now);
+        if !is_on {
+            return;
+        }
+        // The reports are sent again, now to their further recipients too.
+        demand.reset_reports();
+        let polls = demand.polls.iter().filter(|key| self.waiters.is_live(**key)).count();
+        assume_offers(local, queue_id);
+        (0..polls).for_each(|_| self.call_for_poll(local, me, queue_id, 1, out));
+    }
+
+    /// Sends a report to the nodes that act on it in place of a stalled coordinator.
+    #[cold]
+    pub(super) fn report_around_coordinator(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        report: Matching,
+        out: &mut Effects,
+    ) {
+        let is_offer = matches!(report, Matching::Offer { .. });
+        let recipients = if is_offer { responsive_peers(local) } else { NodeSet::only(NodeIndex::MYSELF) };
+        for node in recipients.iter() {
+            self.send_match(local, local.nodes.id(node), queue_id, report, out);
+        }
+    }
+
+    /// Has the coordinator checked unless it answers the poll that it was just sent.
+    pub(super) fn expect_answer_to_poll(&mut self, local: &mut Local, queue_id: QueueId) {
+        let now = local.store.now;
+        demand_of(local, queue_id).expect_answer(now);
+        self.review_queue_by(&mut local.store, queue_id, now + MIN_STALL);
+    }
+}
+
+/// Whether a member has left a ping unanswered for longer than its distance explains.
+pub(super) fn is_stalled(local: &Local, node: NodeIndex) -> bool {
+    local.nodes.ping_late_at(node).is_some_and(|at| at <= local.store.now)
+}
+
+/// Lists all responsive peers as suppliers in this node's directory, since only the coordinator knows which have jobs. The
+/// others answer the first CALL with MISSING, which removes them.
+pub(super) fn assume_offers(local: &mut Local, queue_id: QueueId) {
+    for node in responsive_peers(local).iter() {
+        let (id, now) = (local.nodes.id(node), local.store.now);
+        demand_of(local, queue_id).directory.offer(id, u32::MAX, now);
+    }
+}
+
+fn responsive_peers(local: &Local) -> NodeSet {
+    local.coordinators.peers().filter(|node| !is_stalled(local, node))
+}
+
+fn demand_of(local: &mut Local, queue_id: QueueId) -> &mut Demand {
+    let queue = local.store.queues.queue_mut(queue_id).expect("the caller has found it");
+    &mut queue.traffic_mut(local.store.now).demand
+}
