@@ -81,3 +81,18 @@ fn what_a_job_costs_does_not_grow_with_the_cluster() {
         assert!(per_job < 24.0, "{count} nodes: {per_job} messages per job");
     }
 }
+
+#[test]
+fn a_task_reaches_a_worker_at_another_node_in_three_hops_like_a_plain_job() {
+    for nodes in [3, 6] {
+        let mut net = Net::cluster(nodes);
+        for queue in 0..24 {
+            let worker = net.send(1, &wish(queue));
+            net.run(Millis(100));
+            let key = if queue % 2 == 0 { " DEDUP disque-resend:a" } else { "" };
+            net.send(0, &format!("ADDJOB q{queue} x 0{key}"));
+            // A hop takes a millisecond.
+            assert!(net.await_answer(1, worker, Millis(3)).is_some(), "{nodes} nodes, queue {queue}");
+        }
+    }
+}

@@ -1,14 +1,15 @@
-//! Lets a replica double as an OFFER, which saves a message per new job.
+//! Offers a new job to other nodes' workers while it still waits for its replicas, which saves two hops.
 //!
 //! A queue's coordinator is the node that matches its jobs with workers on other nodes, and an OFFER tells it that a
-//! job has no local worker. A new job sends one of its replicas to the coordinator instead, with the flag `OFFERED`.
+//! job has no local worker. If the coordinator gets a replica, the replica's flag `OFFERED` stands for that message.
 //!
-//! `replica_wait.rs` calls `offer_by_replica` before it sends the replicas, and `settle_offer` when the wait
-//! for them ends. `replica_sender.rs` calls `notified_by_replica`, and the receiving node calls
-//! `treat_replica_as_offer`.
+//! `replica_wait.rs` calls `flag_as_offer` before it sends the replicas, `offer_without_replica` afterwards, and
+//! `settle_offer` when the wait for them ends. The receiving node calls `treat_replica_as_offer`.
 
 use super::Replicator;
-use crate::engine::api::PauseState;
+use crate::bus::Matching;
+use crate::bus::internal::Message;
+use crate::engine::api::{Effects, PauseState};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Store};
@@ -16,53 +17,56 @@ use crate::types::after::has_members;
 use crate::types::{NodeIndex, NodeSet};
 
 impl Replicator {
-    /// Flags a new job as an offer, if no worker waits for it here and the coordinator can take a replica.
-    pub(super) fn offer_by_replica(&mut self, local: &mut Local, index: JobIndex) {
+    /// Flags a new job as an offer if no worker waits for it here. Returns the coordinator in that case.
+    pub(super) fn flag_as_offer(&mut self, local: &mut Local, index: JobIndex) -> Option<NodeIndex> {
         let (now, job) = (local.store.now, &local.store.jobs[index]);
         if !local.coordinators.can_poll(&local.nodes)
             || job.is_at_most_once()
             || !job.delay().is_zero()
-            || has_members(local.store.jobs.extras(job))
+            || job.has_extras()
+                && (has_members(local.store.jobs.extras(job))
+                    || local.store.jobs.member(index).is_some()
+                    || local.store.jobs.is_parked_job(index))
             || !job.holders().contains(NodeIndex::MYSELF)
         {
-            return;
+            return None;
         }
         // A receiver that still hears a silent member may take that one for the coordinator, and ignore the flag.
         if !local.nodes.silent_coordinators().is_empty() {
-            return;
+            return None;
         }
         let name = job.queue;
-        let coordinator = local.coordinator(name);
-        // A replica in this node's own zone could be the one that another zone needs.
-        let neighbours = local.nodes.zone_of(NodeIndex::MYSELF).without(NodeSet::only(NodeIndex::MYSELF));
-        let unsuitable =
-            local.nodes.unawaited_targets().union(neighbours.intersection(local.nodes.members()));
-        if unsuitable.iter().any(|node| coordinator == Some(local.nodes.id(node))) {
-            return;
-        }
+        let id = local.coordinator(name)?;
+        let coordinator =
+            local.nodes.find_member(&id).filter(|node| !local.nodes.unawaited_targets().contains(*node))?;
         let queue = local.store.queues.open(name, now);
         let waiting = queue.len() as u32;
         // `line` has the workers that wait here. `promise` comes last, because it counts the job as offered
         // if it returns true.
-        if coordinator != Some(local.nodes.me())
-            && queue.line.is_empty()
+        let is_offered = queue.line.is_empty()
             && queue.policy().pause == PauseState::NONE
-            && queue.traffic_mut(now).demand.promise(waiting, now)
-        {
-            queue.traffic_mut(now).demand.reported_to = coordinator;
+            && queue.traffic_mut(now).demand.promise(waiting, now);
+        if is_offered {
+            queue.traffic_mut(now).demand.reported_to = Some(id);
             local.store.jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
         }
+        is_offered.then_some(coordinator)
     }
 }
 
-/// Returns the coordinator that must get a replica of a job flagged as an offer. Empty for other jobs.
-pub(super) fn notified_by_replica(local: &Local, index: JobIndex) -> NodeSet {
+/// Sends the OFFER of a flagged job, unless the coordinator is one of its holders.
+pub(super) fn offer_without_replica(
+    local: &mut Local,
+    index: JobIndex,
+    coordinator: NodeIndex,
+    out: &mut Effects,
+) {
     let job = &local.store.jobs[index];
-    if !job.flags.contains(JobFlags::OFFERED) {
-        return NodeSet::EMPTY;
+    if !job.holders().contains(coordinator) {
+        let queue = local.store.queues.name(job.queue).to_vec().into();
+        let offer = Message::Match { queue, word: Matching::Offer { jobs: 1 } };
+        local.nodes.send_all(NodeSet::only(coordinator), &offer, out);
     }
-    let coordinator = local.coordinator(job.queue).and_then(|id| local.nodes.find_member(&id));
-    coordinator.map_or(NodeSet::EMPTY, NodeSet::only)
 }
 
 /// Clears the flag of a job whose wait for replicas has ended, and has the queue's supply reviewed.

@@ -7,7 +7,7 @@
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
 use super::placement::{self, DISK_FEATURES};
-use super::{batch_parts, body_reference, legacy, offers, removed_bindings};
+use super::{batch_parts, body_reference, legacy, removed_bindings};
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
@@ -169,18 +169,8 @@ fn choose_new_holders(
         }
     }
     let eligible = placement::prefer_healthy(local, &[index], useful, wanted, needed);
-    // The queue's coordinator must get one of the replicas (`offers.rs`).
-    let offered_to = if wanted == 0 {
-        NodeSet::EMPTY
-    } else {
-        offers::notified_by_replica(local, index).intersection(eligible)
-    };
-    let (holders, others) = (holders.union(offered_to), eligible.without(offered_to));
-    let chosen = placement::across_zones(
-        local,
-        (holders, others),
-        wanted - offered_to.len(),
-        |local, nodes, wanted| match resend {
+    let chosen =
+        placement::across_zones(local, (holders, eligible), wanted, |local, nodes, wanted| match resend {
             _ if placement::needs_capable_holders(&local.store, index) => {
                 placement::choose_holders(local, index, nodes, wanted)
             }
@@ -188,9 +178,7 @@ fn choose_new_holders(
             Resend::Unconfirmed | Resend::UnconfirmedAddingNoRc1 => {
                 placement::choose_preferring_disks(local, nodes, wanted)
             }
-        },
-    );
-    let chosen = chosen.union(offered_to);
+        });
     if resend == Resend::No {
         chosen.union(placement::trial_holders(local, index, unasked.without(chosen)))
     } else {

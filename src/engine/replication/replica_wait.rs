@@ -99,11 +99,12 @@ impl Replicator {
         let wanted = replicas.saturating_sub(job.holders().len());
         // A job that derives from another job inherits that job's holders, which are asked first.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
-        if resend == Resend::No && !placement::needs_capable_holders(&local.store, index) {
-            self.offer_by_replica(local, index);
-        }
+        let offered_to = if resend == Resend::No { self.flag_as_offer(local, index) } else { None };
         let needed = needed_replicas(local, index, wait, local.store.jobs[index].holders());
         send_replicas(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
+        if let Some(coordinator) = offered_to {
+            offers::offer_without_replica(local, index, coordinator, out);
+        }
         if self.has_enough_replicas(local, index) {
             self.activate_in_order(local, index, out);
         } else {
