@@ -191,3 +191,33 @@ fn lostjobs_is_answered_once_the_link_is_up() {
     net.heal();
     net.run_until(Millis(10_000), copies).expect("it gets its copy");
 }
+
+/// Returns how long a third node takes to get all replicas of a backlog, from its first one on.
+fn time_to_fill(jobs: usize, has_producer: bool) -> Millis {
+    let mut net = Net::cluster(3);
+    net.nodes.iter_mut().for_each(|node| node.is_audited = false);
+    net.kill(2);
+    net.run(Millis(20_000));
+    (0..jobs / 1000).for_each(|_| _ = net.call(0, &format!("ADDJOBS q 0 BODIES{}", " x".repeat(1000))));
+    net.run(Millis(5000));
+    let third = net.restart(2);
+    let mut busy = Millis(0);
+    for time in 0..60_000 {
+        if has_producer && time % 500 == 0 {
+            net.send(0, "ADDJOB other x 0");
+        }
+        net.run(Millis(1));
+        match net.nodes[third].engine.job_count() {
+            held if held >= jobs => return busy,
+            held => busy.0 += u64::from(held >= 100),
+        }
+    }
+    panic!("the node is not filled");
+}
+
+#[test]
+fn repair_follows_its_receiver_and_yields_to_producers() {
+    let [idle, busy] = [false, true].map(|has_producer| time_to_fill(4000, has_producer));
+    assert!(idle < Millis(4000 / 100), "{idle:?}");
+    assert!((Millis(4000 / 50)..Millis(4000 / 20)).contains(&busy), "{busy:?}");
+}

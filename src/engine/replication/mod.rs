@@ -31,7 +31,7 @@
 //! 3. Changing its owner: `ownership/`.
 //! 4. Replacing it by a successor: `handoff.rs`.
 //! 5. Restoring lost replicas: `repair.rs`, `resync.rs`, `recovery.rs`, `unreadable.rs`, `corrupt.rs`,
-//!    `shortage_scan.rs`, `verification.rs` and `bootstrap.rs`.
+//!    `pace.rs`, `shortage_scan.rs`, `verification.rs` and `bootstrap.rs`.
 //! 6. Leaving the cluster: `drain.rs` and `outcome_transfer.rs`.
 //! 7. Variants of adding: `batch.rs` and `batch_parts.rs` for ADDJOBS, `sequence.rs` and `quorum.rs` for ordered
 //!    groups, `tentative.rs` for keys, and the optimizations in `offers.rs` and `body_reference.rs`.
@@ -60,6 +60,7 @@ pub(crate) mod offers;
 pub(crate) mod outcome;
 pub(crate) mod outcome_transfer;
 pub(crate) mod ownership;
+mod pace;
 mod patience;
 pub(crate) mod pending;
 mod pipelines;

@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::images::payload_len;
+use super::pace::{self, Pace};
 use super::responsibility::is_first_of;
 use super::{Replicator, replica_sender};
 use crate::engine::api::Effects;
@@ -27,12 +28,11 @@ const RETRY_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2000), Millis(30_000));
 /// A job that expires within this time is not repaired.
 const MIN_REMAINING_TTL: Millis = Millis(1000);
 
-/// After sending this many jobs, repair pauses for [`BATCH_INTERVAL`]. That limits it to 20,000 jobs per second.
-const JOBS_PER_BATCH: usize = 200;
-const BATCH_INTERVAL: Millis = Millis(10);
+/// How long repair pauses while the transfer window is full, or the reads of spilled bodies are behind.
+const BUSY_PAUSE: Millis = Millis(10);
 /// The most scheduled jobs that one step checks.
 const CHECKS_PER_STEP: usize = 2000;
-/// From this size on, a job counts against the transfer window. A batch of smaller jobs is below a megabyte.
+/// From this size on, a job counts against the transfer window. A batch of smaller jobs is below two megabytes.
 const LARGE_BODY: usize = 4096;
 /// Replicas that are not confirmed in this time were refused or lost, and leave the transfer window.
 const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
@@ -42,6 +42,10 @@ const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 pub(crate) struct Repairs {
     due: BinaryHeap<Reverse<Attempt>>,
     paused_until: UnixMillis,
+    pace: Pace,
+    /// The last job of the last batch, and that of the batch before. A link keeps the order, so such a job's confirmation
+    /// stands for its whole batch.
+    last_sent: [Option<JobId>; 2],
     /// The large jobs whose replicas are in transit.
     unconfirmed: Vec<UnconfirmedJob>,
     /// The total size of those replicas.
@@ -86,9 +90,10 @@ impl Repairs {
         self.unconfirmed_bytes > local.store.memory.transfer_window() / 2
     }
 
-    /// Counts the replicas of a large job against the transfer window.
+    /// Records that a job was sent, and counts the replicas of a large one against the transfer window.
     fn note_sent(&mut self, store: &Store, index: JobIndex) {
         let job = &store.jobs[index];
+        self.last_sent[0] = Some(job.id);
         let len = payload_len(store, index);
         if len >= LARGE_BODY {
             let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
@@ -167,13 +172,26 @@ impl Replicator {
     /// Repairs the jobs that are due, within the limits on rate and memory.
     pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
         let (now, mut sent) = (local.store.now, 0);
+        if self.repairs.next_deadline().is_none_or(|at| at > now) {
+            return;
+        }
+        // Without producers, two batches are in transit, so that this node and the receivers work at the same time.
+        let awaited = self.repairs.last_sent[usize::from(!pace::has_producers(&local.store))];
+        let last = awaited.and_then(|id| local.store.jobs.by_id(&id));
+        if let Some(at) =
+            self.repairs.pace.wait(&local.store, last.is_none_or(|job| !needs_repair(local, job)))
+        {
+            self.repairs.paused_until = at;
+            return;
+        }
+        self.repairs.last_sent[1] = self.repairs.last_sent[0];
+        let batch_size = pace::batch_size(&local.store);
         for _ in 0..CHECKS_PER_STEP {
-            if self.repairs.next_deadline().is_none_or(|at| at > now) {
+            if sent == batch_size || self.repairs.next_deadline().is_none_or(|at| at > now) {
                 break;
             }
-            if sent == JOBS_PER_BATCH || local.spiller.are_reads_behind || self.repairs.is_window_full(local)
-            {
-                self.repairs.paused_until = now + BATCH_INTERVAL;
+            if local.spiller.are_reads_behind || self.repairs.is_window_full(local) {
+                self.repairs.paused_until = now + BUSY_PAUSE;
                 break;
             }
             let Reverse(Attempt { index, .. }) = self.repairs.due.pop().expect("it is due");
@@ -185,6 +203,7 @@ impl Replicator {
                 sent += usize::from(self.repair(local, index, out));
             }
         }
+        self.repairs.pace = Pace::after(sent, now);
         if self.repairs.due.is_empty() {
             // Free the lists' memory.
             self.repairs = Repairs { paused_until: self.repairs.paused_until, ..Repairs::default() };

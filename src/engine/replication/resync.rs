@@ -3,14 +3,15 @@
 //! The scan sends a node that has returned the state of all jobs and ends that the two share. It also removes a
 //! forgotten node from the jobs' holders, and finds the jobs that lack replicas.
 //!
-//! A scan visits every slot of the job table once, in bounded batches, and pauses when it has sent many messages. An
+//! A scan visits every slot of the job table once, in bounded batches that `pace.rs` times. An
 //! event during a scan starts another scan after it.
 //!
 //! Jobs refer to nodes by their rows in the node table, so a row can be freed only after a scan has found no
 //! reference to it. `lifecycle.rs` reports the changes.
 
 use super::ends::collect;
-use super::{Replicator, legacy, ownership, repair};
+use super::pace::{self, Pace};
+use super::{Replicator, legacy, ownership, repair, send};
 use crate::bus::Counts;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -18,10 +19,6 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex, Lifecycle};
 use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
-
-/// After handling this many jobs, the scan pauses for [`BATCH_INTERVAL`]. That limits it to 20,000 jobs per second.
-const JOBS_PER_BATCH: usize = 200;
-const BATCH_INTERVAL: Millis = Millis(10);
 
 /// The events that one scan handles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,6 +78,9 @@ pub(crate) struct Resync {
     next: NodeEvents,
     /// When the work continues, if there is any.
     continue_at: Option<UnixMillis>,
+    pace: Pace,
+    /// The nodes that were pinged after the last batch. Reports are not confirmed, but a PONG shows that they were read.
+    pinged: NodeSet,
 }
 
 /// How long uncertain fan-outs are collected, so that one scan checks many.
@@ -165,13 +165,23 @@ impl Replicator {
         if self.resync.continue_at.is_none_or(|at| at > local.store.now) {
             return;
         }
+        let is_received = self
+            .resync
+            .pinged
+            .intersection(local.nodes.members())
+            .iter()
+            .all(|node| local.nodes.ping_late_at(node).is_none());
+        if let Some(at) = self.resync.pace.wait(&local.store, is_received) {
+            self.resync.continue_at = Some(at);
+            return;
+        }
         let events = match self.resync.running {
             Some(events) => events,
             None => self.begin_scan(local),
         };
-        let delay = self.scan_batch(local, events, out);
+        self.scan_batch(local, events, out);
         let busy = self.resync.running.is_some() || self.resync.next != NodeEvents::NONE;
-        self.resync.continue_at = busy.then(|| local.store.now + delay);
+        self.resync.continue_at = busy.then_some(local.store.now);
     }
 
     /// Starts a scan for the events that have been collected, and returns them.
@@ -186,12 +196,12 @@ impl Replicator {
         events
     }
 
-    /// Handles the next batch of jobs. Returns how long to pause afterwards.
-    fn scan_batch(&mut self, local: &mut Local, events: NodeEvents, out: &mut Effects) -> Millis {
+    /// Handles the next batch of jobs.
+    fn scan_batch(&mut self, local: &mut Local, events: NodeEvents, out: &mut Effects) {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
-        let mut scan = self.resync.scan;
-        let found = scan.next(&local.store.jobs, slots, JOBS_PER_BATCH, |job| {
+        let (mut scan, batch_size) = (self.resync.scan, pace::batch_size(&local.store));
+        let found = scan.next(&local.store.jobs, slots, batch_size, |job| {
             let named = job.named_nodes();
             referred = referred.union(named);
             // A job that was added while nodes were away may have too few replicas, which a returning node can take.
@@ -209,7 +219,14 @@ impl Replicator {
         if !self.resync.scan.is_running() {
             self.end_scan(local, events);
         }
-        if found.len() >= JOBS_PER_BATCH { BATCH_INTERVAL } else { Millis(0) }
+        if found.len() == batch_size {
+            let verifying = events.fan_outs.map_or(NodeSet::EMPTY, |uncertain| uncertain.nodes);
+            let pinged =
+                events.back.union(events.lost).union(verifying).intersection(local.nodes.recipients());
+            send::flush_outbox(local, out);
+            local.in_cluster(out, |nodes, step| nodes.ping_unless_pinged(pinged, step));
+            (self.resync.pace, self.resync.pinged) = (Pace::after(batch_size, local.store.now), pinged);
+        }
     }
 
     /// Ends a scan that has seen all jobs, and frees the rows of the node table to which no job refers any more.

@@ -127,6 +127,8 @@ pub(crate) struct Statistics {
     unmatched: Losses,
     /// How many jobs have matched no binding of their topic since the start.
     pub(crate) unmatched_jobs: u64,
+    /// When a job that waits for its replicas was last added here, or such a replica arrived.
+    pub(crate) last_new_job_at: crate::types::UnixMillis,
     pub(crate) timing: Timing,
     pub(crate) delayed: delayed::DelayedCounts,
     /// When this node last dead-lettered a job of each schedule.
