@@ -260,8 +260,13 @@ fn a_reconnected_holder_keeps_the_job_until_it_has_the_dead_letter() {
 #[test]
 fn a_leaving_node_waits_to_replicate_a_dead_letter_to_a_restarting_node() {
     let mut net = Net::cluster(3);
+    // The job asks both peers, whichever it draws first.
+    [1, 2].into_iter().for_each(|place| net.stall(place));
+    let producer = net.send(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    net.run(Millis(100));
     net.kill(2);
-    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    net.thaw(1);
+    let job = net.await_answer(0, producer, Millis(100)).expect("one peer suffices")[1..].to_owned();
     assert_eq!(net.call(0, "CLUSTER LEAVING yes"), "+OK");
     bury(&mut net, 0, &job);
     net.run(Millis(300));

@@ -46,6 +46,7 @@ mod nack_nocount;
 mod net;
 mod networks;
 mod node_changes;
+mod partners;
 mod patterns;
 mod pipelines;
 mod policy;

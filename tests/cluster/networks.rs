@@ -342,6 +342,7 @@ fn producers_go_on_beside_a_stalled_zone_if_a_second_one_answers() {
     [1, 4].into_iter().for_each(|place| net.stall(place));
     let began = net.now;
     let jobs = Vec::from_iter((0..20).map(|_| net.add_job(0, "ADDJOB q x 0")));
-    assert!(net.now.since(began) < Millis(250));
+    // At worst, the first job asks both stalled nodes in turn, and the second of them is overdue after 270 ms.
+    assert!(net.now.since(began) < Millis(270 + 20 * 2));
     assert!(jobs.iter().all(|job| zones_of(&mut net, job, 3) == 2));
 }

@@ -29,6 +29,7 @@ mod lag;
 mod links;
 mod node_table;
 mod non_members;
+mod partners;
 pub(super) mod placement;
 mod presence;
 mod purposes;
@@ -108,6 +109,7 @@ pub(in crate::engine) struct Cluster {
     acceptance: acceptance::Acceptance,
     lag: lag::Lag,
     zones: zones::Zones,
+    partners: partners::Partners,
     sentinel: sentinel_mode::SentinelMode,
     expectation: expectation::Expectation,
     /// How many milliseconds the wall clock is ahead of the engine's time.
@@ -192,6 +194,7 @@ impl Cluster {
             acceptance: acceptance::Acceptance::default(),
             lag: lag::Lag::default(),
             zones: zones::Zones::default(),
+            partners: partners::Partners::default(),
             sentinel: sentinel_mode::SentinelMode::default(),
             expectation: expectation::Expectation::new(is_new, myself.flags),
             wall_ahead: 0,

@@ -11,9 +11,38 @@ use crate::engine::api::Replication;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
+use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::{Phase, Store};
 use crate::types::extras::{KEY, KEY_MARK_LEN};
 use crate::types::{JobImage, NodeSet};
+
+/// Chooses `wanted` of `nodes` as the first holders of `jobs`, which are one new job or a batch.
+#[inline]
+pub(super) fn choose_first_holders(
+    local: &mut Local,
+    jobs: &[JobIndex],
+    (holders, mut nodes): (NodeSet, NodeSet),
+    wanted: u32,
+) -> NodeSet {
+    if needs_capable_holders(&local.store, jobs[0]) {
+        let extras = local.store.jobs.extras_at(jobs[0]);
+        // A generated key is rarely looked up, so its job need not be where a lookup asks first.
+        if extras.get(KEY).is_some() && !is_resend_key(extras) {
+            return across_zones(local, (holders, nodes), wanted, |local, nodes, wanted| {
+                choose_holders(local, jobs[0], nodes, wanted)
+            });
+        }
+        nodes = nodes.intersection(local.nodes.holders_of_keys());
+    }
+    if nodes.len() <= wanted {
+        return nodes;
+    }
+    let bytes = jobs.iter().map(|index| replica_bytes(&local.store, *index)).sum();
+    local.nodes.review_partners(bytes, local.store.now, &mut local.rt.rng);
+    across_zones(local, (holders, nodes), wanted, |local, nodes, wanted| {
+        local.nodes.best_partners(nodes, wanted)
+    })
+}
 
 /// Chooses `wanted` of `nodes` for a job that [`needs_capable_holders`]. A job with a deduplication key goes to the
 /// nodes that rank highest for the key, which a lookup asks first.

@@ -169,21 +169,17 @@ fn choose_new_holders(
         }
     }
     let eligible = placement::prefer_healthy(local, &[index], useful, wanted, needed);
-    let chosen =
-        placement::across_zones(local, (holders, eligible), wanted, |local, nodes, wanted| match resend {
-            _ if placement::needs_capable_holders(&local.store, index) => {
-                placement::choose_holders(local, index, nodes, wanted)
-            }
-            Resend::No => placement::choose(local, nodes, wanted),
-            Resend::Unconfirmed | Resend::UnconfirmedAddingNoRc1 => {
-                placement::choose_preferring_disks(local, nodes, wanted)
-            }
-        });
     if resend == Resend::No {
-        chosen.union(placement::trial_holders(local, index, unasked.without(chosen)))
-    } else {
-        chosen
+        let chosen = placement::choose_first_holders(local, &[index], (holders, eligible), wanted);
+        return chosen.union(placement::trial_holders(local, index, unasked.without(chosen)));
     }
+    placement::across_zones(local, (holders, eligible), wanted, |local, nodes, wanted| {
+        if placement::needs_capable_holders(&local.store, index) {
+            placement::choose_holders(local, index, nodes, wanted)
+        } else {
+            placement::choose_preferring_disks(local, nodes, wanted)
+        }
+    })
 }
 
 /// The properties of one round of sending a job's replicas.
