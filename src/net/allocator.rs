@@ -5,14 +5,13 @@
 //! half a microsecond for each gap between the remaining jobs. It is therefore called repeatedly while a backlog
 //! drains. Other C libraries return memory by themselves.
 //!
-//! When much memory becomes free at once, one call would block the loop for too long. In that case the free blocks are
-//! allocated, a limited number per iteration, their pages are released with `madvise`, and finally the blocks are freed
-//! again.
+//! When much memory becomes free at once, or there are many gaps, one call would block the loop for too long. In that case
+//! the free blocks are allocated, a limited number per iteration and the largest first, their pages are released with
+//! `madvise`, and finally the blocks are freed again.
 
 use std::time::{Duration, Instant};
 
 use super::fragmentation::Fragmentation;
-pub(super) use system::trim_heap;
 
 /// How much must become free before it is returned. That takes about 0.7 ms when jobs leave in order.
 const TRIM_THRESHOLD: u64 = 16 << 20;
@@ -22,10 +21,15 @@ const SLOW_TRIM: Duration = Duration::from_millis(5);
 const FEW_JOBS: usize = 10_000;
 /// More than this is returned block by block.
 const INCREMENTAL_THRESHOLD: u64 = 2 * TRIM_THRESHOLD;
-/// Most gaps between a few remaining jobs can hold a block of this size.
-const BLOCK_BYTES: usize = 32 << 10;
-/// The time spent on blocks per iteration of the loop, and the pause between two slices.
+/// `malloc_trim` makes a system call for each gap, so it follows an incremental release only if there are at most this many.
+const FEW_GAPS: usize = 1500;
+/// glibc may map larger blocks outside its heap, and smaller ones rarely contain a whole page.
+const MAX_BLOCK_BYTES: usize = 120 << 10;
+const MIN_BLOCK_BYTES: usize = 4608;
+/// The time spent on blocks per iteration of the loop, and the pause between two slices. Near `maxmemory` a slice is longer, so
+/// that pages are returned faster than clients can fill others.
 const SLICE: Duration = Duration::from_micros(500);
+const SLICE_NEAR_LIMIT: Duration = Duration::from_millis(4);
 const PAUSE: Duration = Duration::from_millis(1);
 /// How many blocks are processed between two checks of the clock.
 const BLOCKS_PER_CLOCK_CHECK: usize = 16;
@@ -35,19 +39,23 @@ const BLOCKS_PER_CLOCK_CHECK: usize = 16;
 pub(crate) struct MemoryTrimmer {
     /// The peak usage since memory was last returned.
     peak: u64,
-    /// Whether the last trim was slow while many jobs remained. See `SLOW_TRIM`.
+    /// Whether a trim would be slow while many jobs remain. See `SLOW_TRIM` and `FEW_GAPS`.
     is_fragmented: bool,
     /// Whether jobs remained when memory was last given back. A few scattered jobs can pin many pages.
     had_jobs: bool,
     release: Option<IncrementalRelease>,
-    pub(super) fragmentation: Fragmentation,
+    fragmentation: Fragmentation,
 }
 
 /// An incremental release of free memory, block by block.
 #[derive(Debug)]
 struct IncrementalRelease {
-    /// How many blocks remain to be allocated.
-    to_take: usize,
+    /// The size of the next block. It shrinks by an eighth whenever no gap can hold it.
+    block_bytes: usize,
+    /// How many blocks were smaller than the first. That is about the number of gaps.
+    gaps: usize,
+    /// The time of all slices so far.
+    spent: Duration,
     /// The allocated blocks, whose pages were released.
     blocks: Vec<Vec<u8>>,
 }
@@ -57,70 +65,103 @@ impl MemoryTrimmer {
     #[inline]
     pub(crate) fn used(&mut self, bytes: u64, jobs: usize) {
         self.peak = self.peak.max(bytes);
+        if self.release.is_some() && !self.continue_release(bytes, jobs) {
+            return;
+        }
         let has_emptied = self.had_jobs && jobs == 0;
         let is_cheap = jobs <= FEW_JOBS || !self.is_fragmented;
-        if self.release.is_some() || has_emptied || (self.peak - bytes >= TRIM_THRESHOLD && is_cheap) {
+        if has_emptied || (self.peak - bytes >= TRIM_THRESHOLD && is_cheap) {
             self.trim(bytes, jobs);
         }
+    }
+
+    /// Returns how much fragmentation counts against `limit`, and begins to return free pages if that may help. `accounted`
+    /// is the memory of the engine, including the last result, and of the clients.
+    pub(super) fn measure_fragmentation(&mut self, accounted: u64, limit: u64) -> u64 {
+        let counted = self.fragmentation.measure(accounted, limit);
+        if self.fragmentation.awaits_release() {
+            self.release.get_or_insert_with(IncrementalRelease::new);
+        }
+        counted
     }
 
     /// Returns free memory that the accounted usage does not reveal, for example when job records have replaced spilled
     /// bodies.
     pub(crate) fn give_back_gaps(&mut self, resident: u64, used: u64) {
-        let free = resident.saturating_sub(used);
-        if free > INCREMENTAL_THRESHOLD && self.release.is_none() {
-            self.release = Some(IncrementalRelease::new(free));
+        if resident.saturating_sub(used) > INCREMENTAL_THRESHOLD {
+            self.release.get_or_insert_with(IncrementalRelease::new);
         }
     }
 
-    /// Returns how long the loop may sleep before the next slice of an incremental release.
+    /// Returns how long the loop may sleep before the next slice of an incremental release, or before its effect is measured.
     pub(crate) fn pause(&self) -> Option<Duration> {
-        self.release.is_some().then_some(PAUSE)
+        (self.release.is_some() || self.fragmentation.awaits_measurement()).then_some(PAUSE)
     }
 
-    /// Continues or begins an incremental release. Trims the heap once that has finished, or if none is needed.
+    /// Runs a slice of the incremental release. Returns true if none is running afterwards.
+    #[cold]
+    fn continue_release(&mut self, bytes: u64, jobs: usize) -> bool {
+        self.had_jobs |= jobs > 0;
+        let slice = if self.fragmentation.awaits_release() { SLICE_NEAR_LIMIT } else { SLICE };
+        let Some(release) = self.release.take_if(|release| release.run_slice(slice)) else { return false };
+        self.fragmentation.note_release(release.spent);
+        self.is_fragmented = release.gaps > FEW_GAPS;
+        if !self.is_fragmented {
+            // This returns the pages between the blocks. Those that were already released cost almost nothing.
+            self.trim(bytes, jobs);
+        }
+        self.release.is_none()
+    }
+
+    /// Trims the heap, or begins an incremental release if much has become free.
     #[cold]
     fn trim(&mut self, bytes: u64, jobs: usize) {
-        let begin = Instant::now();
-        if let Some(release) = &mut self.release {
-            if !release.run_slice(begin) {
-                return;
-            }
-            self.release = None;
-        } else if self.peak - bytes > INCREMENTAL_THRESHOLD {
-            self.release = Some(IncrementalRelease::new(self.peak - bytes));
-            self.peak = bytes;
-            return;
-        } else {
-            self.peak = bytes;
-        }
-        // Pages that were already released cost almost nothing here.
-        system::trim_heap();
         self.had_jobs = jobs > 0;
+        if std::mem::replace(&mut self.peak, bytes) - bytes > INCREMENTAL_THRESHOLD {
+            self.release = Some(IncrementalRelease::new());
+            return;
+        }
+        let begin = Instant::now();
+        system::trim_heap();
         self.is_fragmented = begin.elapsed() > SLOW_TRIM && jobs > FEW_JOBS;
     }
 }
 
 impl IncrementalRelease {
-    fn new(bytes: u64) -> IncrementalRelease {
-        IncrementalRelease { to_take: (bytes / BLOCK_BYTES as u64) as usize, blocks: Vec::new() }
+    fn new() -> IncrementalRelease {
+        IncrementalRelease {
+            block_bytes: MAX_BLOCK_BYTES,
+            gaps: 0,
+            spent: Duration::ZERO,
+            blocks: Vec::new(),
+        }
     }
 
-    /// Allocates, releases and frees blocks for one time slice. Returns true when finished.
-    fn run_slice(&mut self, begin: Instant) -> bool {
-        while begin.elapsed() < SLICE {
+    /// Allocates, releases and frees blocks for the time of `slice`. Returns true when finished.
+    fn run_slice(&mut self, slice: Duration) -> bool {
+        let begin = Instant::now();
+        while begin.elapsed() < slice {
             for _ in 0..BLOCKS_PER_CLOCK_CHECK {
-                if self.to_take > 0 {
-                    self.to_take -= 1;
-                    let mut block = Vec::with_capacity(BLOCK_BYTES);
-                    system::release_pages_of(&mut block);
-                    self.blocks.push(block);
+                if self.block_bytes >= MIN_BLOCK_BYTES {
+                    self.take_block();
                 } else if self.blocks.pop().is_none() {
                     return true;
                 }
             }
         }
+        self.spent += slice;
         false
+    }
+
+    fn take_block(&mut self) {
+        let heap_end = system::heap_end();
+        let mut block = Vec::with_capacity(self.block_bytes);
+        system::release_pages_of(&mut block);
+        self.gaps += usize::from(self.block_bytes < MAX_BLOCK_BYTES);
+        if block.as_ptr().addr() + self.block_bytes > heap_end {
+            self.block_bytes -= self.block_bytes / 8;
+        }
+        self.blocks.push(block);
     }
 }
 
@@ -135,13 +176,20 @@ mod system {
     unsafe extern "C" {
         safe fn malloc_trim(pad: usize) -> c_int;
         safe fn getpagesize() -> c_int;
+        unsafe fn sbrk(increment: isize) -> *mut c_void;
         unsafe fn madvise(address: *mut c_void, length: usize, advice: c_int) -> c_int;
     }
 
     const MADV_DONTNEED: c_int = 4;
 
-    pub(in crate::net) fn trim_heap() {
+    pub(super) fn trim_heap() {
         malloc_trim(0);
+    }
+
+    /// Returns the address at which the main thread's heap ends.
+    #[expect(unsafe_code, reason = "an increment of zero only reads the address")]
+    pub(super) fn heap_end() -> usize {
+        unsafe { sbrk(0) }.addr()
     }
 
     /// Releases the whole pages inside a block.
@@ -163,7 +211,11 @@ mod system {
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 mod system {
-    pub(in crate::net) fn trim_heap() {}
+    pub(super) fn trim_heap() {}
+
+    pub(super) fn heap_end() -> usize {
+        0
+    }
 
     pub(super) fn release_pages_of(_block: &mut Vec<u8>) {}
 }

@@ -7,7 +7,6 @@
 
 use std::time::{Duration, Instant};
 
-use super::allocator::trim_heap;
 use super::process::resident_bytes;
 
 /// The waste that is tolerated, as a percentage of `maxmemory`. Jobs fill 95%, and the manual advises a container limit
@@ -30,8 +29,18 @@ pub(super) struct Fragmentation {
     /// The most memory that was in use since the last trim.
     most_used: u64,
     next_trim: Instant,
+    trim: Trim,
     /// What counts against `maxmemory` now.
     counted: u64,
+}
+
+/// The progress of a trim, which `allocator.rs` spreads over many iterations of the event loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trim {
+    Idle,
+    Running,
+    /// It has ended, and the waste has not been measured since.
+    Finished,
 }
 
 impl Default for Fragmentation {
@@ -41,32 +50,47 @@ impl Default for Fragmentation {
             least_waste: 0,
             most_used: 0,
             next_trim: Instant::now(),
+            trim: Trim::Idle,
             counted: 0,
         }
     }
 }
 
 impl Fragmentation {
-    /// Measures the waste, trims the heap if that may help, and returns how many bytes count against `limit`.
-    /// `accounted` is the memory of the engine, including the last result, and of the clients.
+    /// Measures the waste, asks for a trim if that may help, and returns how many bytes count against `limit`.
     pub(super) fn measure(&mut self, accounted: u64, limit: u64) -> u64 {
         let used = accounted.saturating_sub(self.counted);
         let known = self.at_start + used;
-        let mut waste = if limit == 0 { 0 } else { resident_bytes().saturating_sub(known) };
+        let waste = if limit == 0 { 0 } else { resident_bytes().saturating_sub(known) };
+        if self.trim == Trim::Finished {
+            (self.trim, self.least_waste) = (Trim::Idle, waste);
+        }
         self.least_waste = self.least_waste.min(waste);
         let has_grown = waste > self.least_waste + (limit / 8).max(ALLOWED_BYTES);
-        let begin = Instant::now();
         self.most_used = self.most_used.max(used);
-        let is_due =
-            (has_grown && waste > limit / 4 || excess(waste, used, limit) > 0) && self.next_trim <= begin;
-        if is_due || is_trim_urgent(waste, (used, self.most_used), limit) {
-            trim_heap();
-            self.next_trim = Instant::now() + MIN_PAUSE.max(50 * begin.elapsed());
-            waste = resident_bytes().saturating_sub(known);
-            (self.least_waste, self.most_used) = (waste, used);
+        let excess = excess(waste, used, limit);
+        let is_due = (has_grown && waste > limit / 4 || excess > 0) && self.next_trim <= Instant::now();
+        if self.trim == Trim::Idle && (is_due || is_trim_urgent(waste, (used, self.most_used), limit)) {
+            (self.trim, self.most_used) = (Trim::Running, used);
         }
-        self.counted = excess(waste, used, limit);
+        // Waste that is about to be returned must not make the node refuse jobs or evict results.
+        self.counted = if self.trim == Trim::Running { self.counted.min(excess) } else { excess };
         self.counted
+    }
+
+    pub(super) fn awaits_release(&self) -> bool {
+        self.trim == Trim::Running
+    }
+
+    pub(super) fn awaits_measurement(&self) -> bool {
+        self.trim == Trim::Finished
+    }
+
+    /// Records that the free pages were returned, which took the time `spent`.
+    pub(super) fn note_release(&mut self, spent: Duration) {
+        if self.trim == Trim::Running {
+            (self.trim, self.next_trim) = (Trim::Finished, Instant::now() + MIN_PAUSE.max(50 * spent));
+        }
     }
 }
 

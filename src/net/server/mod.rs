@@ -357,7 +357,7 @@ impl Server {
             // The buffers of the links count against `maxmemory`.
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
             let accounted = self.engine.memory_use().total() + self.connections.held();
-            let wasted = self.trimmer.fragmentation.measure(accounted, self.config.maxmemory.0);
+            let wasted = self.trimmer.measure_fragmentation(accounted, self.config.maxmemory.0);
             self.step(Input::Control(Control::Fragmentation(wasted)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();

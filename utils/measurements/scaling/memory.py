@@ -128,6 +128,19 @@ def table_growth(run: Run) -> None:
 
 
 @scenario(n=10 * LIMIT_KB)
+def one_queue_drains(run: Run) -> None:
+    """The jobs of two queues fill the node in turn, and the larger queue is drained, which leaves a gap per job."""
+    limit = run.n * 1000
+    run.client.call("CONFIG", "SET", "maxmemory", limit)
+    pair = [("ADDJOB", "large", "x" * 20_000, 0), ("ADDJOB", "small", "x" * 3000, 0)]
+    _send_until_full(run, itertools.cycle(pair), depth=10)
+    with run.measure(run.n):
+        while taken := run.client.call("GETJOB", "NOHANG", "COUNT", 20, "FROM", "large"):
+            run.client.call("ACKJOB", *(job[1] for job in taken))
+        wait_until(lambda: run.total("used_memory_rss") - run.empty_rss < 0.7 * limit, "the return of the memory")
+
+
+@scenario(n=10 * LIMIT_KB)
 def changing_sizes(run: Run) -> None:
     """Jobs of 1, 20 and 300 KB fill the node in turn. A tenth of each stays delayed, and the rest is drained."""
     limit = run.n * 1000
