@@ -1,6 +1,7 @@
 """Counts the instructions of a pipelined typed task, on three nodes with an AOF that run under callgrind."""
 
 import contextlib
+import secrets
 from pathlib import Path
 
 import callgrind
@@ -8,16 +9,18 @@ import servers
 
 from resp import Client
 
-DEPTH = 64
-WARM_UP_PIPELINES = 10
-PIPELINES = 60
+# Under valgrind, a deeper pipeline takes so long that nodes send replicas again.
+DEPTH = 16
+WARM_UP_PIPELINES = 40
+PIPELINES = 240
 BODY = "x" * 100
 RESULT = '{"sent": true}'
 
 
 def run_pipeline(client: Client) -> None:
     """Adds, fetches and acknowledges DEPTH tasks, with one command per task and step."""
-    client.pipeline([("ADDJOB", "q", BODY, 0, "REPLICATE", 3, "KEEP", 3600, "MAXDELIVERIES", 5)] * DEPTH)
+    add = ("ADDJOB", "q", BODY, 0, "REPLICATE", 3, "KEEP", 3600, "MAXDELIVERIES", 5, "WINDOW", 60, "DEDUP")
+    client.pipeline((*add, f"disque-resend:{secrets.token_hex(8)}") for _ in range(DEPTH))
     replies = client.pipeline([("GETJOB", "WITHTOKEN", "FROM", "q")] * DEPTH)
     client.pipeline(("ACKJOB", job[1], "TOKEN", job[-1], "RESULT", RESULT) for [job] in replies)
 
