@@ -12,23 +12,15 @@ import argparse
 import contextlib
 import itertools
 import os
-import shutil
 import signal
-import socket
 import statistics
-import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
+import jetstream
 import servers
-from incidents import packages
-from incidents.nats_run import NatsRun
-from incidents.node import HOST
-from incidents.result import Result
-from incidents.run import Settings
-from incidents.runner import PORTS_PER_DRILL
 
 from resp import Client
 
@@ -76,35 +68,9 @@ def measure_disque(programs: Path, option: tuple[str, ...], stalls: int) -> floa
         return share_kept(add, nodes[2].process.pid, stalls)
 
 
-@contextlib.contextmanager
-def nats_publisher(port: int) -> Iterator[Add]:
-    """Speaks the protocol itself, so that the client costs as little as that of disque."""
-    with socket.create_connection((HOST, port)) as connection, connection.makefile("rb") as replies:
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.sendall(b'CONNECT {"verbose":false}\r\nSUB confirmations 1\r\n')
-
-        def publish() -> None:
-            connection.sendall(b"PUB load confirmations 1\r\nx\r\n")
-            while not (line := replies.readline()).startswith(b"{"):
-                if line.startswith(b"PING"):
-                    connection.sendall(b"PONG\r\n")
-                elif not line:
-                    raise SystemExit("NATS has closed the connection")
-            if b'"error"' in line:
-                raise SystemExit(f"NATS has refused a message: {line.decode()}")
-
-        yield publish
-
-
-def measure_nats(settings: Settings, stalls: int) -> float:
-    with tempfile.TemporaryDirectory(prefix="disque-stalls-") as folder:
-        ports = [servers.free_port() for _ in range(PORTS_PER_DRILL)]
-        run = NatsRun(settings, Path(folder), ports, Result("stalls", "nats"))
-        with run.cleanup:
-            run.start_cluster()
-            run.complete(run.python_program("nats_client", "prepare", "--ports", *run.client_ports))
-            with nats_publisher(run.client_ports[0]) as publish:
-                return share_kept(publish, run.nodes[2].process.pid, stalls)
+def measure_nats(stalls: int) -> float:
+    with jetstream.started() as (run, _), contextlib.closing(jetstream.Connection(run.client_ports[0])) as client:
+        return share_kept(client.publish, run.nodes[2].process.pid, stalls)
 
 
 def main() -> None:
@@ -114,12 +80,8 @@ def main() -> None:
     parser.add_argument("--bin", type=Path, nargs="+", default=[Path(servers.RELEASE)], help="folders of programs")
     parser.add_argument("--stalls", type=int, default=5, help="per figure [5]")
     options = parser.parse_args()
-    nats_server = shutil.which(os.environ.get("NATS_SERVER", "nats-server"))
-    if not nats_server:
-        parser.error("nats-server is missing")
     folders = [folder.resolve() for folder in options.bin]
-    installed = packages.install(Path(servers.ROOT, "clients"))
-    nats = measure_nats(Settings(folders[0], installed, os.path.abspath(nats_server), is_short=False), options.stalls)
+    nats = measure_nats(options.stalls)
     print(f"| Programs | Adds | Share kept | Relative to NATS, which keeps {nats:.2f} |\n| --- | --- | --: | --: |")
     for programs, (name, option) in itertools.product(folders, OPTIONS.items()):
         share = measure_disque(programs, option, options.stalls)
