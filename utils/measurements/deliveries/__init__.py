@@ -1,0 +1,1 @@
+"""Deliveries beside a node that stalls briefly, on disque and on NATS."""

@@ -1,0 +1,1 @@
+"""Where replicas go in larger clusters, and what that costs."""

@@ -1,0 +1,1 @@
+"""The speed of repair, on disque and on NATS."""
