@@ -9,6 +9,7 @@ mod acks;
 mod arbitration;
 mod atomicity;
 mod attributes_and_results;
+mod availability;
 mod backlog;
 mod batch_fetches;
 mod batches;
