@@ -76,7 +76,7 @@ fn workers_at_all_nodes_share_the_rate() {
     let mut net = limited(3, "rate 100/s", 400);
     let mut crew = Crew::new(&mut net, &[0, 1, 2], 4, Millis(20));
     crew.run(&mut net, Millis(10_000));
-    assert!(crew.most_within(Millis(1000)) <= 112, "{} in a second", crew.most_within(Millis(1000)));
+    assert!(crew.most_within(Millis(1000)) <= 111, "{} in a second", crew.most_within(Millis(1000)));
     assert!(crew.handed_out.len() >= 950, "{} in ten seconds", crew.handed_out.len());
 }
 
@@ -190,5 +190,17 @@ fn a_higher_rate_holds_at_once() {
     for (rate, gets_one) in [("1/h", true), ("1/h", false), ("100/s", true)] {
         net.call(0, &format!("QCONF SET q rate {rate}"));
         assert_eq!(net.take(0, "q").is_some(), gets_one, "{rate}");
+    }
+}
+
+#[test]
+fn the_sides_of_a_partition_split_a_limit_on_jobs_in_flight() {
+    for minority in 0..3 {
+        let mut net = limited(3, "in-flight 6", 8);
+        net.cut_off(minority);
+        net.run(Millis(8000));
+        let fetched = [minority, (minority + 1) % 3]
+            .map(|place| std::iter::from_fn(|| net.try_fetch(place, "FROM q")).count());
+        assert_eq!(fetched, [2, 4], "node {minority} is cut off");
     }
 }

@@ -1,30 +1,33 @@
 //! With default settings, the jobs of a lost node reach other workers in seconds, and running ones are not repeated.
 
+use disque::bus::NodesConf;
 use disque::engine::Persistence;
 use disque::internals::Control;
 use disque::types::Millis;
 
-use super::support::{each, values};
+use super::support::{each, pairs, values};
 use crate::clients::job_in;
-use crate::net::Net;
+use crate::net::{Net, id, ip};
 
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     Stop,
     Drain,
     RestartEmpty,
+    Replace,
     Kill,
     Freeze,
     Forget,
 }
 
 /// With the most milliseconds until the first job reaches another worker.
-const LOSSES: [(Loss, u64); 6] = [
+const LOSSES: [(Loss, u64); 7] = [
     (Loss::Stop, 300),
     (Loss::Drain, 300),
-    (Loss::RestartEmpty, 3000),
-    (Loss::Kill, 3000),
-    (Loss::Freeze, 17_000),
+    (Loss::RestartEmpty, 1500),
+    (Loss::Replace, 1500),
+    (Loss::Kill, 1500),
+    (Loss::Freeze, 4000),
     (Loss::Forget, 300),
 ];
 
@@ -35,6 +38,10 @@ fn lose_first_node(net: &mut Net, loss: Loss) {
         Loss::RestartEmpty => {
             net.kill(0);
             net.restart(0);
+        }
+        Loss::Replace => {
+            net.kill(0);
+            net.start(ip(1), net.nodes[0].settings.clone(), NodesConf::alone(id(9), 7711));
         }
         Loss::Kill => net.kill(0),
         Loss::Freeze => net.freeze(0),
@@ -224,5 +231,62 @@ fn a_worker_gets_a_job_soon_after_its_link_to_the_owner_is_back() {
         net.run(Millis(34_000));
         net.heal();
         assert!(net.await_answer(1, worker, Millis(8000)).is_some());
+    });
+}
+
+#[test]
+fn a_worker_renews_its_lease_at_another_node() {
+    each(LOSSES, |(loss, _)| {
+        let (mut net, _) = waiting_jobs(0);
+        net.add_job(0, "ADDJOB q x 1000 RETRY 6");
+        let job = net.fetch(0, "FROM q");
+        net.run(Millis(2000));
+        lose_first_node(&mut net, loss);
+        let rival = net.send(1, "GETJOB FROM q");
+        for _ in 0..3 {
+            let renewal = format!("WORKING {} TOKEN {}", job.id, job.token);
+            assert_eq!(net.call_within(2, &renewal, Millis(3000)), ":6");
+            assert_eq!(net.await_answer(1, rival, Millis(4000)), None);
+        }
+    });
+}
+
+/// Freezes the owner of a job, and returns after how many milliseconds another node's worker has the job.
+fn takeover_time(net: &mut Net) -> u64 {
+    let job = net.add_job(0, "ADDJOB q x 1000");
+    net.run(Millis(4000));
+    net.freeze(0);
+    let began = net.now;
+    assert_eq!(job_in(&net.call_within(1, "GETJOB FROM q", Millis(20_000))), Some(job));
+    net.now.since(began).0
+}
+
+#[test]
+fn the_takeover_from_a_frozen_node_follows_the_takeover_timeout() {
+    let mut net = Net::cluster(3);
+    (0..3).for_each(|place| net.control(place, Control::TakeoverTimeout(Millis(6000))));
+    let took = takeover_time(&mut net);
+    assert!((6000..=8000).contains(&took), "{took}");
+}
+
+#[test]
+fn the_takeover_takes_at_most_twice_as_long_in_a_large_cluster() {
+    each([8, testkit::budget::sized(12, 24)], |nodes| {
+        let took = takeover_time(&mut Net::cluster(nodes));
+        assert!(took <= if nodes > 8 { 8000 } else { 4000 }, "{took}");
+    });
+}
+
+#[test]
+fn a_limited_queue_goes_on_within_two_seconds_after_its_coordinator_is_killed() {
+    // One of the three nodes is the coordinator.
+    each(pairs(&["rate 100/s", "in-flight 10"], &[0, 1, 2]), |(limit, killed)| {
+        let (mut net, place) = (Net::cluster(3), (killed + 1) % 3);
+        net.call_ok(place, &format!("QCONF SET q {limit}"));
+        net.call_ok(place, "ADDJOBS q 1000 BODIES a b");
+        net.fetch(place, "FROM q");
+        net.kill(killed);
+        net.run(Millis(100));
+        assert!(job_in(&net.call_within(place, "GETJOB FROM q", Millis(2000))).is_some());
     });
 }
