@@ -173,6 +173,8 @@ fn an_empty_node_among_older_nodes_is_ready_only_with_its_replicas() {
         net.lose = Some(Box::new(move |_, _, message| is_before_0_7 && message.name() == "ASKREPAIRED"));
         let new = replace_by_full_node(&mut net);
         net.set_short_of_memory(new, false);
+        let reason = net.nodes[new].engine.monitoring().bootstrap_obstacle().expect("it is not ready");
+        assert!(reason.contains("runs an earlier release"), "{reason}");
         await_readiness(&mut net, new);
         assert_eq!(net.nodes[new].engine.job_count(), 31);
     }
@@ -252,4 +254,57 @@ fn a_replacement_is_ready_although_a_job_wants_more_replicas_than_there_are_node
     let new = grow(&mut net, 1);
     await_readiness(&mut net, new);
     assert_eq!(net.nodes[new].engine.job_count(), 1);
+}
+
+#[test]
+fn repair_resumes_within_thirty_seconds_after_a_node_has_got_room() {
+    for wait in [0, 35_000, 110_000] {
+        let mut net = cluster_with_jobs(3);
+        let new = replace_by_full_node(&mut net);
+        net.run(Millis(wait));
+        net.set_short_of_memory(new, false);
+        let took = await_readiness(&mut net, new);
+        assert!(took <= Millis(30_000), "{took:?} after {wait}");
+        assert_eq!(net.nodes[new].engine.job_count(), 4);
+    }
+}
+
+#[test]
+fn without_fast_takeover_a_replacement_is_ready_after_the_retry_time() {
+    let mut net = Net::cluster(3);
+    (0..3).for_each(|place| net.control(place, Control::FastTakeover(false)));
+    let job = net.add_job(0, "ADDJOB q x 1000 RETRY 40");
+    net.kill(0);
+    let new = grow(&mut net, 1);
+    assert!(lasting_obstacle(&mut net, new).ends_with("has more to send"));
+    assert!(await_readiness(&mut net, new) <= Millis(15_000));
+    assert_eq!(net.holders(&job), 3);
+}
+
+#[test]
+fn an_empty_node_names_the_member_behind_a_broken_link() {
+    let mut net = cluster_with_jobs(3);
+    net.kill(2);
+    let empty = net.restart(2);
+    net.cut(0, empty);
+    net.cut(empty, 0);
+    let reason = lasting_obstacle(&mut net, empty);
+    assert_eq!(reason, format!("node {} has not reported on its jobs", id(1)));
+    net.heal();
+    await_readiness(&mut net, empty);
+    assert_eq!(net.nodes[empty].engine.job_count(), 3);
+}
+
+#[test]
+fn a_new_node_is_ready_once_two_nodes_that_were_lost_together_are_back() {
+    let mut net = Net::cluster(4);
+    net.enable_aof(&[0, 1, 2, 3]);
+    (0..8).for_each(|job| _ = net.add_job(job % 2, "ADDJOB q x 1000 REPLICATE 2"));
+    (0..2).for_each(|place| net.kill(place));
+    let new = grow(&mut net, 2);
+    assert!(lasting_obstacle(&mut net, new).contains("may hold the last replica"));
+    (0..2).for_each(|place| _ = net.reboot(place));
+    await_readiness(&mut net, new);
+    net.run(Millis(3000));
+    assert_eq!(net.waiting("q").len(), 8);
 }

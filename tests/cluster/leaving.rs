@@ -386,3 +386,40 @@ fn a_leaving_node_keeps_an_at_most_once_job_while_its_file_cannot_be_written() {
         assert_eq!(net.states(&job), states);
     }
 }
+
+#[test]
+fn sync_jobs_drain_to_nodes_without_an_aof_as_a_last_resort() {
+    let mut net = Net::cluster(3);
+    net.enable_aof(&[0]);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 SYNC");
+    leave(&mut net, 0).expect("it ends");
+    assert_eq!(net.only_job("q").id, job);
+}
+
+#[test]
+fn a_drain_ends_once_an_unreachable_node_is_marked_as_failed() {
+    for lose in [Net::kill, Net::freeze] {
+        let mut net = Net::cluster(3);
+        let job = net.add_job(0, "ADDJOB q hello 1000");
+        lose(&mut net, 2);
+        net.call_ok(0, "CLUSTER LEAVING yes");
+        net.run(Millis(10_000));
+        assert_eq!(net.holders(&job), 2);
+        net.run(Millis(15_000));
+        assert_eq!(net.states(&job), ["-", "queued"]);
+    }
+}
+
+#[test]
+fn a_drain_waits_for_a_failed_node_that_has_missed_an_ack_until_it_is_removed() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q hello 1000");
+    net.kill(2);
+    net.call_ok(0, &format!("ACKJOB {job}"));
+    net.call_ok(0, "CLUSTER LEAVING yes");
+    net.run(Millis(150_000));
+    assert_eq!(net.states(&job), ["acked"; 2]);
+    net.remove(2);
+    net.run(Millis(3000));
+    assert_eq!(net.nodes[0].engine.job_count(), 0);
+}

@@ -222,3 +222,55 @@ fn empty_nodes_wait_for_a_stopped_member_only_if_it_may_have_an_aof() {
         }
     }
 }
+
+#[test]
+fn a_removed_node_accepts_and_delivers_jobs_once_it_has_forgotten_its_peers() {
+    let mut net = cluster_with_jobs(3);
+    net.add_job(1, "ADDJOB q of-another-owner 0");
+    net.remove(0);
+    let old = net.restart_from_file(0);
+    net.run(Millis(4000));
+    assert!(net.call(old, "ADDJOB q x 0 REPLICATE 1").starts_with("-NOREPL No other node"));
+    assert_eq!(net.call(old, "QLEN q"), ":0");
+    (2..=3).for_each(|peer| net.forget(old, id(peer)));
+    net.run(Millis(2000));
+    net.add_job(old, "ADDJOB q new 0");
+    assert_eq!(net.call(old, "QLEN q"), format!(":{}", JOBS + 2));
+}
+
+#[test]
+fn the_restart_hold_lasts_as_long_as_it_is_set() {
+    let mut net = stop_one_by_one();
+    let first = net.restart_from_file(0);
+    net.control(first, Control::RestartHold(Millis(5000)));
+    net.run(Millis(4900));
+    assert_eq!(net.bodies("q").len(), 0);
+    net.run(Millis(2000));
+    assert_eq!(net.bodies("q").len(), JOBS);
+}
+
+#[test]
+fn an_empty_node_at_the_address_of_a_member_is_ready_for_at_most_five_seconds() {
+    each([0, 3000, 20_000, 41_000, 42_500, 44_000], |downtime| {
+        let mut net = cluster_with_jobs(3);
+        net.kill(0);
+        net.run(Millis(downtime));
+        let empty = net.start(ip(1), net.nodes[0].settings.clone(), NodesConf::alone(id(9), 7711));
+        net.run(Millis(5100));
+        let reason = net.nodes[empty].engine.monitoring().bootstrap_obstacle().expect("it is not ready");
+        assert!(reason.contains("this node has not joined the cluster"), "{reason}");
+    });
+}
+
+#[test]
+fn a_result_stays_while_one_former_holder_keeps_its_data() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 0 KEEP 1h");
+    net.call_ok(0, &format!("ACKJOB {job} RESULT 42"));
+    for place in 0..2 {
+        let new = replace(&mut net, place, Address::Same);
+        net.run(Millis(4000));
+        let outcome = net.call(new, &format!("WAITJOB TIMEOUT 900 {job}"));
+        assert!(outcome.ends_with("acknowledged $2 42"), "{outcome}");
+    }
+}

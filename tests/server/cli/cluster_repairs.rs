@@ -1,8 +1,10 @@
 //! `disque --cluster` on clusters that were split, have lost nodes, or have a sick one.
 
+use std::process::Command;
+
 use crate::cli::cluster::{address, cluster, created, members, start};
-use crate::support::Server;
-use crate::tools::{text, wait_until};
+use crate::support::{Server, lacks};
+use crate::tools::{bodies, info, text, wait_until};
 
 #[test]
 fn a_node_that_was_split_off_can_be_added_again() {
@@ -143,4 +145,45 @@ fn wait_and_check_let_two_nodes_be_scaled_down_to_one() {
     let (code, output) = cluster(&["wait", "--wait", "60", &address(&servers[0])]);
     assert!(code == Some(0) && output.contains("Do not take that node away"), "{output}");
     assert_eq!(cluster(&["check", &address(&servers[0])]).0, Some(0));
+}
+
+#[test]
+fn check_names_both_ends_of_a_broken_link() {
+    let servers: [Server; 2] = start();
+    created(&servers);
+    // With a secret that the other node lacks, this one closes its links and can open no new ones.
+    servers[1]
+        .connect()
+        .run(&format!("CONFIG SET cluster-secret {} cluster-auth required", "0123".repeat(16)));
+    servers[0].connect().run("CONFIG SET cluster-node-timeout 1000");
+    let [near, far] = servers.each_ref().map(address);
+    let names_link =
+        |line: &str| line.contains(&near) && line.contains(&far) && line.contains("network between");
+    wait_until("check names the link", || {
+        let (code, output) = cluster(&["check", &near]);
+        code == Some(1) && output.lines().any(names_link)
+    });
+}
+
+#[test]
+fn a_node_that_cannot_write_its_aof_is_drained_once_that_is_turned_off() {
+    if lacks("prlimit") {
+        return;
+    }
+    let servers = [Server::start(&["--appendonly", "yes"]), Server::start(&[])];
+    created(&servers);
+    let (mut operator, mut producer) = (servers[0].connect(), servers[0].connect());
+    let body = "x".repeat(20_000);
+    operator.run(&format!("ADDJOB q {body} 0 RETRY 0 REPLICATE 1"));
+    let pid = servers[0].child.id().to_string();
+    assert!(
+        Command::new("prlimit").args(["--pid", &pid, "--fsize=10000"]).status().expect("it runs").success()
+    );
+    producer.send(&["ADDJOB", "unwritten", &body, "0"]);
+    wait_until("the write fails", || info(&mut operator, "aof_last_write_status") == "err");
+    let drain = |seconds| cluster(&["drain", &address(&servers[0]), "--wait", seconds]);
+    assert_eq!(drain("0.5").0, Some(1));
+    assert_eq!(text(&operator.run("CONFIG SET appendonly no")), "OK");
+    assert_eq!(drain("60").0, Some(0));
+    assert_eq!(bodies(&servers[1].connect().run("GETJOB TIMEOUT 20000 FROM q")), [body]);
 }

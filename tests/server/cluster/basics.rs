@@ -513,3 +513,17 @@ fn help_lists_the_subcommands_of_the_manual() {
         Vec::from_iter(documented.take_while(|line| !line.is_empty()).map(first_word))
     );
 }
+
+#[test]
+fn the_logs_say_why_a_meet_has_failed() {
+    let node = Node::start("--cluster-node-timeout 1000");
+    let (with_secret, unused_port) =
+        (Node::start(&format!("--cluster-secret {}", "0123".repeat(16))), free_port());
+    for port in [with_secret.port(), unused_port] {
+        assert_eq!(node.run(&format!("CLUSTER MEET 127.0.0.1 {port}")), Value::ok());
+    }
+    let silence =
+        format!("CLUSTER MEET led to nothing: no node answers at 127.0.0.1:{}", unused_port + 10_000);
+    wait_until("the address is logged", || node.log().contains(&silence));
+    wait_until("the refusal is logged", || with_secret.log().contains("need the same cluster-secret"));
+}
