@@ -335,3 +335,17 @@ fn an_unreplicated_job_that_expires_in_a_remote_lease_is_dead_lettered_once() {
         assert_eq!(waiting(&mut net, "q.dead").len(), 1);
     }
 }
+
+#[test]
+fn a_late_ack_spares_a_dead_letter_that_a_worker_is_running() {
+    for place in 0..3 {
+        let mut net = Net::cluster(3);
+        let job = net.add_job(0, "ADDJOB q hello 1000");
+        net.fetch(0, "FROM q");
+        bury(&mut net, 0, &job);
+        let letter = net.fetch(1, "FROM q.dead");
+        net.run(Millis(2000));
+        net.call_ok(place, &format!("ACKJOB {job}"));
+        assert_eq!(net.states(&letter.id), ["active"; 3], "acknowledged at node {place}");
+    }
+}

@@ -257,3 +257,15 @@ fn a_node_that_stalls_during_a_search_asks_again() {
     assert_eq!(net.await_answer(0, resent, Millis(900)), Some(format!("+{job}")));
     assert!(net.await_answer(0, patient, Millis(900)).expect("an answer").starts_with("+D-"));
 }
+
+#[test]
+fn a_key_is_found_at_a_holder_that_answers_within_half_a_second() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 0 REPLICATE 1 DEDUP k");
+    net.stall(0);
+    let producer = net.send(1, "ADDJOB q x 0 DEDUP k");
+    net.run(Millis(490));
+    net.thaw(0);
+    assert_eq!(net.await_answer(1, producer, Millis(10)), Some(format!("+{job}")));
+    assert_eq!(net.jobs(), 1);
+}

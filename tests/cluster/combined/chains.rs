@@ -159,3 +159,31 @@ fn derived_queues_match_only_a_pattern_that_names_them() {
         assert!(fetch(&format!("{queue}*")).contains(queue));
     });
 }
+
+#[test]
+fn a_repeated_then_is_recognized_for_ten_minutes_or_by_its_successor_or_token() {
+    each(
+        [(595, true, false), (3600, false, false), (3600, true, true)],
+        |(seconds, is_finished, has_token)| {
+            let mut net = cluster(3);
+            net.call_ok(0, "ADDJOB q x 1000");
+            let job = net.fetch(0, "FROM q");
+            let token = if has_token { format!(" TOKEN {}", job.token) } else { String::new() };
+            let then = format!("ACKJOB {}{token} THEN ADDJOB next y 1000", job.id);
+            let first = net.call_ok(0, &then);
+            if is_finished {
+                assert_eq!(net.work_for(1, "next", "ACKJOB %").len(), 1);
+            }
+            net.skip_seconds(seconds);
+            for place in 0..3 {
+                let again = net.call(place, &then);
+                if has_token {
+                    assert_error(&again, "STALE")
+                } else {
+                    assert_eq!(again, first)
+                }
+                assert_eq!(net.waiting("next").len(), usize::from(!is_finished));
+            }
+        },
+    );
+}
