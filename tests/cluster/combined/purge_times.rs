@@ -1,5 +1,6 @@
 //! The time of a purge affects only its queue, whatever that time is.
 
+use disque::internals::Control;
 use disque::types::{HybridClock, Millis, PolicyRow, Stamp};
 
 use super::support::{cluster, each};
@@ -105,4 +106,20 @@ fn a_queue_that_is_purged_ahead_gets_the_new_jobs_of_its_topic_and_of_a_move() {
     }
     net.run(Millis(21_000));
     assert_eq!(net.bodies("q"), ["1", "2", "3", "4", "5", "6"]);
+}
+
+#[test]
+fn a_step_of_the_wall_clock_changes_neither_a_purge_nor_a_binding() {
+    for (wrong, ahead) in [(0, 300_000), (0, -300_000), (1, 300_000), (1, -300_000)] {
+        let mut net = cluster(2);
+        net.control(wrong, Control::Calendar { ahead });
+        net.control(wrong, Control::WallClock { ahead });
+        for (queue, command) in [("q", "QPURGE q"), ("topic", "QBIND topic bound")] {
+            net.call_ok(1, &format!("ADDJOB {queue} before 0"));
+            net.call_ok(0, command);
+            net.call_ok(1, &format!("ADDJOB {queue} after 0"));
+        }
+        let left = ["q", "topic", "bound"].map(|queue| net.bodies(queue));
+        assert_eq!(left, [["after"], ["before"], ["after"]], "node {wrong} is {ahead} ms ahead");
+    }
 }

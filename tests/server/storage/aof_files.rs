@@ -1,14 +1,15 @@
 //! Files of the append-only file as operators handle them: backups, files of earlier runs, and linked configuration files.
 
 use std::fs;
+use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use disque::resp::Value;
 
 use crate::storage::aof::{files, kill, start};
-use crate::support::Scratch;
-use crate::tools::{bodies, info, launch, signal, wait_until, words};
+use crate::support::{Scratch, Server, free_port, lacks};
+use crate::tools::{PROGRAM, bodies, info, launch, signal, wait_until, words};
 
 const CHECK_AOF: &str = env!("CARGO_BIN_EXE_disque-check-aof");
 
@@ -135,4 +136,48 @@ fn aof_enqueue_jobs_once_is_reset_in_a_symlinked_config_file() {
     let text = fs::read_to_string(dir.path().join("real.conf")).expect("it is text");
     assert_eq!(text, "aof-enqueue-jobs-once no\ntimeout 7\n");
     assert!(dir.path().join("my.conf").is_symlink());
+}
+
+/// Starts a server whose wall clock is off by the seconds in the file `clock` of its directory.
+fn start_with_fake_clock(dir: &Path) -> Server {
+    // The program `faketime` would stay between the test and the server, so only its library is used.
+    let library =
+        Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output().expect("it runs");
+    let port = free_port();
+    let child = Command::new(PROGRAM)
+        .args(words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")))
+        .env("LD_PRELOAD", String::from_utf8_lossy(&library.stdout).trim())
+        .env("FAKETIME_TIMESTAMP_FILE", dir.join("clock"))
+        .envs([("FAKETIME_NO_CACHE", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")])
+        .current_dir(dir)
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("the server starts");
+    let server = Server { port, child, dir: Scratch::new() };
+    wait_until("it has loaded its AOF", || {
+        TcpStream::connect(("127.0.0.1", port)).is_ok()
+            && matches!(server.connect().run("QLEN q"), Value::Int(_))
+    });
+    server
+}
+
+#[test]
+fn the_aof_is_rewritten_after_a_step_of_the_clock_so_that_a_restart_expires_no_job() {
+    if lacks("faketime") {
+        return;
+    }
+    let dir = Scratch::new();
+    let set_clock = |seconds: &str| {
+        fs::write(dir.path().join("clock.new"), seconds).expect("the directory is writable");
+        fs::rename(dir.path().join("clock.new"), dir.path().join("clock")).expect("the file exists");
+    };
+    set_clock("+0");
+    let server = start_with_fake_clock(dir.path());
+    server.connect().run("ADDJOB q kept 0 TTL 1h");
+    let old_files = files(dir.path());
+    set_clock("+7200");
+    wait_until("the AOF is rewritten", || files(dir.path()).iter().all(|file| !old_files.contains(file)));
+    kill(server);
+    let server = start_with_fake_clock(dir.path());
+    assert_eq!(bodies(&server.connect().run("GETJOB NOHANG FROM q")), ["kept"]);
 }
