@@ -339,7 +339,8 @@ mod tests {
 
     #[test]
     fn reason_leaves_out_the_error_number() {
-        assert_eq!(reason(&io::Error::from_raw_os_error(2)), "No such file or directory");
+        let error = io::Error::from_raw_os_error(2);
+        assert_eq!(format!("{} (os error 2)", reason(&error)), error.to_string());
         assert_eq!(reason(&io::Error::other("plain")), "plain");
     }
 

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use disque::resp::Value;
+pub use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -271,4 +272,9 @@ pub fn answers(pid: u32, port: u16) -> bool {
     let reply = String::from_utf8_lossy(&reply).into_owned();
     // With a password set there is an answer, but it does not tell who gives it.
     asked.is_ok() && (reply.contains(&format!("process_id:{pid}\r\n")) || reply.starts_with("-NOAUTH"))
+}
+
+/// Returns this system's wording of an error.
+pub fn strerror(errno: Errno) -> String {
+    std::io::Error::from(errno).to_string().replace(&format!(" (os error {})", errno as i32), "")
 }

@@ -8,6 +8,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::tools::{Errno, strerror};
+
 type Request = Vec<Vec<u8>>;
 
 /// What the fake server does about a request.
@@ -242,8 +244,9 @@ fn wrong_usage_exits_2_without_connecting() {
 fn unreachable_server_exits_3_and_says_how_to_start_one() {
     let port = crate::support::free_port();
     let output = disque(&["-p", &port.to_string(), "PING"]).output().expect("the client runs");
+    let refused = strerror(Errno::ECONNREFUSED);
     let expected = format!(
-        "Could not connect to disque at 127.0.0.1:{port}: Connection refused\n\
+        "Could not connect to disque at 127.0.0.1:{port}: {refused}\n\
          Is a server running there? This starts one: disque-server --port {port}\n"
     );
     assert_eq!((output.status.code(), text(&output.stderr)), (Some(3), expected));

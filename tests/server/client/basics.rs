@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::support::{PATIENCE, Server};
-use crate::tools::wait_until;
+use crate::tools::{Errno, strerror, wait_until};
 use disque::client::{AddOptions, Client, Config, Error, Failure, GetOptions, Job, Pool, Worker};
 use disque::resp::Value;
 
@@ -135,7 +135,7 @@ fn an_unreachable_error_lists_the_addresses_tried() {
     let Err(Error::Unreachable { tried }) = Client::connect(config).map(drop) else {
         panic!("nobody listens")
     };
-    assert_eq!(tried, [(format!("127.0.0.1:{port}"), "Connection refused".to_string())]);
+    assert_eq!(tried, [(format!("127.0.0.1:{port}"), strerror(Errno::ECONNREFUSED))]);
 }
 
 #[test]

@@ -9,7 +9,9 @@ use disque::resp::Value;
 use disque::types::{JobId, NodeId, UnixMillis};
 
 use crate::support::{Connection, PATIENCE, Scratch, Server, free_port};
-use crate::tools::{alone, info, info_number, launch, rss_kib, run_to_end, text, wait_until, words};
+use crate::tools::{
+    Errno, alone, info, info_number, launch, rss_kib, run_to_end, strerror, text, wait_until, words,
+};
 
 /// A connection to the bus port of a server.
 struct Peer(TcpStream);
@@ -105,8 +107,10 @@ fn a_bus_port_that_is_taken_is_named_with_a_remedy() {
     let port = (bus_port - 10_000).to_string();
     let outcome = run_to_end(dir.path(), &["--port", &port, "--bind", "127.0.0.1"], b"");
     assert_eq!(outcome.code, Some(1));
-    let said =
-        format!("cannot listen on 127.0.0.1:{bus_port}, where other nodes connect: Address already in use");
+    let said = format!(
+        "cannot listen on 127.0.0.1:{bus_port}, where other nodes connect: {}",
+        strerror(Errno::EADDRINUSE)
+    );
     assert!(outcome.stderr.contains(&said), "{}", outcome.stderr);
     assert!(
         outcome.stderr.contains("choose another with --cluster-port, or another --port"),

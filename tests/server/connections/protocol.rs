@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use disque::resp::Value;
 
 use crate::support::{Connection, Server, request};
-use crate::tools::{bodies, error, info, text};
+use crate::tools::{Errno, bodies, error, info, strerror, text};
 
 /// What cannot be understood, and the text after `ERR Protocol error: `.
 fn malformed() -> Vec<(Vec<u8>, &'static str)> {
@@ -220,7 +220,7 @@ fn refused_commands_change_nothing_and_keep_the_connection() {
         ("CONFIG get", "ERR Wrong number of arguments for CONFIG get"),
         ("CONFIG REWRITE", "ERR The server is running without a config file"),
         ("CONFIG SET maxclients 1000000000", "ERR The operating system is not able to handle the specified"),
-        ("CONFIG SET dir /nowhere", "ERR Changing directory: No such file or directory"),
+        ("CONFIG SET dir /nowhere", &format!("ERR Changing directory: {}", strerror(Errno::ENOENT))),
         ("SHUTDOWN SAVE", "ERR syntax error"),
         ("DEBUG FOO", "ERR Unknown DEBUG subcommand or wrong number of arguments for 'FOO'"),
         ("DEBUG RESTART soon", "ERR value is not an integer or out of range"),

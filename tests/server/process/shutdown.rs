@@ -8,7 +8,9 @@ use std::time::Duration;
 use disque::resp::Value;
 
 use crate::support::{Connection, Scratch, Server};
-use crate::tools::{answers, info, launch, launch_piped, let_pass, signal, text, wait_until, words};
+use crate::tools::{
+    Errno, answers, info, launch, launch_piped, let_pass, signal, strerror, text, wait_until, words,
+};
 
 #[test]
 fn a_shutdown_exits_0_and_removes_the_pidfile_and_socket() {
@@ -131,8 +133,8 @@ fn a_failed_save_of_the_node_table_is_reported_and_retried() {
     let mut client = server.connect();
     fs::remove_dir_all(server.dir.path()).expect("the directory is ours");
     for command in ["CLUSTER SAVECONFIG", "CLUSTER LEAVING yes", "CLUSTER RESET HARD"] {
-        let error = "ERR error saving the cluster node config: No such file or directory";
-        assert_eq!(client.run(command), Value::error(error), "{command}");
+        let error = format!("ERR error saving the cluster node config: {}", strerror(Errno::ENOENT));
+        assert_eq!(client.run(command), Value::error(error.as_str()), "{command}");
     }
     // Found by the simulated cluster: once the disk had room again the old table stood there until the next change.
     fs::create_dir(server.dir.path()).expect("it can be made");

@@ -12,7 +12,9 @@ use std::process::Command;
 use disque::resp::Value;
 
 use crate::support::{PATIENCE, Scratch, Server, free_port};
-use crate::tools::{PROGRAM, finish, launch, launch_at, launch_with, run_to_end, text, wait_until, words};
+use crate::tools::{
+    Errno, PROGRAM, finish, launch, launch_at, launch_with, run_to_end, strerror, text, wait_until, words,
+};
 
 /// Starts the server, which must end with exit code 1 and say all this on the standard error.
 fn refused(dir: &Path, args: &[&str], said: &[&str]) {
@@ -54,10 +56,17 @@ fn bad_options_are_refused_with_their_place_and_a_remedy() {
         (&["--rename-command", "PING", "info"], &["Target command name already exists"]),
         (&["bad.conf"], &["at line 3 of '", "bad.conf'", ">>> 'loglevel loud'", "one of debug, verbose"]),
         (&["quotes.conf"], &["at line 1", "Unbalanced quotes in configuration line"]),
-        (&["missing.conf"], &["can't open config file '", "missing.conf': No such file or directory"]),
+        (
+            &["missing.conf"],
+            &["can't open config file '", &format!("missing.conf': {}", strerror(Errno::ENOENT))],
+        ),
         (
             &["include.conf"],
-            &["other.conf': No such file", "at line 2 of '", "include.conf', which includes it"],
+            &[
+                &format!("other.conf': {}", strerror(Errno::ENOENT)),
+                "at line 2 of '",
+                "include.conf', which includes it",
+            ],
         ),
         (&["loop.conf"], &["Too many files are included; does a file include itself?"]),
     ];
@@ -82,23 +91,23 @@ fn unusable_addresses_and_paths_are_named_with_a_remedy() {
     refused(
         dir.path(),
         &["--port", &taken_port, "--bind", "127.0.0.1"],
-        &["cannot listen on 127.0.0.1:", "Address already in use", "choose another port with --port"],
+        &["cannot listen on 127.0.0.1:", &strerror(Errno::EADDRINUSE), "choose another port with --port"],
     );
     refused(
         dir.path(),
         &["--port", &port, "--bind", "192.0.2.1"],
-        &["cannot listen on 192.0.2.1:", "Cannot assign requested address", "--bind"],
+        &["cannot listen on 192.0.2.1:", &strerror(Errno::EADDRNOTAVAIL), "--bind"],
     );
     refused(
         dir.path(),
         &["--port", &port, "--dir", "nowhere"],
-        &["cannot use the directory ", "nowhere", "No such file or directory", "--dir"],
+        &["cannot use the directory ", "nowhere", &strerror(Errno::ENOENT), "--dir"],
     );
-    refused(dir.path(), &["--port", &port, "--dir", "regular"], &["Not a directory", "--dir"]);
+    refused(dir.path(), &["--port", &port, "--dir", "regular"], &[&strerror(Errno::ENOTDIR), "--dir"]);
     refused(
         dir.path(),
         &["--port", &port, "--logfile", "nowhere/log"],
-        &["cannot open the log file ", "nowhere/log", "No such file or directory", "--logfile"],
+        &["cannot open the log file ", "nowhere/log", &strerror(Errno::ENOENT), "--logfile"],
     );
     refused(
         dir.path(),
@@ -136,7 +145,7 @@ fn a_node_table_that_cannot_be_used_stops_the_start() {
     }
     fs::remove_file(&nodes).expect("it is there");
     fs::create_dir(&nodes).expect("it can be made");
-    refused(dir.path(), &args, &["nodes.conf: Is a directory"]);
+    refused(dir.path(), &args, &[&format!("nodes.conf: {}", strerror(Errno::EISDIR))]);
 }
 
 /// The server as a user to whom permissions apply: root may write everywhere.
@@ -178,7 +187,7 @@ fn a_directory_or_node_table_that_cannot_be_written_stops_the_start() {
         fs::set_permissions(&data, Permissions::from_mode(0o555)).expect("it is ours");
         let outcome = finish(unprivileged(&dir, &args), b"");
         assert_eq!(outcome.code, Some(1), "{writable_table:?} {outcome:?}");
-        for part in ["nodes.conf", "Permission denied", "choose a writable directory with --dir"] {
+        for part in ["nodes.conf", &strerror(Errno::EACCES), "choose a writable directory with --dir"] {
             assert!(outcome.stderr.contains(part), "{writable_table:?} {part:?} {}", outcome.stderr);
         }
     }

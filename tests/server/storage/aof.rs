@@ -7,7 +7,9 @@ use std::process::{Command, Stdio};
 use disque::resp::Value;
 
 use crate::support::{Connection, Scratch, Server, free_port, lacks};
-use crate::tools::{PROGRAM, bodies, error, info, info_number, launch, signal, text, wait_until, words};
+use crate::tools::{
+    Errno, PROGRAM, bodies, error, info, info_number, launch, signal, strerror, text, wait_until, words,
+};
 
 const FSYNC: [&str; 3] = ["always", "everysec", "no"];
 
@@ -534,7 +536,7 @@ fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
         }
         confirmed.push(text(&producer.reply()));
     }
-    let full = "MISCONF Errors writing to the AOF file: File too large";
+    let full = &*format!("MISCONF Errors writing to the AOF file: {}", strerror(Errno::EFBIG));
     let mut worker = server.connect();
     assert_eq!(worker.run("PING"), error(full));
     assert_eq!(worker.run("ADDJOB q more 0"), error(full));

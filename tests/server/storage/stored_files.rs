@@ -12,7 +12,7 @@ use crate::storage::full_disk::SmallDisk;
 use crate::storage::spill::{add, major_version, rewrite, segments, start, take};
 use crate::storage::spill_faults::{place_of, tool};
 use crate::support::{Scratch, decode};
-use crate::tools::{info_number, launch, text, wait_until, words};
+use crate::tools::{Errno, info_number, launch, strerror, text, wait_until, words};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it exists").permissions().mode() & 0o777
@@ -122,7 +122,7 @@ fn an_unreadable_segment_costs_one_connection_and_holds_up_no_other_job() {
         let log = fs::read_to_string(dir.path().join("log")).expect("there is a log");
         let name = path.file_name().expect("it is a file").to_string_lossy();
         assert!(
-            log.lines().any(|line| line.contains(&*name) && line.contains("No such file or directory")),
+            log.lines().any(|line| line.contains(&*name) && line.contains(&strerror(Errno::ENOENT))),
             "{log}"
         );
         fs::rename(&away, &path).expect("it exists");
