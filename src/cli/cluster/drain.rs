@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use super::health::stranded_jobs_warning;
+use super::health::{announced_address_advice, stranded_jobs_warning};
 use super::node::{self, Member, Node, short};
 use super::progress::{Progress, wait};
 use super::{Cluster, Exit, Fault};
@@ -54,8 +54,10 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     // majority no node is ever marked as failed.
     let is_lost = |member: &Member| member.is_failing() || member.has("noaddr");
     if let Some((member, reason)) = missing.iter().find(|(member, _)| member.id != id && !is_lost(member)) {
+        let remedy = announced_address_advice(&nodes, member)
+            .unwrap_or_else(|| "Start it, or wait until it is marked as failed".to_owned());
         return Err(Fault::Unreachable(format!(
-            "{} ({}) cannot be told to forget: {reason}. Start it, or wait until it is marked as failed",
+            "{} ({}) cannot be told to forget: {reason}. {remedy}",
             member.address,
             short(&member.id)
         )));

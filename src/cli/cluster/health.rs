@@ -153,6 +153,21 @@ pub(super) fn replacement_advice(nodes: &[Node], missing: &Member) -> Option<Str
     nodes.iter().flat_map(Node::conditions).find_map(|found| found.offer_to_add(missing).map(str::to_owned))
 }
 
+/// Returns one of `nodes` that gets answers from a `missing` member, which is therefore not down.
+fn node_that_reaches<'a>(nodes: &'a [Node], missing: &Member) -> Option<&'a Node> {
+    nodes.iter().find(|node| node.others().any(|row| row.id == missing.id && row.answers_pings()))
+}
+
+/// Returns the advice for a `missing` member that only this program cannot reach, or `None` if it may be down.
+pub(super) fn announced_address_advice(nodes: &[Node], missing: &Member) -> Option<String> {
+    Some(format!(
+        "It answers {}, but this program cannot reach it at its announced address, {}. Run the command where \
+         clients can, or check that node's cluster-announce settings, certificate and password",
+        node_that_reaches(nodes, missing)?.name(),
+        missing.dial()?
+    ))
+}
+
 /// Counts the nodes that are not leaving. Only those keep replicas.
 pub(super) fn count_staying(nodes: &[Node]) -> usize {
     nodes.iter().filter(|node| !node.is_leaving()).count()
@@ -179,12 +194,13 @@ pub(super) fn has_unverified_nodes(nodes: &[Node]) -> bool {
 
 /// Returns a warning if replicated jobs may exist only on the `missing` members, where no running node can count them.
 pub(super) fn stranded_jobs_warning(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
-    let lost =
-        Vec::from_iter(missing.iter().map(|(member, _)| member).filter(|member| !member.has("noaddr")));
+    let members = missing.iter().map(|(member, _)| member);
+    let down = Vec::from_iter(members.filter(|member| node_that_reaches(nodes, member).is_none()));
+    let lost = Vec::from_iter(down.iter().filter(|member| !member.has("noaddr")));
     // The nodes know nothing of a loss before they suspect the member, and those before 0.8 never do.
     let is_unknown = lost.iter().any(|member| !member.is_failing())
         || nodes.iter().all(|node| node.field("unverified_nodes").is_none());
-    (!lost.is_empty() && missing.len() > 1 && (is_unknown || has_unverified_nodes(nodes))).then(|| {
+    (!lost.is_empty() && down.len() > 1 && (is_unknown || has_unverified_nodes(nodes))).then(|| {
         format!(
             "jobs may exist only on the nodes that are down ({}). Those jobs return only if the nodes rejoin with their data",
             Vec::from_iter(lost.iter().map(|member| short(&member.id))).join(", ")

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::health::{
-    Condition, count_staying, replacement_advice, stranded_jobs_warning, too_few_stay_warning,
+    Condition, announced_address_advice, count_staying, replacement_advice, stranded_jobs_warning,
+    too_few_stay_warning,
 };
 use super::node::{self, Member, Node, short};
 use super::{Cluster, Exit, Fault};
@@ -120,10 +121,11 @@ fn unreachable(nodes: &[Node], member: &Member, reason: &str) -> String {
         Some(advice) => format!("{id} cannot be reached: another node has its address. {advice}"),
         None => format!("{} ({id}) cannot be reached: {reason}", member.address),
     };
-    format!(
-        "{fault}. Start it with its directory, or, if it is gone for good: {}",
-        node::removal(nodes[0].address(), &member.id)
-    )
+    let remedy = announced_address_advice(nodes, member).unwrap_or_else(|| {
+        let removal = node::removal(nodes[0].address(), &member.id);
+        format!("Start it with its directory, or, if it is gone for good: {removal}")
+    });
+    format!("{fault}. {remedy}")
 }
 
 /// Adds to `faults` each problem in the view that `node` has of the other nodes.

@@ -14,6 +14,9 @@ use crate::types::quoting::shell_word;
 /// The default offset of the cluster bus port from the client port.
 const BUS_PORT_OFFSET: u64 = 10_000;
 
+/// A member that leaves a ping unanswered for this long may be frozen, although its link is open.
+const PONG_DELAY_MAX_MS: i64 = 1000;
+
 /// A connected node, with its state as of the last call to `refresh`.
 pub(in crate::cli) struct Node {
     session: Session,
@@ -64,6 +67,8 @@ pub(in crate::cli) struct Member {
     tls_port: Option<u16>,
     pub(in crate::cli) flags: Vec<String>,
     pub(in crate::cli) connected: bool,
+    /// When it was sent the ping that it has not answered yet, or 0.
+    ping_sent: i64,
     /// When it last answered a ping, by the clock of the node that lists it.
     pub(super) pong_received: u64,
 }
@@ -76,6 +81,12 @@ impl Member {
     /// Whether it is suspected or has failed.
     pub(super) fn is_failing(&self) -> bool {
         self.flags.iter().any(|flag| flag.starts_with("fail"))
+    }
+
+    /// Whether it answers the node that lists it.
+    pub(super) fn answers_pings(&self) -> bool {
+        let is_late = self.ping_sent != 0 && millis_now().saturating_sub(self.ping_sent) > PONG_DELAY_MAX_MS;
+        self.connected && !self.is_failing() && !is_late
     }
 
     fn port(&self) -> Option<u16> {
@@ -369,13 +380,14 @@ pub(in crate::cli) fn short(id: &str) -> &str {
 /// Parses a line of CLUSTER NODES.
 fn member(line: &str) -> Option<Member> {
     let fields: Vec<_> = line.split(' ').collect();
-    let [id, address, flags, _, pong_received, link] = *fields else { return None };
+    let [id, address, flags, ping_sent, pong_received, link] = *fields else { return None };
     Some(Member {
         id: id.to_string(),
         address: address.to_string(),
         hostname: None,
         tls_port: None,
         flags: flags.split(',').filter(|flag| *flag != "noflags").map(str::to_string).collect(),
+        ping_sent: ping_sent.parse().unwrap_or(0),
         pong_received: pong_received.parse().unwrap_or(0),
         connected: link == "connected",
     })

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use super::health::announced_address_advice;
 use super::node::{self, Node, short};
 use super::progress::{Progress, wait};
 use super::{Cluster, Exit, Fault};
@@ -53,15 +54,15 @@ pub(super) fn split(cluster: &Cluster, words: &[String]) -> Result<Exit, Fault> 
 /// split would merge the two sides again.
 fn reachable(cluster: &Cluster, named: Vec<Node>) -> Result<Vec<Node>, Fault> {
     let (nodes, missing) = node::all_of(cluster, named);
-    match missing.first() {
-        None => Ok(nodes),
-        Some((member, reason)) => Err(Fault::Unreachable(format!(
-            "{} ({}) cannot be told which side it belongs to: {reason}. Start it, or, if it is gone for good: {}",
-            member.address,
-            short(&member.id),
-            node::removal(nodes[0].address(), &member.id)
-        ))),
-    }
+    let Some((member, reason)) = missing.first() else { return Ok(nodes) };
+    let remedy = announced_address_advice(&nodes, member).unwrap_or_else(|| {
+        format!("Start it, or, if it is gone for good: {}", node::removal(nodes[0].address(), &member.id))
+    });
+    Err(Fault::Unreachable(format!(
+        "{} ({}) cannot be told which side it belongs to: {reason}. {remedy}",
+        member.address,
+        short(&member.id)
+    )))
 }
 
 /// Describes the split, and returns whether to proceed. Asks for confirmation if standard input is a terminal.

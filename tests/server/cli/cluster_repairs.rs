@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::cli::cluster::{address, cluster, created, members, start};
 use crate::support::{Server, lacks};
-use crate::tools::{bodies, info, text, wait_until};
+use crate::tools::{bodies, freeze, info, text, wait_until};
 
 #[test]
 fn a_node_that_was_split_off_can_be_added_again() {
@@ -84,6 +84,32 @@ fn remove_refuses_a_running_node_that_it_cannot_drain() {
         assert!(code == Some(1) && output.contains("is running, but cannot be drained"), "{output}");
         assert_eq!(members(&servers[0]), 2);
     }
+}
+
+#[test]
+fn a_node_whose_announced_address_is_out_of_reach_is_called_down_only_if_it_stops_answering() {
+    let servers: [Server; 3] = std::array::from_fn(|_| Server::start(&["--cluster-node-timeout", "600000"]));
+    created(&servers);
+    let announced = [&servers[1], &servers[2]].map(|server| {
+        let (port, bus_port) = (crate::support::free_port(), server.port + 10_000);
+        let settings = format!("cluster-announce-bus-port {bus_port} cluster-announce-port {port}");
+        server.connect().run(&format!("CONFIG SET {settings} cluster-announce-hostname localhost"));
+        format!("cannot reach it at its announced address, localhost:{port}")
+    });
+    let run = |action| cluster(&[action, &address(&servers[0])]);
+    wait_until("check names both addresses", || {
+        let (code, output) = run("check");
+        let calls_them_down = output.contains("--cluster remove") || output.contains("are down");
+        code == Some(1) && announced.iter().all(|text| output.contains(text)) && !calls_them_down
+    });
+    for action in ["split", "remove"] {
+        wait_until(action, || run(action).1.contains("at its announced address"));
+    }
+    let _frozen = [&servers[1], &servers[2]].map(freeze);
+    wait_until("check calls them down", || {
+        let (_, output) = run("check");
+        output.contains("are down") && !output.contains("announced address")
+    });
 }
 
 #[test]
