@@ -8,7 +8,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- /* The file is a symbolic link to utils/monitoring/alerts.yml, whose contents `helm package` includes. */}}
+  {{- /* The file is a copy of utils/monitoring/alerts.yml, because a link would break when the chart is copied. */}}
   {{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups | required "files/alerts.yml has no groups" }}
   {{- if .Values.prometheusRule.releaseOnly }}
     {{- /* Only the chart's own ServiceMonitor is known to set these labels. */}}
