@@ -162,8 +162,11 @@ spec:
             timeoutSeconds: 3
             periodSeconds: 10
             failureThreshold: 6
-          # After scaling down and up again, the volume holds a node that has left the cluster.
           lifecycle:
+            # The Service sends new connections to a terminating pod until every machine has updated its routes.
+            preStop:
+              exec: { command: [sleep, "5"] }
+            # After scaling down and up again, the volume holds a node that has left the cluster.
             postStart:
               exec: { command: [sh, /usr/local/bin/disque-rejoin, disque-clients] }
           resources:
