@@ -92,6 +92,9 @@ securityContext: {}
 # The chart sets a podAntiAffinity that prefers one pod per machine.
 affinity: {}
 
+# For the pods and all objects but the volume claims. They do not replace the chart's own labels.
+commonLabels: {}
+
 priorityClassName: ""
 extraVolumes: []
 extraVolumeMounts: []

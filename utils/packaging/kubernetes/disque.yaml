@@ -13,8 +13,8 @@ metadata:
   name: disque
   labels:
     app: disque
+    app.kubernetes.io/instance: disque
     app.kubernetes.io/name: disque
-    app.kubernetes.io/instance: "disque"
 spec:
   maxUnavailable: 1
   selector:
@@ -26,8 +26,8 @@ metadata:
   name: disque
   labels:
     app: disque
+    app.kubernetes.io/instance: disque
     app.kubernetes.io/name: disque
-    app.kubernetes.io/instance: "disque"
 data:
   disque.conf: |
     appendonly yes
@@ -41,9 +41,9 @@ metadata:
   name: disque
   labels:
     app: disque
-    app.kubernetes.io/name: disque
-    app.kubernetes.io/instance: "disque"
     app.kubernetes.io/component: nodes
+    app.kubernetes.io/instance: disque
+    app.kubernetes.io/name: disque
 spec:
   # Headless: each pod has a name of its own. Also before it is ready, since the nodes need each other.
   clusterIP: None
@@ -61,8 +61,8 @@ metadata:
   name: disque-clients
   labels:
     app: disque
+    app.kubernetes.io/instance: disque
     app.kubernetes.io/name: disque
-    app.kubernetes.io/instance: "disque"
 spec:
   # Any node that is ready, for programs that do not follow HELLO, and for the dashboard.
   selector: { app: disque }
@@ -76,8 +76,8 @@ metadata:
   name: disque
   labels:
     app: disque
+    app.kubernetes.io/instance: disque
     app.kubernetes.io/name: disque
-    app.kubernetes.io/instance: "disque"
 spec:
   serviceName: disque
   replicas: 3
@@ -92,7 +92,7 @@ spec:
         app.kubernetes.io/name: disque
       annotations:
         # Restarts the pods when the chart changes their configuration.
-        checksum/config: "276c268bf6e68aed10bd3e8a16b246b317f55bbc5904f3385ce73041c579050c"
+        checksum/config: 276c268bf6e68aed10bd3e8a16b246b317f55bbc5904f3385ce73041c579050c
     spec:
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: false

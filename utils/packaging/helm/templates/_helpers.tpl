@@ -25,11 +25,16 @@ app.kubernetes.io/name: disque
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end }}
 
-{{/* The metadata that all objects have. It ends within the labels, so that the caller can add some. */}}
-{{- define "disque.metadata" -}}
-namespace: {{ quote .Release.Namespace }}
+{{/* Takes the context and an object's own labels. Prints its namespace and labels: its own, the chart's, commonLabels, by priority. */}}
+{{- define "disque.metadataWith" -}}
+{{- $root := first . -}}
+namespace: {{ quote $root.Release.Namespace }}
 labels:
-  {{- include "disque.labels" . | nindent 2 }}
+  {{- mergeOverwrite dict ($root.Values.commonLabels | default dict) (include "disque.labels" $root | fromYaml) (last . | default dict) | toYaml | nindent 2 }}
+{{- end }}
+
+{{- define "disque.metadata" -}}
+{{ include "disque.metadataWith" (list . dict) }}
 {{- end }}
 
 {{/*

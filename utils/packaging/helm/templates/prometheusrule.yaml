@@ -3,10 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "disque.name" . }}
-  {{- include "disque.metadata" . | nindent 2 }}
-    {{- with .Values.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "disque.metadataWith" (list . .Values.prometheusRule.labels) | nindent 2 }}
 spec:
   {{- /* The file is a copy of utils/monitoring/alerts.yml, because a link would break when the chart is copied. */}}
   {{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups | required "files/alerts.yml has no groups" }}

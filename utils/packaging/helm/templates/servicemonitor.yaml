@@ -3,10 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "disque.name" . }}
-  {{- include "disque.metadata" . | nindent 2 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "disque.metadataWith" (list . .Values.serviceMonitor.labels) | nindent 2 }}
 spec:
   # The headless service also lists the pods that are not ready.
   selector:

@@ -3,8 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "disque.name" . }}
-  {{- include "disque.metadata" . | nindent 2 }}
-    app.kubernetes.io/component: nodes
+  {{- include "disque.metadataWith" (list . (dict "app.kubernetes.io/component" "nodes")) | nindent 2 }}
 spec:
   # Headless: each pod has a name of its own. Also before it is ready, since the nodes need each other.
   clusterIP: None
@@ -20,10 +19,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "disque.name" . }}-clients
-  {{- include "disque.metadata" . | nindent 2 }}
-    {{- with omit ($service.labels | default dict) "app" "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "disque.metadataWith" (list . (omit ($service.labels | default dict) "app" "app.kubernetes.io/name" "app.kubernetes.io/instance")) | nindent 2 }}
   {{- with $service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

@@ -16,13 +16,10 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (include "disque.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+        {{- mergeOverwrite dict (.Values.commonLabels | default dict) (.Values.podLabels | default dict) (include "disque.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
         # Restarts the pods when the chart changes their configuration.
-        checksum/config: {{ include "disque.conf" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- mergeOverwrite (dict "checksum/config" (include "disque.conf" . | sha256sum)) (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: {{ (.Values.serviceAccount).automount | default false }}
