@@ -84,7 +84,10 @@ serviceAccount:
 # The name of the StatefulSet, and the prefix of the other names. Changing it later starts a new cluster with empty volumes.
 fullnameOverride: ""
 
-# In these three, each key replaces the chart's key of that name, and null removes it.
+# Leaves out the chart's runAsUser, runAsGroup and fsGroup, for a platform that assigns them.
+openShift: false
+
+# In these three, each key replaces the chart's key of that name. null removes it, but --reuse-values can forget a null.
 # The chart sets runAsNonRoot, seccompProfile, and 10001 as runAsUser, runAsGroup and fsGroup.
 podSecurityContext: {}
 # For the container. The chart sets allowPrivilegeEscalation, readOnlyRootFilesystem and capabilities.

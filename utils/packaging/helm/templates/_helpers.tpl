@@ -57,9 +57,11 @@ removes a key. Such defaults are not in values.yaml, because --reuse-values take
 
 {{- define "disque.podSecurityContext" -}}
 runAsNonRoot: true
+{{- if not .Values.openShift }}
 runAsUser: 10001
 runAsGroup: 10001
 fsGroup: 10001
+{{- end }}
 seccompProfile: { type: RuntimeDefault }
 {{- end }}
 
