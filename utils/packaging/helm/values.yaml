@@ -2,6 +2,10 @@
 # Before you lower it, remove the last pods from the cluster: see docs/operations/kubernetes.md.
 replicas: 3
 
+global:
+  # Goes before image.repository, unless that names a registry itself.
+  imageRegistry: ""
+
 image:
   repository: disque
   # Empty means the chart's version.
@@ -95,10 +99,26 @@ securityContext: {}
 # The chart sets a podAntiAffinity that prefers one pod per machine.
 affinity: {}
 
+# The timing of the probes: initialDelaySeconds, periodSeconds, timeoutSeconds, successThreshold and failureThreshold.
+# The chart sets a period of 5 s and a timeout of 3 s.
+readinessProbe: {}
+# The chart sets a period of 10 s, a timeout of 3 s and 6 failures. A node that is loading passes, so it needs no startup probe.
+livenessProbe: {}
+
+podDisruptionBudget:
+  enabled: true
+  # A number or a percentage. While two of three pods are away, producers get NOREPL.
+  maxUnavailable: 1
+  # Replaces maxUnavailable, unless it is empty.
+  minAvailable: ""
+
 # For the pods and all objects but the volume claims. They do not replace the chart's own labels.
 commonLabels: {}
 
 priorityClassName: ""
+# Entries for the `env` of the server's container.
+extraEnv: []
+extraContainers: []
 extraVolumes: []
 extraVolumeMounts: []
 podAnnotations: {}

@@ -81,6 +81,25 @@ podAntiAffinity:
           matchLabels: {{ include "disque.selector" . }}
 {{- end }}
 
+{{- define "disque.readinessProbe" -}}
+periodSeconds: 5
+timeoutSeconds: 3
+{{- end }}
+
+{{- define "disque.livenessProbe" -}}
+timeoutSeconds: 3
+periodSeconds: 10
+failureThreshold: 6
+{{- end }}
+
+{{/* As in Docker, a repository names its registry if its first part has a dot or a colon, or is localhost. */}}
+{{- define "disque.image" -}}
+{{- if and (.Values.global).imageRegistry (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" .Values.image.repository)) -}}
+{{ trimSuffix "/" .Values.global.imageRegistry }}/
+{{- end -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
 {{- define "disque.serviceAccount" -}}
 {{- with .Values.serviceAccount -}}
 {{- if .name }}{{ .name }}{{ else if .create }}{{ include "disque.name" $ }}{{ end -}}

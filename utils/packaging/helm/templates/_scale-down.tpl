@@ -5,8 +5,10 @@ jobs. Other reductions only get a note.
 {{- define "disque.checkScaleDown" -}}
 {{- $pods := include "disque.readySurplusPods" . | fromJsonArray -}}
 {{- $allowed := ternary 0 2 (eq (int .Values.replicas) 1) -}}
-{{- /* A pod stays ready for three probes after its drain began, so ask again for that long before refusing. */ -}}
-{{- $deadline := now | dateModify "20s" -}}
+{{- /* A pod stays ready for failureThreshold probes after its drain began, so ask again for that long before refusing. */ -}}
+{{- $probe := .Values.readinessProbe | default dict -}}
+{{- $wait := printf "%ds" (mul ($probe.periodSeconds | default 5) (add1 ($probe.failureThreshold | default 3))) -}}
+{{- $deadline := now | dateModify $wait -}}
 {{- range until 20000 -}}
   {{- if and (gt (len $pods) $allowed) (now.Before $deadline) -}}
     {{- $pods = include "disque.readySurplusPods" $ | fromJsonArray -}}

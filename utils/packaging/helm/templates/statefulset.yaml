@@ -57,7 +57,7 @@ spec:
       {{- end }}
       containers:
         - name: disque
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "disque.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- if .Values.plainManifest }}
           command: [disque-server]
@@ -115,6 +115,9 @@ spec:
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
             {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - { name: clients, containerPort: 7711 }
             - { name: nodes, containerPort: 17711 }
@@ -123,14 +126,11 @@ spec:
           # cluster. A node that is full or cut off stays ready, because workers must reach it.
           readinessProbe:
             httpGet: { path: "/health/ready?exclude=memory", port: http{{ $scheme }} }
-            periodSeconds: 5
-            timeoutSeconds: 3
+            {{- include "disque.override" (list "disque.readinessProbe" .Values.readinessProbe .) | nindent 12 }}
           # Fails only if the event loop is stalled. A restart does not help a node that is loading or has a full disk.
           livenessProbe:
             httpGet: { path: /health/live, port: http{{ $scheme }} }
-            timeoutSeconds: 3
-            periodSeconds: 10
-            failureThreshold: 6
+            {{- include "disque.override" (list "disque.livenessProbe" .Values.livenessProbe .) | nindent 12 }}
           lifecycle:
             # The Service sends new connections to a terminating pod until every machine has updated its routes.
             preStop:
@@ -152,6 +152,9 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: configuration
           configMap: { name: {{ $name }} }
