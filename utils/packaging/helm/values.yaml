@@ -73,6 +73,9 @@ service:
   type: ""
   # Port 7711 stays open beside another one, because the pods use it.
   port: 7711
+  # Whether it has port 8711: the dashboard, metrics and commands over HTTP, which are not encrypted without tls.existingSecret.
+  # Turn it off with NodePort or LoadBalancer. The headless service NAME always has that port.
+  http: true
   annotations: {}
   labels: {}
   loadBalancerSourceRanges: []

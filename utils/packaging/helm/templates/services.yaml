@@ -35,7 +35,9 @@ spec:
   selector: {{ include "disque.selector" . }}
   ports:
     - { name: clients, port: 7711 }
+    {{- if dig "http" true $service }}
     - { name: http, port: 8711 }
+    {{- end }}
     {{- if ne (int ($service.port | default 7711)) 7711 }}
     - { name: clients-custom, port: {{ $service.port }}, targetPort: 7711 }
     {{- end }}
