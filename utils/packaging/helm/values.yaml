@@ -43,6 +43,15 @@ tls:
   # Whether clients need a certificate from ca.crt. The pods' own must then allow clientAuth.
   clientCertificates: false
 
+announce:
+  # Whether each pod gives clients its DNS name instead of its IP address. Redis libraries in Sentinel mode need that for TLS.
+  # The certificate must then also name *.NAME.NAMESPACE.svc.cluster.local.
+  hostnames: false
+  clusterDomain: cluster.local
+  # With hostnames, a new pod waits this long before it starts, until its previous address has left the DNS caches.
+  # CoreDNS usually keeps it for 30 s.
+  dnsWaitSeconds: 35
+
 zones:
   # Spreads the pods over topology.kubernetes.io/zone, and passes that label of each pod to cluster-zone.
   # Kubernetes copies the label to pods since 1.35. Without it, each pod counts as a zone of its own.

@@ -91,8 +91,9 @@ spec:
         app.kubernetes.io/instance: disque
         app.kubernetes.io/name: disque
       annotations:
-        # Restarts the pods when the chart changes their configuration.
+        # The checksum restarts the pods when the chart changes their configuration.
         checksum/config: 276c268bf6e68aed10bd3e8a16b246b317f55bbc5904f3385ce73041c579050c
+        kubectl.kubernetes.io/default-container: disque
     spec:
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: false
@@ -146,6 +147,9 @@ spec:
             - name: DISQUE_PASSWORD
               valueFrom:
                 secretKeyRef: { name: "disque", key: "password" }
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
           ports:
             - { name: clients, containerPort: 7711 }
             - { name: nodes, containerPort: 17711 }

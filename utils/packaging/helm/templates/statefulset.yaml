@@ -2,6 +2,7 @@
 {{- $name := include "disque.name" . -}}
 {{- $secret := include "disque.secret" . | quote -}}
 {{- $scheme := ternary "" ", scheme: HTTPS" (empty .Values.tls.existingSecret) -}}
+{{- $announce := .Values.announce | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,8 +19,9 @@ spec:
       labels:
         {{- mergeOverwrite dict (.Values.commonLabels | default dict) (.Values.podLabels | default dict) (include "disque.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
-        # Restarts the pods when the chart changes their configuration.
-        {{- mergeOverwrite (dict "checksum/config" (include "disque.conf" . | sha256sum)) (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
+        # The checksum restarts the pods when the chart changes their configuration.
+        {{- $annotations := dict "checksum/config" (include "disque.conf" . | sha256sum) "kubectl.kubernetes.io/default-container" "disque" }}
+        {{- mergeOverwrite $annotations (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: {{ (.Values.serviceAccount).automount | default false }}
@@ -55,6 +57,18 @@ spec:
         - name: {{ quote . }}
         {{- end }}
       {{- end }}
+      {{- with and $announce.hostnames (dig "dnsWaitSeconds" 35 $announce) }}
+      initContainers:
+        # Clients are sent to a node as soon as it runs. By then, DNS caches must have dropped the pod's previous address.
+        - name: wait-for-dns
+          image: {{ include "disque.image" $ | quote }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          command: [sleep, {{ quote . }}]
+          resources:
+            {{- toYaml $.Values.resources | nindent 12 }}
+          securityContext:
+            {{- include "disque.override" (list "disque.securityContext" $.Values.securityContext $) | nindent 12 }}
+      {{- end }}
       containers:
         - name: disque
           image: {{ include "disque.image" . | quote }}
@@ -76,6 +90,10 @@ spec:
             - /var/lib/disque
             - --cluster-announce-ip
             - $(POD_IP)
+            {{- if $announce.hostnames }}
+            - --cluster-announce-hostname
+            - $(POD_NAME).{{ $name }}.{{ .Release.Namespace }}.svc.{{ $announce.clusterDomain | default "cluster.local" }}
+            {{- end }}
             {{- if .Values.plainManifest }}
             - --cluster-seeds
             {{- include "disque.seeds" . | trim | nindent 12 }}
@@ -110,11 +128,9 @@ spec:
             - name: DISQUE_PASSWORD
               valueFrom:
                 secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.passwordKey }} }
-            {{- if not .Values.plainManifest }}
             - name: POD_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
-            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
