@@ -279,6 +279,41 @@ class EntryPoint(Installed):
             self.assertIn("holds a node, so the server stays there", log)
 
 
+class WithoutDefaultUser(Installed):
+    LOGIN = ("--user", "operator", "-a", "secret")
+
+    def setUp(self):
+        super().setUp()
+        self.enterContext(container("--requirepass", "old"))
+        run("disque", "-a", "old", "ACL", "SETUSER", "operator", "on", ">secret", "~*", "+@all")
+        run("disque", *self.LOGIN, "ACL", "SETUSER", "health", "on", ">secret", "+ping")
+        run("disque", *self.LOGIN, "ACL", "SETUSER", "default", "off")
+
+    def execute(self, line, user, password):
+        """Run a script of the image below a process 1 of its own. Return the exit code and that process's output."""
+        command = ["unshare", "--pid", "--fork", "--mount-proc", "sh", "-c", f"(sh /run/packaging/docker/{line}); exit"]
+        variables = os.environ | {"DISQUE_USER": user, "DISQUE_PASSWORD": password}
+        done = subprocess.run(command, cwd=DATA, env=variables, capture_output=True, text=True, check=False)
+        return done.returncode, done.stdout + done.stderr
+
+    def test_the_health_check_takes_a_user_and_explains_a_refusal(self):
+        line = "healthcheck /dev/shm/disque.sock"
+        self.assertEqual(self.execute(line, "health", "secret"), (0, ""))
+        code, output = self.execute(line, "", "old")
+        self.assertEqual(code, 1)
+        self.assertIn("as the user default. Set DISQUE_USER", output)
+
+    def test_rejoin_takes_a_user_and_logs_a_refusal_without_ending_the_container(self):
+        line = "rejoin 127.0.0.1 >/dev/null 2>&1"
+        run("disque", *self.LOGIN, "CLUSTER", "LEAVING", "yes")
+        for user, password, error in [("", "old", "WRONGPASS"), ("", "", "NOAUTH"), ("health", "secret", "NOPERM")]:
+            code, log = self.execute(line, user, password)
+            self.assertEqual(code, 0)
+            self.assertRegex(log, f"(?s)stays unready.*{error}.*set DISQUE_USER")
+        self.assertEqual(self.execute(line, "operator", "secret"), (0, ""))
+        self.assertEqual(run("disque", *self.LOGIN, "CLUSTER", "LEAVING"), "no")
+
+
 class ChartPod(Installed):
     def pod(self, name, config, seeds=""):
         CONFIG.write_text(config)

@@ -2,14 +2,20 @@
 # Clients on the machine reach them at ports 7711, 7712 and 7713. Clients that follow HELLO must be in the same network,
 # since the nodes tell each other's addresses there.
 # For Sentinel mode on the machine, let them announce the published ports: DISQUE_ANNOUNCE=localhost docker compose up -d
+# Then run disque --cluster on the machine too, because those addresses do not lead to the other nodes in a container.
 name: disque
 
 x-node: &node
   image: disque
   # The first service builds the image for all three, because Compose cannot build one name twice at once.
   pull_policy: never
-  # Passed on if they are set. Set both before you publish a port on another address than 127.0.0.1.
-  environment: [DISQUE_REQUIREPASS, DISQUE_CLUSTER_SECRET]
+  environment:
+    # Passed on if they are set. Set both before you publish a port on another address than 127.0.0.1.
+    - DISQUE_REQUIREPASS
+    - DISQUE_CLUSTER_SECRET
+    # The login of the health check, if the user default is off.
+    - DISQUE_USER=${DISQUE_HEALTH_USER:-}
+    - DISQUE_PASSWORD=${DISQUE_HEALTH_PASSWORD:-}
   restart: unless-stopped
   stop_grace_period: 2m
 
