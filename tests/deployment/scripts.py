@@ -260,6 +260,10 @@ class EntryPoint(Installed):
             with self.subTest(arguments), container(*arguments):
                 self.check(DATA, "no", "/dev/shm/disque.sock")
 
+    def test_naming_the_program_skips_the_defaults(self):
+        with container("disque-server"):
+            self.check(DATA, "yes", "")
+
     def test_no_default_overrides_the_configuration(self):
         text = "\r\n".join(self.LINES)
         relative = f"dir {ETC}\ninclude 'local.conf'"
