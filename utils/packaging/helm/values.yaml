@@ -35,6 +35,10 @@ auth:
   existingSecret: ""
   passwordKey: password
   clusterSecretKey: cluster-secret
+  # The operator as whom a drained pod rejoins and commands in kubectl exec run. Empty means the user default.
+  # You create the user, and put its password into the Secret: see docs/operations/kubernetes.md.
+  user: ""
+  userPasswordKey: user-password
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. With it, the client port and the HTTP port accept only TLS.
@@ -70,6 +74,9 @@ serviceMonitor:
   enabled: false
   labels: {}
   interval: 30s
+  # A user with `%R~* +info`, whose password is in the Secret of `auth`. Empty means the login of auth.user.
+  user: ""
+  userPasswordKey: monitor-password
 prometheusRule:
   enabled: false
   # The alerts cover every cluster that Prometheus scrapes. Set this if several releases have their own; it needs the ServiceMonitor.

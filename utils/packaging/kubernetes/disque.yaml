@@ -143,7 +143,7 @@ spec:
             - name: DISQUE_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef: { name: "disque", key: "cluster-secret" }
-            # For the disque command in kubectl exec.
+            # For the postStart hook, and the disque command in kubectl exec.
             - name: DISQUE_PASSWORD
               valueFrom:
                 secretKeyRef: { name: "disque", key: "password" }

@@ -110,6 +110,11 @@ failureThreshold: 6
 {{ .Values.auth.existingSecret | default (include "disque.name" .) }}
 {{- end }}
 
+{{/* The key of the password with which the pods' commands log in. */}}
+{{- define "disque.userPasswordKey" -}}
+{{- if .Values.auth.user }}{{ .Values.auth.userPasswordKey | default "user-password" }}{{ else }}{{ .Values.auth.passwordKey }}{{ end -}}
+{{- end }}
+
 {{/*
 Two thirds of the memory limit, which is a Kubernetes quantity such as 1536Mi, 1.5Gi or 2G. At least 64 MiB stay free for the
 server's buffers and for commands in kubectl exec, such as a backup.

@@ -6,13 +6,20 @@ metadata:
 data:
   disque.conf: |
     {{- include "disque.conf" . | nindent 4 }}
-  {{- if .Values.tls.existingSecret }}
-  # This comes first on the pods' PATH, so that the postStart hook and commands in kubectl exec need no TLS options.
+  {{- if or .Values.tls.existingSecret .Values.auth.user }}
+  # This comes first on the pods' PATH, so that the postStart hook and commands in kubectl exec need no options for TLS or the user.
   disque: |
     #!/bin/sh
+    case " $* " in
+      *" --user"[\ =]* | *" --password"[\ =]* | *" -a "* | *" --url"[\ =]* | *" -u "*) ;;
+      *) set -- ${DISQUE_USER:+--user "$DISQUE_USER"} "$@" ;;
+    esac
+    {{- if .Values.tls.existingSecret }}
     case " $* " in *" -h "*) ;; *) set -- -h localhost "$@" ;; esac
-    exec /usr/local/bin/disque --tls --cacert /etc/disque-tls/ca.crt
+    set -- --tls --cacert /etc/disque-tls/ca.crt
     {{- if .Values.tls.clientCertificates }} --cert /etc/disque-tls/tls.crt --key /etc/disque-tls/tls.key{{ end }} "$@"
+    {{- end }}
+    exec /usr/local/bin/disque "$@"
   {{- end }}
   {{- if not .Values.plainManifest }}
   # These are not in the pod template, so that scaling restarts no pod.

@@ -1,4 +1,18 @@
 {{- if .Values.serviceMonitor.enabled -}}
+{{- $user := .Values.serviceMonitor.user | default .Values.auth.user -}}
+{{- $key := include "disque.userPasswordKey" . -}}
+{{- if .Values.serviceMonitor.user }}{{ $key = .Values.serviceMonitor.userPasswordKey | default "monitor-password" }}{{ end -}}
+{{- if $user -}}
+# A ServiceMonitor can take a user name only from a Secret.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "disque.name" . }}-monitor-user
+  {{- include "disque.metadata" . | nindent 2 }}
+data:
+  username: {{ b64enc $user | quote }}
+---
+{{ end -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -13,8 +27,14 @@ spec:
   endpoints:
     - port: http
       interval: {{ quote .Values.serviceMonitor.interval }}
+      {{- if $user }}
+      basicAuth:
+        username: { name: {{ include "disque.name" . }}-monitor-user, key: username }
+        password: { name: {{ include "disque.secret" . | quote }}, key: {{ quote $key }} }
+      {{- else }}
       authorization:
-        credentials: { name: {{ include "disque.secret" . | quote }}, key: {{ quote .Values.auth.passwordKey }} }
+        credentials: { name: {{ include "disque.secret" . | quote }}, key: {{ quote $key }} }
+      {{- end }}
       # A pod's address changes with each restart, which would begin new time series.
       relabelings:
         - { sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }

@@ -124,10 +124,13 @@ spec:
             - name: DISQUE_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.clusterSecretKey }} }
-            # For the disque command in kubectl exec.
+            # For the postStart hook, and the disque command in kubectl exec.
             - name: DISQUE_PASSWORD
               valueFrom:
-                secretKeyRef: { name: {{ $secret }}, key: {{ quote .Values.auth.passwordKey }} }
+                secretKeyRef: { name: {{ $secret }}, key: {{ include "disque.userPasswordKey" . | quote }} }
+            {{- with .Values.auth.user }}
+            - { name: DISQUE_USER, value: {{ quote . }} }
+            {{- end }}
             - name: POD_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
@@ -163,6 +166,8 @@ spec:
             - { name: configuration, mountPath: /etc/disque, readOnly: true }
             {{- if .Values.tls.existingSecret }}
             - { name: tls, mountPath: /etc/disque-tls, readOnly: true }
+            {{- end }}
+            {{- if or .Values.tls.existingSecret .Values.auth.user }}
             - { name: tls-command, mountPath: /usr/local/sbin, readOnly: true }
             {{- end }}
             {{- with .Values.extraVolumeMounts }}
@@ -177,6 +182,8 @@ spec:
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- if or .Values.tls.existingSecret .Values.auth.user }}
         - name: tls-command
           configMap: { name: {{ $name }}, items: [{ key: disque, path: disque, mode: 0555 }] }
         {{- end }}
