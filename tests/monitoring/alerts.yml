@@ -287,3 +287,57 @@ tests:
           - { labels: '{alertname="DisqueJobsFailing",namespace="production"}', value: 1 }
           - { labels: '{alertname="DisqueQueueLate",namespace="production"}', value: 1 }
           - { labels: '{alertname="DisqueNodeFailing",namespace="production"}', value: 1 }
+
+  - name: two dead nodes of three are an outage, and no partial partition
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_cluster_size{instance="a"}', values: 3x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="good"}', values: 1x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="suspected"}', values: 2x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="failing"}', values: 0x10 }
+      - { series: 'disque_cluster_reachable_nodes{instance="a"}', values: 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="DisqueNodeFailing"}', value: 1 }
+          - { labels: '{alertname="DisqueTooFewNodesForCopies"}', value: 1 }
+
+  - name: a node that dies after the majority is gone counts too
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_cluster_size{instance="a"}', values: 3x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="good"}', values: 1x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="suspected"}', values: 1x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="failing"}', values: 1x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="DisqueNodeFailing"}', value: 1 }
+    alert_rule_test:
+      - alertname: DisqueNodeFailing
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: 2 nodes are down or cut off from the cluster.
+              description: disque --cluster check names them. Remove a node that will not return with disque --cluster remove ID.
+
+  - name: a broken link is a partial partition, and no outage
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_cluster_size{instance="a"}', values: 3x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="good"}', values: 2x10 }
+      - { series: 'disque_cluster_nodes{instance="a",state="suspected"}', values: 1x10 }
+      - { series: 'disque_cluster_size{instance="b"}', values: 3x10 }
+      - { series: 'disque_cluster_nodes{instance="b",state="good"}', values: 3x10 }
+      - { series: 'disque_cluster_nodes{instance="b",state="suspected"}', values: 0x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="DisqueNodeSuspected"}', value: 1 }

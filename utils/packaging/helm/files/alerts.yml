@@ -24,7 +24,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped."
-          description: "Check the process and its http-port. Other nodes requeue its replicated jobs; jobs with REPLICATE 1 wait until it is back."
+          description: "Prometheus's list of targets has the error; 401 and 403 mean a wrong user or password. If the node is down, jobs without a replica on a running node wait until it is back."
 
       # Pods that have vanished are no targets, so DisqueDown misses them. A cluster is remembered for a day, also one that
       # was removed on purpose. After that, the alert lasts only if no other cluster is scraped either.
@@ -39,7 +39,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node of this cluster can be scraped."
-          description: "Check that its nodes or pods exist and run, and that Prometheus finds them. If you have removed the cluster, silence this for a day."
+          description: "Check that its nodes or pods exist and run, and that Prometheus finds them and can log in. If you have removed the cluster, silence this for a day."
 
       - alert: DisqueAofFailing
         expr: disque_aof_write_failing == 1
@@ -133,20 +133,29 @@ groups:
           summary: "{{ $labels.instance }} was removed from its cluster, but is still running."
           description: "It refuses new jobs and holds back its replicated ones. Stop it."
 
+      # Only a majority marks a node as failing, so this first counts the members that even the best-connected node misses.
       - alert: DisqueNodeFailing
-        expr: max by (job, namespace, service, cluster, env) (disque_cluster_nodes{state="failing"}) > 0
+        expr: >
+          max by (job, namespace, service, cluster, env) (disque_cluster_size)
+          - max by (job, namespace, service, cluster, env) (disque_cluster_nodes{state="good"}) > 0
+          or max by (job, namespace, service, cluster, env) (disque_cluster_nodes{state="failing"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "A majority of the cluster considers {{ $value }} nodes down."
+          summary: "{{ $value }} nodes are down or cut off from the cluster."
           description: "disque --cluster check names them. Remove a node that will not return with disque --cluster remove ID."
 
       - alert: DisqueNodeSuspected
-        expr: disque_cluster_nodes{state="suspected"} > 0
+        expr: >
+          disque_cluster_nodes{state="suspected"} > 0
+          unless ignoring (state) (
+            disque_cluster_nodes{state="good"} == on (job, namespace, service, cluster, env) group_left
+            max by (job, namespace, service, cluster, env) (disque_cluster_nodes{state="good"})
+          )
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot reach {{ $value }} nodes that others can reach."
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} nodes, and another node reaches more than it does."
           description: "This is usually a partial network partition. The client port and the cluster bus port must both be open between nodes."
 
       - alert: DisqueTooFewNodesForCopies
