@@ -18,6 +18,10 @@ spec:
       imagePullPolicy: IfNotPresent
       command: [sleep, infinity]
       workingDir: /var/lib/disque
+      # A ResourceQuota refuses a pod without these. The manual's script replaces them with the server's, which suffice.
+      resources:
+        requests: { cpu: 100m, memory: 384Mi }
+        limits: { cpu: 500m, memory: 1536Mi }
       securityContext:
         allowPrivilegeEscalation: false
         capabilities: { drop: [ALL] }
