@@ -19,7 +19,7 @@ resources:
   requests: { cpu: 500m }
   limits: { memory: 1536Mi }
 
-# Kubernetes does not let an upgrade change these.
+# Kubernetes does not let an upgrade change these. To enlarge the volumes, see docs/operations/kubernetes.md.
 storage:
   size: 8Gi
   # Empty means the default class.
