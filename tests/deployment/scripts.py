@@ -305,7 +305,8 @@ class WithoutDefaultUser(Installed):
         self.assertEqual(self.execute(line, "health", "secret"), (0, ""))
         code, output = self.execute(line, "", "old")
         self.assertEqual(code, 1)
-        self.assertIn("as the user default. Set DISQUE_USER", output)
+        self.assertIn("was refused. Set DISQUE_USER", output)
+        self.assertEqual(self.execute(line, "health", "")[0], 0, "without a password, any response suffices")
 
     def test_rejoin_takes_a_user_and_logs_a_refusal_without_ending_the_container(self):
         line = "rejoin 127.0.0.1 >/dev/null 2>&1"
