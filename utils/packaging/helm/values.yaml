@@ -3,7 +3,7 @@
 replicas: 3
 
 global:
-  # Goes before image.repository, unless that names a registry itself.
+  # Goes before image.repository if that is a bare name, such as the default. It may include a path.
   imageRegistry: ""
 
 image:

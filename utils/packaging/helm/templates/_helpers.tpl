@@ -92,9 +92,9 @@ periodSeconds: 10
 failureThreshold: 6
 {{- end }}
 
-{{/* As in Docker, a repository names its registry if its first part has a dot or a colon, or is localhost. */}}
+{{/* A repository with a slash says where it is, and must stay there when a parent chart sets the registry for its other images. */}}
 {{- define "disque.image" -}}
-{{- if and (.Values.global).imageRegistry (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" .Values.image.repository)) -}}
+{{- if and (.Values.global).imageRegistry (not (contains "/" .Values.image.repository)) -}}
 {{ trimSuffix "/" .Values.global.imageRegistry }}/
 {{- end -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
