@@ -196,7 +196,7 @@ fn held_jobs(node: &Node) -> u64 {
 
 /// Explains why a leaving node still holds its last jobs.
 fn obstacle(node: &Node, jobs: u64) -> String {
-    let away = node.others().find(|member| !member.connected);
+    let away = node.others().find(|member| !member.answers_pings());
     match away {
         _ if node.number("cluster_reachable_nodes") == 0 => {
             "It waits for another node that can be reached: start one, or add one".to_string()
