@@ -17,6 +17,8 @@ final class Jobs
 {
     /** The least delay of a copy until its NACK sets the real one. A worker that got it earlier would lose it again. */
     private const HOLD_SECONDS = 30;
+    /** The least delay of a job that returns to the front of its queue, so that workers reach the jobs behind it. */
+    private const RETURN_SECONDS = 1;
 
     private readonly Connection $connection;
 
@@ -106,17 +108,21 @@ final class Jobs
     {
         $isNacked = $asFailure && $error && $delay > 0;
         $options = $this->copyOptions($job, $delay, $error, $isNacked);
+        $replacement = new ReplaceRequest($job, $body, $options);
         $id = $job->isAcknowledged
             ? (new AddRequest($job->queue, $body, $options))->send($this->connection)
-            : (new ReplaceRequest($job, $body, $options))->send($this->connection);
-        $backoff = ['DELAY', self::duration(max(0, $delay)), ...$error ? ['REASON', Failure::report($error)] : []];
+            : $replacement->send($this->connection);
+        $reason = $error ? ['REASON', Failure::report($error)] : [];
         if ($id === null) {
+            // A paused queue would hold a delayed job back until it is resumed.
+            $delay = max($delay, $replacement->isQueuePaused ? 0 : self::RETURN_SECONDS);
+            $backoff = ['DELAY', self::duration($delay), ...$reason];
             // The framework decides when the retries end. The delivery limit is only for crashes.
             $counting = $job->isLast($this->maxDeliveries) ? ['NOCOUNT'] : [];
             $id = $this->nack($job->id, $job->token, [...$backoff, ...$counting]) ? $job->id : null;
         } elseif ($isNacked) {
             // With the first token, a late resend cannot take the copy from a worker.
-            $this->nack($id, 1, $backoff);
+            $this->nack($id, 1, ['DELAY', self::duration($delay), ...$reason]);
         }
         $job->isReleased = $id !== null;
         return $id;

@@ -11,6 +11,8 @@ namespace Disque;
  */
 final class ReplaceRequest
 {
+    public bool $isQueuePaused = false;
+
     /** @param list<string|int> $options the copy's options for ADDJOB */
     public function __construct(
         private readonly Delivery $job,
@@ -37,6 +39,7 @@ final class ReplaceRequest
             $timeout = AddRequest::REPLICATION_TIMEOUT + AddRequest::REPLY_TIMEOUT;
             return $socket->call($command, $deadline->within($timeout));
         } catch (Refused $refusal) {
+            $this->isQueuePaused = $refusal->startsWith('PAUSED');
             // A lack of nodes or of disk space can last long, and the worker must go on meanwhile.
             $mayLast = $refusal->startsWith('NOREPL Not enough') || $refusal->startsWith('MISCONF');
             return $refusal->isTemporary() && !$mayLast ? throw $refusal : null;

@@ -76,17 +76,26 @@ def test_delete_does_not_undo_a_release_into_a_full_queue(laravel, node):
     assert laravel.php("$job = Queue::pop(); $job->release(); $job->delete(); return Queue::size()") == 2
 
 
+def test_a_job_that_keeps_failing_does_not_hold_up_a_full_queue(app, node):
+    app.environment |= {"RETRIES": "1000000", "RETRY_DELAY": "0"}
+    app.dispatch(["broken"], "failures: 1_000_000, tries: 0" if app.queue == "default" else "fails: true")
+    app.dispatch(["healthy"])
+    node.ask("QCONF", "SET", app.queue, "max-length", 1)
+    app.work()
+    assert "healthy" in [run["name"] for run in app.wait_for(10)]
+
+
 @short
 @pytest.mark.parametrize("retries", [1, 5])
-def test_a_message_gets_exactly_its_retries_in_a_full_queue(symfony, node, retries):
+def test_a_message_gets_exactly_its_retries_while_its_queue_accepts_no_job(symfony, node, retries):
     symfony.environment |= {"RETRIES": str(retries), "RETRY_DELAY": "0"}
     symfony.dispatch(["broken"], "fails: true")
     symfony.dispatch(["b"])
-    node.ask("QCONF", "SET", "emails", "max-length", 1)
+    node.ask("PAUSE", "emails", "in")
     worker = symfony.work()
-    symfony.wait_for(1, "b")
+    wait_until(lambda: not node.unfinished("emails"), "both messages have ended")
     symfony.stop(worker)
-    assert symfony.names() == ["broken"] * (retries + 1) + ["b"]
+    assert sorted(symfony.names()) == ["b"] + ["broken"] * (retries + 1)
     assert (node.ask("QLEN", "failed"), node.ask("QLEN", "emails.dead"), node.unfinished("emails")) == (1, 0, [])
 
 
