@@ -67,6 +67,9 @@ final class AddRequest
         try {
             $predecessor = $this->isSuccessorRefused ? [] : $this->predecessor($socket, $end);
             $reply = $socket->call($predecessor ? ['ACKJOB', ...$predecessor, 'THEN', ...$command] : $command, $end);
+            if ($predecessor && $this->finished) {
+                $this->finished->isAcknowledged = true;
+            }
             return $lookup ? $reply[0] : $reply;
         } catch (Unavailable $error) {
             $this->isReplyLost = true;

@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from applications import fields, url_of
+from applications import PhpError, fields, url_of
 from processes import start_cluster, wait_until
 from proxy import Proxy
 
@@ -77,3 +77,11 @@ def test_the_attempt_counts_although_the_worker_dies_before_it_records_the_failu
     wait_until(worker.poll, "the worker is dead")
     assert node.ask("ENQUEUE", "IN", "default", "STATE", "delayed") == 1
     assert laravel.php("return Queue::pop()->attempts()") == 2
+
+
+def test_a_step_is_retried_if_it_throws_after_its_chain_has_replaced_it(laravel):
+    laravel.php("Bus::chain([new Job('a'), (new Job('b'))->delay(3600)])->dispatch(); $step = Queue::pop()")
+    laravel.php(r"$app['events']->listen(fn (Illuminate\Queue\Events\JobQueued $event) => throw new Error('no'))")
+    with pytest.raises(PhpError, match="Error: no"):
+        laravel.php("$step->fire()")
+    assert laravel.php("$step->release(); return [Queue::pop()?->attempts(), Queue::size()]") == [2, 2]
