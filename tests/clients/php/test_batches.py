@@ -51,6 +51,16 @@ def test_a_refusal_in_the_middle_leaves_no_job(laravel, node, cleanup):
     assert node.unfinished("default") == []
 
 
+def test_a_batch_finishes_although_some_jobs_that_are_added_singly_are_refused(laravel, node):
+    node.ask("ACL", "SETUSER", "default", "-enqueue")
+    node.ask("QCONF", "SET", "default", "max-length", 2)
+    laravel.php("$batch = Bus::batch([new Job('a')])->dispatch()")
+    with pytest.raises(PhpError, match="Refused: FULL"):
+        laravel.php("$batch->add([new Job('b'), new Job('c'), [new Job('d'), new Job('e')]])")
+    laravel.artisan("queue:work", "--max-jobs=2")
+    assert laravel.php("return [$batch->fresh()->totalJobs, $batch->fresh()->finished()]") == [2, True]
+
+
 def test_a_listener_that_throws_leaves_no_job(laravel, node):
     laravel.php(r"$app['events']->listen(fn (Illuminate\Queue\Events\JobQueued $event) => throw new Error('no'))")
     with pytest.raises(PhpError, match="Error: no"):

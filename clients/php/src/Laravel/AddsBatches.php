@@ -7,6 +7,9 @@ namespace Disque\Laravel;
 use Closure;
 use Disque\Batch;
 use Disque\CallStack;
+use Disque\Refused;
+use Disque\Unavailable;
+use Illuminate\Bus\BatchRepository;
 use Illuminate\Bus\DatabaseBatchRepository;
 use Illuminate\Queue\Attributes\Delay;
 use Throwable;
@@ -44,17 +47,38 @@ trait AddsBatches
     private function addBatch(array $members, mixed $queue): void
     {
         $batch = $this->prepare($members, $queue);
-        $enqueue = fn () => $this->enqueueMembers($members, $queue, fn (int $index): ?string => $batch?->id($index));
-        if ($batch) {
+        $isLocked = $this->isBatchLocked($members[0]['job']);
+        if ($isLocked && !$batch) {
+            $this->afterCommit(fn () => $this->addCountedMembers($members, $queue));
+            return;
+        }
+        try {
+            $this->enqueueMembers($members, $queue, fn (int $index): ?string => $batch?->id($index));
+        } catch (Throwable $error) {
+            $batch?->cancel();
+            throw $error;
+        }
+        $isLocked ? $this->afterCommit($batch->commit(...)) : $batch?->commit();
+    }
+
+    /**
+     * Adds jobs singly after Laravel has committed their number. After a failure it subtracts the missing ones,
+     * because the batch would wait for them forever.
+     *
+     * @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members
+     */
+    private function addCountedMembers(array $members, mixed $queue): void
+    {
+        foreach ($members as $index => $member) {
             try {
-                $enqueue();
-            } catch (Throwable $error) {
-                $batch->cancel();
+                $this->enqueueMembers([$member], $queue, fn () => null);
+            } catch (Refused | Unavailable $error) {
+                $steps = fn (array $each): int => 1 + count($each['job']->chained ?? []);
+                $missing = array_sum(array_map($steps, array_slice($members, $index)));
+                $this->container[BatchRepository::class]->incrementTotalJobs($member['job']->batchId, -$missing);
                 throw $error;
             }
         }
-        $publish = $batch ? $batch->commit(...) : $enqueue;
-        $this->isBatchLocked($members[0]['job']) ? $this->afterCommit($publish) : $publish();
     }
 
     /** @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members */
