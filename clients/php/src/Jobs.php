@@ -21,6 +21,8 @@ final class Jobs
     private const RETURN_SECONDS = 1;
 
     private readonly Connection $connection;
+    /** @var array<string, Statistics> by queue */
+    private array $statistics = [];
 
     /**
      * @param float $lease how long a worker may keep a job without extending its lease
@@ -140,7 +142,7 @@ final class Jobs
 
     public function statistics(string $queue): Statistics
     {
-        return new Statistics($this->connection, $this->serverName($queue));
+        return $this->statistics[$queue] ??= new Statistics($this->connection, $this->serverName($queue));
     }
 
     public function purge(string $queue): void

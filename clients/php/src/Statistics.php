@@ -12,6 +12,12 @@ namespace Disque;
 final class Statistics
 {
     private const PAGE_SIZE = 5000;
+    /** From this many jobs on, `unfinished` reuses a scan, because a producer may ask before each dispatch. */
+    private const LARGE_BACKLOG = 1000;
+    private const REUSE_SECONDS = 1;
+
+    private int $retries = 0;
+    private ?Deadline $nextScan = null;
 
     public function __construct(private readonly Connection $connection, private readonly string $queue)
     {
@@ -35,8 +41,12 @@ final class Statistics
     {
         $sum = fn (array $totals): int => $totals['len'] + $totals['delayed'] + $totals['in-flight'];
         $totals = $this->totals();
+        if ($sum($totals) < self::LARGE_BACKLOG || ($this->nextScan?->hasPassed() ?? true)) {
+            $this->retries = $this->retrying($totals['nodes'] ?? null);
+            $this->nextScan = new Deadline(self::REUSE_SECONDS);
+        }
         // A retry that falls due between the two counts is in neither, which must not make the queue seem empty.
-        return $sum($totals) + $this->retrying($totals['nodes'] ?? null) ?: $sum($this->totals());
+        return $sum($totals) + $this->retries ?: $sum($this->totals());
     }
 
     public function mayCountRetries(): bool
