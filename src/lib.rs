@@ -1,6 +1,15 @@
 //! disque: a distributed, in-memory job queue server that speaks the Redis protocol.
 //!
-//! The modules, from the bottom up; ARCHITECTURE.md describes their dependencies.
+//! # For applications
+//!
+#![cfg_attr(feature = "tasks", doc = " * [`tasks`]:")]
+#![cfg_attr(not(feature = "tasks"), doc = " * `tasks`:")]
+//!   typed, async tasks and their workers, on tokio. Needs the feature `tasks`.
+//! * [`client`]: a blocking client and worker, for jobs with any body.
+//!
+//! # The server and its tools
+//!
+//! These modules are listed from the bottom up; ARCHITECTURE.md describes their dependencies.
 //!
 //! * [`types`]: the basic types: IDs, times, bodies, arguments, limits.
 //! * [`resp`]: the incremental codec of the client protocol.
@@ -13,13 +22,13 @@
 //! * [`config`]: the parameter table, for the configuration file, the command line and CONFIG.
 //! * [`admin`]: INFO, SLOWLOG, LATENCY and statistics.
 //! * [`net`]: the event loop, connections and signals.
-//! * [`client`]: a client library for Rust programs. With the feature `tasks`, it has typed, async tasks in
-//!   `disque::tasks`.
 //! * [`cli`]: the command line client `disque`.
 //! * [`check`]: the program `disque-check-aof`, which verifies, repairs and converts append-only files.
 //! * [`benchmark`]: the program `disque-benchmark`, a load generator for this server and for Redis.
 //!
 //! The glossary in `docs/concepts.md` defines the terms that the modules share, such as holder, outcome and RC1.
+//!
+//! # Features
 //!
 //! `types`, `resp` and `client` are always built. The feature `tools` adds `cli` and `benchmark`, and the
 //! feature `server` adds all others. Both are default features, which a program that only uses the client can
