@@ -374,7 +374,7 @@ impl Engine {
         let Engine { local, features, .. } = self;
         match message {
             Message::AskFigures { question, queue, after, count } => {
-                features.global_queries.ask_figures(
+                features.global_queries.answer_statistics_request(
                     local,
                     sender,
                     question,

@@ -111,12 +111,12 @@ impl GlobalQueries {
             count,
         };
         local.nodes.send_all(asked, &message, out);
-        self.ask_figures(local, NodeIndex::MYSELF, request_id, queue, (after, count), out);
+        self.answer_statistics_request(local, NodeIndex::MYSELF, request_id, queue, (after, count), out);
     }
 
     /// Handles ASKFIGURES from another node or from this one: sends this node's statistics for one queue, or for the
     /// next queues of a scan.
-    pub(crate) fn ask_figures(
+    pub(crate) fn answer_statistics_request(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -174,12 +174,12 @@ impl GlobalQueries {
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        number: u64,
+        request_id: u64,
         whole: bool,
         queues: Vec<QueueFigures>,
         out: &mut Effects,
     ) {
-        if let Some(gathered) = self.asked.reply(number, sender, |pending| pending.take(queues, whole)) {
+        if let Some(gathered) = self.asked.reply(request_id, sender, |pending| pending.take(queues, whole)) {
             answer_request(local, gathered, out);
         }
     }
