@@ -131,7 +131,7 @@ impl WaitingJobs {
         out: &mut Effects,
     ) {
         match message {
-            Message::AskJobs { round: renewal::ROUND, jobs } => {
+            Message::AskJobs { round: renewal::RENEWAL_REQUEST_ID, jobs } => {
                 jobs.into_iter().for_each(|id| local.store.renew_member(id))
             }
             Message::AskJobs { round, jobs } => answer(local, sender, round, jobs, out),

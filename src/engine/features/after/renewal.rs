@@ -12,8 +12,9 @@ use crate::engine::local::Local;
 use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeSet, UnixMillis, after};
 
-/// The round of an ASKJOBS that asks for a renewal. Version 0.7.0 answers it as usual, which matches no round.
-pub(super) const ROUND: u64 = 1;
+/// The request ID (`round`) that marks an ASKJOBS as a renewal. Version 0.7.0 answers it as usual, and that answer
+/// matches no pending request.
+pub(super) const RENEWAL_REQUEST_ID: u64 = 1;
 /// How many members one step renews.
 const BATCH: usize = 128;
 /// The time between two steps.
@@ -56,7 +57,7 @@ impl Renewal {
         }
         let nodes = nodes.intersection(local.nodes.request_recipients());
         if !nodes.is_empty() {
-            local.nodes.send_if_supported(nodes, &Message::AskJobs { round: ROUND, jobs }, out);
+            local.nodes.send_if_supported(nodes, &Message::AskJobs { round: RENEWAL_REQUEST_ID, jobs }, out);
         }
         self.continue_at = local.store.now + PAUSE;
     }
