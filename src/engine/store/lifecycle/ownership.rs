@@ -8,6 +8,7 @@
 use super::Cause;
 use super::due::Due;
 use super::fan_out_time::FanOutTime;
+use super::restore::RestoredRole;
 use crate::aof::OwnerRecord;
 use crate::bus::Counts;
 use crate::engine::runtime::{Event, JobIndex};
@@ -228,15 +229,15 @@ impl JobTable {
         &mut self,
         rows: &impl NodeRows,
         index: JobIndex,
-        is_owned: bool,
-        announces: bool,
+        role: RestoredRole,
     ) {
         let job = &self[index];
-        if is_owned {
+        if role == RestoredRole::Owner {
             let mut job = self.edit(index);
             job.set_owner(Some(NodeIndex::MYSELF), false);
             job.ownership.set(CONTESTED, false);
         } else if job.is_owned() {
+            let announces = role == RestoredRole::Replica;
             let mut others = job.holders().without(NodeSet::only(NodeIndex::MYSELF)).iter();
             let creator = others.find(|node| announces && job.id.is_from(&rows.id_of(*node)));
             let stage = match self.first_stage(index) {

@@ -12,6 +12,16 @@ use crate::engine::store::membership::NodeRows;
 use crate::engine::store::phase::Phase;
 use crate::types::UnixMillis;
 
+/// This node's role in a job, according to the AOF.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine::store) enum RestoredRole {
+    Owner,
+    /// A replica whose owner announces its leases.
+    Replica,
+    /// A replica that runs its own timer, because the owner is a legacy node or unknown.
+    Timed,
+}
+
 impl Store {
     /// Applies a later record of an unfinished job's due time, counters and flags.
     pub(crate) fn restore_due_and_flags(
@@ -44,10 +54,15 @@ impl Store {
             || job.flags.contains(JobFlags::DELIVERED)
             || !job.flags.contains(JobFlags::ANNOUNCED)
             || job.is_at_most_once() && !job.requeue_at().is_never();
+        let role = match is_owned {
+            true => RestoredRole::Owner,
+            false if bits & JobFlags::FOLLOWS_IN_FILES != 0 => RestoredRole::Replica,
+            false => RestoredRole::Timed,
+        };
         self.set_phase(index, phase);
         self.unlist_job(index);
         self.list_job(index);
-        self.jobs.restore_role(rows, index, is_owned, bits & JobFlags::FOLLOWS_IN_FILES != 0);
+        self.jobs.restore_role(rows, index, role);
     }
 
     /// Applies a later record that the job has ended.
@@ -88,7 +103,7 @@ impl Store {
     /// are loaded.
     pub(crate) fn queue_again(&mut self, rows: &impl NodeRows, index: JobIndex) {
         // The file may name this node by a former ID.
-        self.jobs.restore_role(rows, index, true, false);
+        self.jobs.restore_role(rows, index, RestoredRole::Owner);
         self.jobs.job_mut(index).flags.insert(JobFlags::ANNOUNCED);
         // `Moved` counts the job as neither new nor retried.
         self.enter_queue(index, Cause::Moved);
