@@ -1,7 +1,8 @@
-//! The screen of `--top`: draws the latest snapshot of the cluster (a `Picture`), and handles the keys that
+//! The screen of `--top`: draws the latest snapshot of the cluster, and handles the keys that
 //! sort, filter, scroll and freeze it.
 
 use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
 use ratatui::Frame;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
@@ -11,7 +12,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Table};
 
 use super::super::stat::rate;
-use super::picture::{NODE_HEADER, Picture, QueueRow, queue_cells};
+use super::snapshot::{NODE_HEADER, QueueRow, Snapshot, queue_cells};
 use crate::cli::columns::{Fit, shortened};
 use crate::types::counted;
 
@@ -39,17 +40,10 @@ const DISPENSABLE_OF_QUEUES: [usize; 9] = [8, 9, 10, 6, 2, 5, 7, 3, 4];
 const DISPENSABLE_OF_NODES: [usize; 9] = [1, 7, 5, 8, 4, 9, 10, 6, 3];
 const KEYS: &str = "q quit  / filter  s or <> sort  r reverse  space hold  arrows scroll";
 
-/// Whether to continue or quit after a key press.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
-    GoOn,
-    End,
-}
-
 /// The current snapshot, and the user's display settings.
 #[derive(Debug, Default)]
 pub(super) struct Screen {
-    picture: Picture,
+    snapshot: Snapshot,
     sort: Sort,
     is_reversed: bool,
     filter: String,
@@ -63,25 +57,30 @@ pub(super) struct Screen {
 
 impl Screen {
     /// Accepts a new snapshot. Returns false, and keeps the old one, if the display is frozen.
-    pub(super) fn see(&mut self, picture: Picture) -> bool {
+    pub(super) fn update(&mut self, snapshot: Snapshot) -> bool {
         if !self.is_held {
-            self.picture = picture;
+            self.snapshot = snapshot;
         }
         !self.is_held
     }
 
-    pub(super) fn key(&mut self, key: KeyEvent) -> Wish {
+    /// Handles a key press. Returns `Break` if the user quits.
+    pub(super) fn key(&mut self, key: KeyEvent) -> ControlFlow<()> {
         if key.modifiers.contains(KeyModifiers::CONTROL) {
-            return if key.code == KeyCode::Char('c') { Wish::End } else { Wish::GoOn };
+            return if key.code == KeyCode::Char('c') {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            };
         }
         if self.is_typing {
             self.type_filter(key.code);
-            return Wish::GoOn;
+            return ControlFlow::Continue(());
         }
-        let last = self.picture.queues.len().saturating_sub(1);
+        let last = self.snapshot.queues.len().saturating_sub(1);
         match key.code {
-            KeyCode::Char('q') => return Wish::End,
-            KeyCode::Esc if self.filter.is_empty() => return Wish::End,
+            KeyCode::Char('q') => return ControlFlow::Break(()),
+            KeyCode::Esc if self.filter.is_empty() => return ControlFlow::Break(()),
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Char('/') => self.is_typing = true,
             KeyCode::Char('s' | '>') => self.sort_by(1),
@@ -96,7 +95,7 @@ impl Screen {
             KeyCode::End => self.top = last,
             _ => {}
         }
-        Wish::GoOn
+        ControlFlow::Continue(())
     }
 
     fn type_filter(&mut self, code: KeyCode) {
@@ -125,7 +124,7 @@ impl Screen {
     fn queues(&self) -> Vec<&QueueRow> {
         let wanted = self.filter.to_lowercase();
         let mut queues: Vec<&QueueRow> =
-            self.picture.queues.iter().filter(|row| row.name.to_lowercase().contains(&wanted)).collect();
+            self.snapshot.queues.iter().filter(|row| row.name.to_lowercase().contains(&wanted)).collect();
         queues.sort_by(|a, b| {
             let order = order(self.sort, a, b);
             let order = if self.is_reversed { order.reverse() } else { order };
@@ -136,7 +135,7 @@ impl Screen {
 
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
         // All nodes, but never more than half of the screen.
-        let nodes = (self.picture.nodes.len() as u16 + 1).min(frame.area().height / 2);
+        let nodes = (self.snapshot.nodes.len() as u16 + 1).min(frame.area().height / 2);
         let [head, nodes, _, queues, foot] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(nodes),
@@ -152,7 +151,7 @@ impl Screen {
     }
 
     fn summary(&self) -> Paragraph<'_> {
-        let Picture { nodes, queues } = &self.picture;
+        let Snapshot { nodes, queues } = &self.snapshot;
         let well = nodes.iter().filter(|node| node.is_well).count();
         let sum = |part: fn(&QueueRow) -> Option<f64>| {
             queues.iter().filter_map(part).reduce(|sum, part| sum + part)
@@ -170,7 +169,7 @@ impl Screen {
     }
 
     fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
-        let nodes = &self.picture.nodes;
+        let nodes = &self.snapshot.nodes;
         let cells: Vec<_> = nodes.iter().map(|node| node.cells.clone()).collect();
         let styles = nodes.iter().map(|node| match node.is_well {
             true => Style::new(),
@@ -250,7 +249,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::super::super::queues::Total;
-    use super::super::picture::NodeRow;
+    use super::super::snapshot::NodeRow;
     use super::*;
 
     fn queue(name: &str, jobs: u64, out: f64) -> QueueRow {
@@ -267,7 +266,7 @@ mod tests {
     }
 
     fn screen() -> Screen {
-        let picture = Picture {
+        let snapshot = Snapshot {
             nodes: vec![
                 node("10.0.0.1:7711", "aaaaaaaa", "ok"),
                 node("10.0.0.2:7711", "bbbbbbbb", "unreachable"),
@@ -275,7 +274,7 @@ mod tests {
             queues: vec![queue("mail", 5, 9.0), queue("images", 80, 2.0), queue("Mailing", 1, 3.0)],
         };
         let mut screen = Screen::default();
-        assert!(screen.see(picture));
+        assert!(screen.update(snapshot));
         screen
     }
 
@@ -294,7 +293,7 @@ mod tests {
                 '\x1b' => KeyCode::Esc,
                 c => KeyCode::Char(c),
             };
-            assert_eq!(screen.key(KeyEvent::new(code, KeyModifiers::NONE)), Wish::GoOn);
+            assert_eq!(screen.key(KeyEvent::new(code, KeyModifiers::NONE)), ControlFlow::Continue(()));
         }
     }
 
@@ -319,7 +318,7 @@ mod tests {
     #[test]
     fn an_ordinary_terminal_shows_names_of_queues_and_nodes() {
         let mut screen = screen();
-        screen.picture.queues[0].name = "transactional-mail-to-customers-eu-west-1".to_string();
+        screen.snapshot.queues[0].name = "transactional-mail-to-customers-eu-west-1".to_string();
         let lines = lines(&screen, 80, 24);
         for (line, start) in
             [(2, "10.0.0.1:7711 "), (3, "10.0.0.2:7711 "), (6, "images "), (7, "transactional")]
@@ -343,18 +342,21 @@ mod tests {
         assert_eq!((screen.sort, names(&screen)), (Sort::Name, vec!["Mailing", "mail"]));
         press(&mut screen, "\x1b");
         assert_eq!(names(&screen).len(), 3);
-        assert_eq!(screen.key(KeyEvent::new(KeyCode::Char('q'), KeyModifiers::NONE)), Wish::End);
-        assert_eq!(screen.key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)), Wish::End);
+        assert_eq!(screen.key(KeyEvent::new(KeyCode::Char('q'), KeyModifiers::NONE)), ControlFlow::Break(()));
+        assert_eq!(
+            screen.key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)),
+            ControlFlow::Break(())
+        );
     }
 
     #[test]
     fn the_space_key_pauses_and_resumes_updates() {
         let mut screen = screen();
         press(&mut screen, " ");
-        assert!(!screen.see(Picture::default()));
+        assert!(!screen.update(Snapshot::default()));
         assert!(lines(&screen, 100, 10)[0].ends_with("HELD"));
         press(&mut screen, " ");
-        assert!(screen.see(Picture::default()));
+        assert!(screen.update(Snapshot::default()));
         assert_eq!(names(&screen), Vec::<&str>::new());
     }
 

@@ -9,7 +9,7 @@ use crate::types::counted;
 
 /// A snapshot of the cluster.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Picture {
+pub(super) struct Snapshot {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) queues: Vec<QueueRow>,
 }
@@ -32,10 +32,10 @@ pub(super) struct QueueRow {
 pub(super) const NODE_HEADER: [&str; 11] =
     ["Node", "ID", "State", "Jobs", "Queued", "Active", "Memory", "AOF", "Clients", "Cmd/s", "Links"];
 
-impl Picture {
-    pub(super) fn of(view: &View) -> Picture {
+impl Snapshot {
+    pub(super) fn of(view: &View) -> Snapshot {
         let queues = totals(&view.places).into_iter();
-        Picture {
+        Snapshot {
             nodes: view.places.iter().map(node).collect(),
             queues: queues.map(|(name, total)| QueueRow { name: shown_name(&name), total }).collect(),
         }
