@@ -12,7 +12,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Table};
 
 use super::super::stat::rate;
-use super::snapshot::{NODE_HEADER, QueueRow, Snapshot, queue_cells};
+use super::snapshot::{Column, NODE_COLUMNS, QUEUE_COLUMNS, QueueRow, Snapshot, queue_cells};
 use crate::cli::columns::{Fit, shortened};
 use crate::types::counted;
 
@@ -30,14 +30,9 @@ enum Sort {
     Dead,
 }
 
-/// The sort keys, in the order of the first columns of `QUEUE_HEADER`.
+/// The sort keys, in the order of the first columns of `QUEUE_COLUMNS`.
 const SORTS: [Sort; 8] =
     [Sort::Name, Sort::Jobs, Sort::InFlight, Sort::In, Sort::Out, Sort::Oldest, Sort::Waiting, Sort::Dead];
-const QUEUE_HEADER: [&str; 11] =
-    ["Queue", "Jobs", "Flight", "In/s", "Out/s", "Oldest", "Blocked", "Dead", "Nodes", "Groups", "Held by"];
-/// The columns to drop, in this order, if the terminal is too narrow.
-const DISPENSABLE_OF_QUEUES: [usize; 9] = [8, 9, 10, 6, 2, 5, 7, 3, 4];
-const DISPENSABLE_OF_NODES: [usize; 9] = [1, 7, 5, 8, 4, 9, 10, 6, 3];
 const KEYS: &str = "q quit  / filter  s or <> sort  r reverse  space hold  arrows scroll";
 
 /// The current snapshot, and the user's display settings.
@@ -175,8 +170,8 @@ impl Screen {
             true => Style::new(),
             false => Style::new().fg(Color::Red),
         });
-        let header = NODE_HEADER.map(str::to_string);
-        frame.render_widget(table(&header, &cells, styles, &DISPENSABLE_OF_NODES, area.width), area);
+        let header = NODE_COLUMNS.map(|column| column.title.to_string());
+        frame.render_widget(table(&header, &cells, styles, &NODE_COLUMNS, area.width), area);
     }
 
     fn draw_queues(&self, frame: &mut Frame<'_>, area: Rect) {
@@ -186,15 +181,15 @@ impl Screen {
             0 => Style::new(),
             _ => Style::new().fg(Color::Yellow),
         });
-        let header = std::array::from_fn::<_, { QUEUE_HEADER.len() }, _>(|at| {
-            let name = QUEUE_HEADER[at];
+        let header = std::array::from_fn::<_, { QUEUE_COLUMNS.len() }, _>(|at| {
+            let name = QUEUE_COLUMNS[at].title;
             let sorted = SORTS.get(at) == Some(&self.sort);
             // Names ascend and numbers descend, unless the order is reversed.
             let falls = (self.sort == Sort::Name) == self.is_reversed;
             let mark = if falls { "▼" } else { "▲" };
             if sorted { format!("{name}{mark}") } else { name.to_string() }
         });
-        frame.render_widget(table(&header, &cells, styles, &DISPENSABLE_OF_QUEUES, area.width), area);
+        frame.render_widget(table(&header, &cells, styles, &QUEUE_COLUMNS, area.width), area);
     }
 
     fn last_line(&self) -> Paragraph<'_> {
@@ -212,10 +207,13 @@ fn table(
     header: &[String],
     rows: &[Vec<String>],
     styles: impl Iterator<Item = Style>,
-    dispensable: &[usize],
+    columns: &[Column],
     width: u16,
 ) -> Table<'static> {
-    let fit = Fit::new(header, rows, dispensable, 1, usize::from(width));
+    let mut dispensable: Vec<_> =
+        (0..columns.len()).filter(|at| columns[*at].drop_priority.is_some()).collect();
+    dispensable.sort_by_key(|at| columns[*at].drop_priority);
+    let fit = Fit::new(header, rows, &dispensable, 1, usize::from(width));
     let row = |cells: &[String]| {
         let cells =
             fit.columns.iter().zip(&fit.widths).map(|(column, width)| shortened(&cells[*column], *width));
@@ -261,7 +259,7 @@ mod tests {
 
     fn node(address: &str, id: &str, state: &str) -> NodeRow {
         let mut cells = [address, id, state].map(str::to_string).to_vec();
-        cells.resize(NODE_HEADER.len(), "7".to_string());
+        cells.resize(NODE_COLUMNS.len(), "7".to_string());
         NodeRow { cells, is_well: state == "ok" }
     }
 

@@ -29,8 +29,41 @@ pub(super) struct QueueRow {
     pub(super) total: Total,
 }
 
-pub(super) const NODE_HEADER: [&str; 11] =
-    ["Node", "ID", "State", "Jobs", "Queued", "Active", "Memory", "AOF", "Clients", "Cmd/s", "Links"];
+/// A column of a table.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Column {
+    pub(super) title: &'static str,
+    /// If the terminal is too narrow, the column with priority 1 is dropped first. One without a priority stays.
+    pub(super) drop_priority: Option<u8>,
+}
+
+pub(super) const NODE_COLUMNS: [Column; 11] = [
+    Column { title: "Node", drop_priority: None },
+    Column { title: "ID", drop_priority: Some(1) },
+    Column { title: "State", drop_priority: None },
+    Column { title: "Jobs", drop_priority: Some(9) },
+    Column { title: "Queued", drop_priority: Some(5) },
+    Column { title: "Active", drop_priority: Some(3) },
+    Column { title: "Memory", drop_priority: Some(8) },
+    Column { title: "AOF", drop_priority: Some(2) },
+    Column { title: "Clients", drop_priority: Some(4) },
+    Column { title: "Cmd/s", drop_priority: Some(6) },
+    Column { title: "Links", drop_priority: Some(7) },
+];
+
+pub(super) const QUEUE_COLUMNS: [Column; 11] = [
+    Column { title: "Queue", drop_priority: None },
+    Column { title: "Jobs", drop_priority: None },
+    Column { title: "Flight", drop_priority: Some(5) },
+    Column { title: "In/s", drop_priority: Some(8) },
+    Column { title: "Out/s", drop_priority: Some(9) },
+    Column { title: "Oldest", drop_priority: Some(6) },
+    Column { title: "Blocked", drop_priority: Some(4) },
+    Column { title: "Dead", drop_priority: Some(7) },
+    Column { title: "Nodes", drop_priority: Some(1) },
+    Column { title: "Groups", drop_priority: Some(2) },
+    Column { title: "Held by", drop_priority: Some(3) },
+];
 
 impl Snapshot {
     pub(super) fn of(view: &View) -> Snapshot {
@@ -74,7 +107,7 @@ fn node(place: &Place) -> NodeRow {
     }
 }
 
-/// The cells of a queue, in the order of `QUEUE_HEADER` in `screen.rs`.
+/// The cells of a queue, in the order of `QUEUE_COLUMNS`.
 pub(super) fn queue_cells(row: &QueueRow) -> Vec<String> {
     let total = &row.total;
     vec![
