@@ -99,9 +99,34 @@ jobs:
           name: portable
           path: packages
 
+  manual:
+    needs: version
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    env:
+      NAME: disque-${{ needs.version.outputs.version }}-manual
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - name: Build the site
+        run: |
+          utils/manual/build
+          mv target/manual "$NAME"
+          tar --create --gzip --file "$NAME.tar.gz" "$NAME"
+      - uses: actions/upload-artifact@v7
+        with:
+          name: manual
+          path: ${{ env.NAME }}.tar.gz
+
   draft:
     if: github.ref_type == 'tag'
-    needs: [programs, image, portable]
+    needs: [programs, image, portable, manual]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
