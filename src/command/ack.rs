@@ -9,7 +9,7 @@ use super::error::CommandError;
 use super::job::{ID, IDS, KEY_FORM, is_key_form, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::{Attempt, Request, WorkerRequest};
+use crate::engine::internal::{Attempt, NackReply, Request, WorkerRequest};
 use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
 use crate::types::extras::MAX_RESULT;
 use crate::types::limits::{THEN_KEY_PREFIX, THEN_REPEATABLE};
@@ -47,9 +47,10 @@ pub(super) fn fenced<'a>(
     token: u64,
     act: FencedAct<'a>,
     attempt: Attempt,
+    reply: NackReply,
 ) -> Result<Request<'a>, CommandError> {
     let Some(id) = arguments::job_id(id)? else { return Err(CommandError::BadJobId) };
-    Ok(Request::Worker(WorkerRequest::Fenced(Box::new(Fenced { id, token, act }), None, attempt)))
+    Ok(Request::Worker(WorkerRequest::Fenced(Box::new(Fenced { id, token, act }), None, attempt, reply)))
 }
 
 /// Parses an ACKJOB whose arguments are not all IDs. They must then be `id TOKEN token`.
@@ -58,7 +59,7 @@ fn parse_ack_with_token(words: ArgList<'_>) -> Result<Request<'_>, CommandError>
     let mut rest = words.iter();
     match [rest.next(), rest.next(), rest.next(), rest.next()] {
         [Some(id), Some(word), Some(number), None] if is_token(word) => {
-            fenced(id, token(number)?, FencedAct::Ack { result: None }, Attempt::Counted)
+            fenced(id, token(number)?, FencedAct::Ack { result: None }, Attempt::Counted, NackReply::Count)
         }
         _ if words.iter().any(is_token) => Err(CommandError::TokenForm),
         _ => Err(CommandError::BadJobId),
@@ -179,7 +180,13 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         let token = token(args.at(token_at))?;
         let words = args.list_from(0);
         let word = |at: usize| words.iter().nth(at).expect("there are six");
-        return fenced(word(1), token, FencedAct::Ack { result: Some(word(result_at)) }, Attempt::Counted);
+        return fenced(
+            word(1),
+            token,
+            FencedAct::Ack { result: Some(word(result_at)) },
+            Attempt::Counted,
+            NackReply::Count,
+        );
     }
     // The remaining forms are `ACKJOB id… [RESULT data]` and `ACKJOB id TOKEN token`.
     let count = args.len();

@@ -54,6 +54,8 @@ pub enum CommandError {
     GroupLength,
     /// TOKEN without a number, or with several jobs.
     TokenForm,
+    /// NACK has WITHSTATE, but no TOKEN.
+    StateWithoutToken,
     /// AT is not a point in time.
     NotATime,
     /// KEEP is not a duration.
@@ -275,6 +277,7 @@ impl CommandError {
             CommandError::PriorityRange => "ERR PRIORITY must be a whole number from -32768 to 32767",
             CommandError::GroupLength => "ERR GROUP takes a name of 1 to 1024 bytes",
             CommandError::TokenForm => "ERR TOKEN follows one job ID, with the number from GETJOB WITHTOKEN",
+            CommandError::StateWithoutToken => "ERR WITHSTATE needs one job ID and its TOKEN",
             CommandError::KeepNotADuration => "ERR KEEP must be a duration such as 90, 10m or 7d",
             CommandError::KeyLength => KEY_LENGTH,
             CommandError::KeyMissing => "ERR WINDOW, REPLACE and WITHSTATE go with DEDUP key",

@@ -9,7 +9,7 @@ use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::internal::{
-    Attempt, GetByPattern, GetJob, Query, QueueRequest, Request, With, WorkerRequest,
+    Attempt, GetByPattern, GetJob, NackReply, Query, QueueRequest, Request, With, WorkerRequest,
 };
 use crate::engine::{Failure, Fenced, FencedAct, Global, Order, Wait};
 use crate::types::extras::MAX_PROGRESS;
@@ -318,6 +318,7 @@ fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         Box::new(Fenced { id, token, act: FencedAct::Working { lease } }),
         progress,
         Attempt::Counted,
+        NackReply::Count,
     )))
 }
 
@@ -329,10 +330,11 @@ struct NackOptions {
     reason: Option<usize>,
     dead: bool,
     attempt: Attempt,
+    reply: NackReply,
     token: Option<u64>,
 }
 
-static NACK_OPTIONS: [OptionRow<NackOptions>; 5] = [
+static NACK_OPTIONS: [OptionRow<NackOptions>; 6] = [
     OptionRow::value(
         "DELAY",
         "duration",
@@ -360,9 +362,17 @@ static NACK_OPTIONS: [OptionRow<NackOptions>; 5] = [
             options.attempt = Attempt::Uncounted;
         },
     ),
+    OptionRow::flag(
+        "WITHSTATE",
+        "withstate",
+        "reply with what has become of the job; needs TOKEN",
+        |options| {
+            options.reply = NackReply::State;
+        },
+    ),
 ];
 
-static NACK_DOCS: [ArgDoc; 5] = options::docs(&NACK_OPTIONS);
+static NACK_DOCS: [ArgDoc; 6] = options::docs(&NACK_OPTIONS);
 
 fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_option = |word: &[u8]| {
@@ -385,9 +395,12 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let reason = options.reason.and_then(|at| words.iter().nth(at - 1));
     let failure = Failure { delay: options.delay, reason, dead: options.dead };
     match (options.token, ids.iter().next()) {
+        (None, _) if options.reply == NackReply::State => Err(CommandError::StateWithoutToken),
         (None, _) => Ok(Request::Worker(WorkerRequest::Nack { ids, failure, attempt })),
         // A token belongs to one delivery, so it needs exactly one ID.
-        (Some(token), Some(id)) if end == 2 => fenced(id, token, FencedAct::Nack(failure), attempt),
+        (Some(token), Some(id)) if end == 2 => {
+            fenced(id, token, FencedAct::Nack(failure), attempt, options.reply)
+        }
         (Some(_), _) => Err(CommandError::TokenForm),
     }
 }

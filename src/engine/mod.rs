@@ -84,8 +84,8 @@ pub(crate) mod internal {
     pub use super::api::reply::{PartialCause, Refusal, Reply};
     pub(crate) use super::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
     pub use super::api::request::{
-        Attempt, Binder, GetByPattern, GetJob, QConf, Query, QueueRequest, Request, Restriction, With,
-        WorkerRequest,
+        Attempt, Binder, GetByPattern, GetJob, NackReply, QConf, Query, QueueRequest, Request, Restriction,
+        With, WorkerRequest,
     };
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
     pub(crate) use super::features::query::dashboard::MAX_JOBS_PER_PAGE;

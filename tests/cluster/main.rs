@@ -44,6 +44,7 @@ mod message_cost;
 mod mild_faults;
 mod moves;
 mod nack_nocount;
+mod nack_state;
 mod net;
 mod networks;
 mod node_changes;

@@ -6,7 +6,7 @@ use crate::budget::is_full;
 use crate::net::{Net, NodeNumber};
 
 /// Waits for the job at a node, and returns the token of the delivery.
-fn fetch(net: &mut Net, place: NodeNumber) -> String {
+pub(crate) fn fetch(net: &mut Net, place: NodeNumber) -> String {
     let client = net.send(place, "GETJOB WITHTOKEN FROM q");
     let answer = net.await_answer(place, client, Millis(120_000)).expect("the job is delivered");
     net.run(Millis(50));

@@ -28,6 +28,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             job_id(id, bytes);
             write::bulk(bytes, if *is_new { b"new" } else { b"known" });
         }
+        Reply::Nacked(state) => write::bulk(bytes, state.word().as_bytes()),
         Reply::Int(n) => write::int(bytes, *n),
         Reply::Jobs { rows, with } => jobs(effects, *rows, *with, protocol, out),
         Reply::NoJob | Reply::NoSuchQueue => write::null_array(bytes, protocol),

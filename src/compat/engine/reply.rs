@@ -76,6 +76,7 @@ released_enum! {
         Refused(value: Refusal),
     }
     from_core -> Reply {
+        CoreReply::Nacked(state) => Reply::Int(state.is_returned().into()),
         CoreReply::Pages { .. } | CoreReply::FoundQueues(_) | CoreReply::PurgeChecked { .. } => {
             unreachable!("no released request has this reply")
         },

@@ -1,7 +1,9 @@
 //! The released `Request`, and its conversions from and to the core's.
 
 use crate::compat::Convert;
-use crate::engine::internal::{Attempt, Query, QueueRequest, Request as CoreRequest, WorkerRequest};
+use crate::engine::internal::{
+    Attempt, NackReply, Query, QueueRequest, Request as CoreRequest, WorkerRequest,
+};
 use crate::engine::{
     AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, CronRequest, Failure, Fenced, GetByPattern, GetJob,
     Global, JScan, KeyRequest, MoveJobs, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, TopicRequest,
@@ -100,7 +102,7 @@ impl<'a> Convert<CoreRequest<'a>> for Request<'a> {
             Request::GetByPattern(value) => CoreRequest::GetByPattern(value.convert()),
             Request::WaitJob(value) => CoreRequest::WaitJob(value, Default::default()),
             Request::Fenced(value) => {
-                CoreRequest::Worker(WorkerRequest::Fenced(value, None, Attempt::Counted))
+                CoreRequest::Worker(WorkerRequest::Fenced(value, None, Attempt::Counted, NackReply::Count))
             }
             Request::AckJob { ids, result } => CoreRequest::AckJob { ids, result },
             Request::FastAck { ids } => CoreRequest::FastAck { ids },

@@ -30,6 +30,8 @@ pub enum Reply {
         /// Whether it was added just now.
         is_new: bool,
     },
+    /// NACK … WITHSTATE.
+    Nacked(NackState),
     /// Jobs that are delivered (GETJOB) or only shown (QPEEK).
     Jobs {
         /// The jobs, which are stored in the effects.
@@ -118,6 +120,42 @@ pub enum Reply {
     Leaving(bool),
     /// Refused, with the reason.
     Refused(Refusal),
+}
+
+/// What a NACK has done to its job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NackState {
+    /// Nothing, as for a job that is already queued again.
+    Unchanged,
+    /// The job will be delivered again.
+    Retrying,
+    /// This NACK has dead-lettered the job.
+    Dead,
+    /// An earlier NACK has dead-lettered the job.
+    AlreadyDead,
+    /// The job has ended, because it was cancelled while its worker had it.
+    Cancelled,
+    /// The job's owner has accepted the NACK, but is of a release that reports no state.
+    Accepted,
+}
+
+impl NackState {
+    /// Returns whether the job counts in the reply to a NACK without WITHSTATE.
+    pub(crate) fn is_returned(self) -> bool {
+        self != NackState::Unchanged
+    }
+
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            NackState::Unchanged => "unchanged",
+            NackState::Retrying => "retrying",
+            NackState::Dead => "dead",
+            NackState::AlreadyDead => "already-dead",
+            NackState::Cancelled => "cancelled",
+            NackState::Accepted => "accepted",
+        }
+    }
 }
 
 /// The fields of SHOW for one job, in the order of the reply.

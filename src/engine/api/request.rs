@@ -268,6 +268,17 @@ pub enum Attempt {
     Uncounted,
 }
 
+/// What NACK replies with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NackReply {
+    /// The number of jobs that were returned.
+    #[default]
+    Count,
+    /// WITHSTATE: what has become of the job.
+    State,
+}
+
 /// The fields that a reply includes for each job in addition to queue, ID and body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct With {

@@ -13,8 +13,9 @@ use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::resolve::UNVERIFIED_TOKEN;
+use crate::engine::api::reply::NackState;
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
-use crate::engine::api::request::{Attempt, Failure};
+use crate::engine::api::request::{Attempt, Failure, NackReply};
 use crate::engine::api::{AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply};
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
@@ -42,9 +43,25 @@ const SILENT: Tag = Tag(1004);
 const HOLDER: Tag = Tag(1006);
 /// NACK's NOCOUNT. A holder of an earlier release ignores it, and counts the failure.
 const UNCOUNTED: Tag = Tag(1005);
+/// In a command: NACK's WITHSTATE, which a holder of an earlier release ignores. In a result: the state.
+const STATE: Tag = Tag(1007);
 
-/// The options that [`Fenced`] has no field for: WORKING's PROGRESS, and NACK's NOCOUNT.
-pub(super) type Options<'a> = (Option<&'a [u8]>, Attempt);
+/// The options that [`Fenced`] has no field for.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Options<'a> {
+    pub(super) progress: Option<&'a [u8]>,
+    pub(super) attempt: Attempt,
+    pub(super) reply: NackReply,
+}
+
+/// The states that a holder can return for a forwarded NACK. The position in this list is sent on the wire.
+const STATES: [NackState; 5] = [
+    NackState::Unchanged,
+    NackState::Retrying,
+    NackState::Dead,
+    NackState::AlreadyDead,
+    NackState::Cancelled,
+];
 
 /// The refusals that a holder can return for a forwarded command. The position in this list is sent on the wire.
 const REFUSALS: [Refusal; 5] =
@@ -226,6 +243,11 @@ impl Forwards {
             (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
                 local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
             }
+            // An owner of an earlier release answers WITHSTATE with a count.
+            (None, Some(Reply::Int(count))) if worker.command.0.get(STATE).is_some() => {
+                let state = if count > 0 { NackState::Accepted } else { NackState::Unchanged };
+                local.rt.blocked.answer(client, Reply::Nacked(state), out);
+            }
             (None, reply) => local.rt.blocked.answer(client, reply.unwrap_or(stale), out),
             // The owner has answered VERIFY: the token is out of date.
             (Some(_), Some(Reply::Int(0))) => local.rt.blocked.answer(client, stale, out),
@@ -286,7 +308,11 @@ impl Forwards {
         out: &mut Effects,
     ) {
         let refusal = result.get(REFUSAL).and_then(|code| REFUSALS.get(usize::from(*code.first()?)));
-        let reply = result.integer(NUMBER).map(Reply::Int).or(refusal.map(|why| Reply::Refused(*why)));
+        let state = result.get(STATE).and_then(|code| STATES.get(usize::from(*code.first()?)));
+        let reply = state
+            .map(|state| Reply::Nacked(*state))
+            .or(result.integer(NUMBER).map(Reply::Int))
+            .or(refusal.map(|why| Reply::Refused(*why)));
         local.nodes.note_answer(sender);
         let mut answered = None;
         let gathered = self.rounds.reply(request, sender, |worker| {
@@ -321,11 +347,16 @@ fn run(
     id: JobId,
     token: Option<u64>,
     act: FencedAct<'_>,
-    (progress, attempt): Options<'_>,
+    Options { progress, attempt, reply }: Options<'_>,
 ) -> Reply {
     let Context { local, replicator, out, .. } = cx;
     let usage = if matches!(act, FencedAct::Working { .. }) { TokenUse::Renewal } else { TokenUse::Other };
     let job = local.store.jobs.find_live(&id);
+    if reply == NackReply::State
+        && token.is_some_and(|token| retry::is_dead_by_nack(&local.store, &id, token))
+    {
+        return Reply::Nacked(NackState::AlreadyDead);
+    }
     if token.is_some_and(|token| !job.is_some_and(|job| is_token_current(&local.store, job, token, usage))) {
         return local.store.tombstones.refusal_for_ended(Some(id), Refusal::Stale, local.store.now);
     }
@@ -334,9 +365,15 @@ fn run(
             local.store.journal.hold_replies_to_ends();
             Reply::Int(replicator.ack_job(local, id, result, out).into())
         }
-        FencedAct::Nack(failure) => Reply::Int(
-            job.is_some_and(|job| retry::nack_job(local, replicator, job, failure, attempt, out)).into(),
-        ),
+        FencedAct::Nack(failure) => {
+            let state = job.map_or(NackState::Unchanged, |job| {
+                retry::nack_job(local, replicator, job, failure, attempt, out)
+            });
+            match reply {
+                NackReply::Count => Reply::Int(state.is_returned().into()),
+                NackReply::State => Reply::Nacked(state),
+            }
+        }
         FencedAct::Working { lease } => worker::working(local, Some(id), lease, progress),
     }
 }
@@ -403,6 +440,9 @@ pub(super) fn send_result(
 ) {
     let result = match reply {
         Reply::Int(number) => Extras::NONE.with(NUMBER, &number.to_le_bytes()),
+        Reply::Nacked(state) => {
+            Extras::NONE.with(STATE, &[STATES.iter().position(|known| known == state).unwrap_or(0) as u8])
+        }
         Reply::Refused(why) => {
             Extras::NONE.with(REFUSAL, &[REFUSALS.iter().position(|known| known == why).unwrap_or(0) as u8])
         }
@@ -435,7 +475,7 @@ impl WorkerCommand {
     pub(super) fn new(
         token: Option<u64>,
         act: FencedAct<'_>,
-        (progress, attempt): Options<'_>,
+        Options { progress, attempt, reply }: Options<'_>,
     ) -> WorkerCommand {
         let (word, span, text) = match act {
             FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, Cow::from(result)))),
@@ -452,6 +492,9 @@ impl WorkerCommand {
         text.iter().for_each(|(tag, text)| command.set(*tag, text));
         if attempt == Attempt::Uncounted {
             command.set(UNCOUNTED, b"");
+        }
+        if reply == NackReply::State {
+            command.set(STATE, b"");
         }
         WorkerCommand(command)
     }
@@ -490,6 +533,7 @@ impl WorkerCommand {
             _ => return Reply::NoJob,
         };
         let attempt = command.get(UNCOUNTED).map_or(Attempt::Counted, |_| Attempt::Uncounted);
-        run(cx, id, token, act, (command.get(PROGRESS), attempt))
+        let reply = command.get(STATE).map_or(NackReply::Count, |_| NackReply::State);
+        run(cx, id, token, act, Options { progress: command.get(PROGRESS), attempt, reply })
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::fencing::{self, WorkerCommand};
+use super::fencing::{self, Options, WorkerCommand};
 use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::Searches;
@@ -101,14 +101,19 @@ impl JobCommands {
                 continue;
             };
             if cx.replicator.acquire(cx.local, index, cx.out) {
-                tally.count +=
-                    i64::from(retry::nack_job(cx.local, cx.replicator, index, failure, attempt, cx.out));
+                tally.count += i64::from(
+                    retry::nack_job(cx.local, cx.replicator, index, failure, attempt, cx.out).is_returned(),
+                );
             } else {
                 tally.open += 1;
                 self.park(
                     id,
                     Caller::Counting(client),
-                    Act::Worker(WorkerCommand::new(None, FencedAct::Nack(failure), (None, attempt))),
+                    Act::Worker(WorkerCommand::new(
+                        None,
+                        FencedAct::Nack(failure),
+                        Options { attempt, ..Options::default() },
+                    )),
                 );
             }
         }
@@ -129,8 +134,11 @@ impl JobCommands {
         };
         match id.filter(|id| !is_parked(id)).filter(|id| !cx.has_job(id)) {
             Some(id) => {
-                let command =
-                    WorkerCommand::new(None, FencedAct::Working { lease }, (progress, Attempt::Counted));
+                let command = WorkerCommand::new(
+                    None,
+                    FencedAct::Working { lease },
+                    Options { progress, ..Options::default() },
+                );
                 self.block(cx, id, client, Act::Worker(command));
             }
             None => cx.out.reply(client, worker::working(cx.local, id, lease, progress)),
@@ -244,8 +252,9 @@ impl FeatureSet {
             WorkerRequest::Working { id, lease, progress } => {
                 commands.working(cx, client, id, lease, progress.as_deref())
             }
-            WorkerRequest::Fenced(request, progress, attempt) => {
-                self.forwards.fenced(cx, commands, client, &request, (progress.as_deref(), attempt))
+            WorkerRequest::Fenced(request, progress, attempt, reply) => {
+                let options = Options { progress: progress.as_deref(), attempt, reply };
+                self.forwards.fenced(cx, commands, client, &request, options)
             }
         }
     }

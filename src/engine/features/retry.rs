@@ -10,16 +10,17 @@ use rand::Rng as _;
 use super::dead_letter::{self, DeadLetterReason};
 use crate::engine::api::Effects;
 use crate::engine::api::policy::values::Backoff;
+use crate::engine::api::reply::NackState;
 use crate::engine::api::request::{Attempt, Failure};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::{Cause, JobFlags, Phase, Store};
+use crate::engine::store::{Cause, JobFlags, Phase, Store, successor_of};
 use crate::types::attempts::{FailedAttempt, FailureCause};
 use crate::types::error_text;
 use crate::types::extras::{BACKOFF, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES, TIMEOUTS};
 use crate::types::value::Value as _;
-use crate::types::{EndReason, ExpBackoff, Millis, attempts, extras};
+use crate::types::{Derivation, EndReason, ExpBackoff, JobId, Millis, attempts, extras};
 
 /// How often a job is tried, and how long it waits in between.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +30,7 @@ pub(crate) struct RetryRules {
     backoff: Backoff,
 }
 
-/// Applies NACK to one job. Returns false if the job cannot be returned.
+/// Applies NACK to one job.
 pub(crate) fn nack_job(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -37,7 +38,7 @@ pub(crate) fn nack_job(
     failure: Failure<'_>,
     attempt: Attempt,
     out: &mut Effects,
-) -> bool {
+) -> NackState {
     let is_possible = match local.store.jobs[index].phase {
         Phase::Leased | Phase::Standby | Phase::Delayed | Phase::Suspended => true,
         // A permanent rejection is accepted even if it comes late.
@@ -49,7 +50,7 @@ pub(crate) fn nack_job(
         | Phase::AwaitingFanOut => false,
     };
     if !is_possible || !local.store.jobs[index].is_owned() {
-        return false;
+        return NackState::Unchanged;
     }
     if let Some(error) = failure.reason {
         record_error(&mut local.store, index, error);
@@ -62,18 +63,30 @@ pub(crate) fn nack_job(
     let queue_id = local.store.jobs[index].queue;
     // The name must outlive this job, which may be the last one that refers to it.
     local.store.queues.retain(queue_id);
+    let was_handing_off = local.store.jobs[index].phase == Phase::HandingOff;
     let is_dead_lettered =
         failure.dead && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Rejected, out);
-    if !is_dead_lettered {
+    let state = if !is_dead_lettered {
         local.store.take_out_of_queue(index);
-    }
-    let given_back =
-        is_dead_lettered || try_again_later(local, replicator, index, Cause::Nack, failure.delay, out);
-    if given_back {
+        try_again_later(local, replicator, index, Cause::Nack, failure.delay, out)
+    } else if was_handing_off {
+        NackState::AlreadyDead
+    } else {
+        NackState::Dead
+    };
+    if state.is_returned() {
         local.store.queues.open(queue_id, local.store.now).count_nack();
     }
     local.store.queues.release(queue_id);
-    given_back
+    state
+}
+
+/// Returns whether this node has the job's dead letter, and a NACK with this token may have caused it. A worker repeats
+/// its NACK if the reply is lost. A token is never below the number of its attempt.
+pub(super) fn is_dead_by_nack(store: &Store, id: &JobId, token: u64) -> bool {
+    let letter = store.jobs.find_live(&successor_of(id, Derivation::DeadLetter));
+    let last = letter.and_then(|letter| attempts::entries(store.jobs.extras_at(letter).get(HISTORY)?).last());
+    last.is_some_and(|last| last.cause == FailureCause::Nack && token >= u64::from(last.attempt))
 }
 
 /// Handles NACK with NOCOUNT. As after ENQUEUE, `additional_deliveries` grows, which invalidates the worker's token but
@@ -84,24 +97,26 @@ fn postpone(
     index: JobIndex,
     delay: Millis,
     out: &mut Effects,
-) -> bool {
+) -> NackState {
     // A job that was cancelled while its worker had it ends instead of returning.
     if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
-        return replicator.end_known(local, index, EndReason::Cancelled, out);
+        let has_ended = replicator.end_known(local, index, EndReason::Cancelled, out);
+        return if has_ended { NackState::Cancelled } else { NackState::Unchanged };
     }
     if local.store.now + delay >= local.store.jobs[index].expires_at()
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
     {
-        return true;
+        return NackState::Dead;
     }
     local.store.count_postponement(index);
     // The job may have been taken over from an owner that delivered it without announcing that.
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::ANNOUNCED);
-    if delay > Millis(0) {
+    let is_retried = if delay > Millis(0) {
         local.store.back_off(index, Cause::Command, delay)
     } else {
         local.store.queue(index, Cause::Command)
-    }
+    };
+    if is_retried { NackState::Retrying } else { NackState::Unchanged }
 }
 
 /// Handles the expiry of a lease that this node has granted.
@@ -143,7 +158,7 @@ pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
 }
 
 /// Retries, backs off or dead-letters a job after a failed delivery. `requested_delay` is the delay that the worker
-/// asked for. Returns false if the job cannot be delivered again.
+/// asked for. Returns `Unchanged` if the job cannot be delivered again.
 fn try_again_later(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -151,10 +166,11 @@ fn try_again_later(
     cause: Cause,
     requested_delay: Option<Millis>,
     out: &mut Effects,
-) -> bool {
+) -> NackState {
     // A job that was cancelled while its worker had it is not retried.
     if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
-        return replicator.end_known(local, index, EndReason::Cancelled, out);
+        let has_ended = replicator.end_known(local, index, EndReason::Cancelled, out);
+        return if has_ended { NackState::Cancelled } else { NackState::Unchanged };
     }
     // The count includes the delivery that has just failed.
     let (failures, rules) =
@@ -163,7 +179,7 @@ fn try_again_later(
         && failures >= rules.max_deliveries
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::MaxDeliveries, out)
     {
-        return true;
+        return NackState::Dead;
     }
     let delay =
         requested_delay.unwrap_or_else(|| backoff_after(local, index, rules.backoff, cause, failures));
@@ -174,7 +190,7 @@ fn try_again_later(
         && local.store.now + delay >= local.store.jobs[index].expires_at()
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
     {
-        return true;
+        return NackState::Dead;
     }
     if rules.max_deliveries > 0 && !local.store.jobs[index].is_at_most_once() {
         begin_counting_deliveries(&mut local.store, index, failures);
@@ -182,14 +198,15 @@ fn try_again_later(
     if cause == Cause::Timer {
         record_timeout(&mut local.store, index);
     }
-    if delay > Millis(0) {
+    let is_retried = if delay > Millis(0) {
         local.store.back_off(index, cause, delay)
     } else if cause == Cause::Timer && local.store.policy_of(index).pause.input {
         local.store.suspend(index, cause);
         true
     } else {
         local.store.queue(index, cause)
-    }
+    };
+    if is_retried { NackState::Retrying } else { NackState::Unchanged }
 }
 
 /// Returns the backoff after `failures` failures.

@@ -2,8 +2,8 @@
 //! wildcard, so the compiler asks for an arm for each new request.
 
 use super::{
-    AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, MoveJobs, Order,
-    PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest, pages,
+    AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, MoveJobs,
+    NackReply, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest, pages,
 };
 use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
@@ -45,8 +45,8 @@ pub enum WorkerRequest<'a> {
         /// The text of PROGRESS.
         progress: Option<Box<[u8]>>,
     },
-    /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
-    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
+    /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and NACK's NOCOUNT and WITHSTATE.
+    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt, NackReply),
 }
 
 /// A request about whole queues, their policies, bindings or schedules. `Engine::queue_request` handles it.

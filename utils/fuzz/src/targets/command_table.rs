@@ -13,8 +13,8 @@ use disque::engine::{
     TopicRequest, Wait,
 };
 use disque::internals::{
-    Attempt, COMMANDS, CommandError, CommandTable, GetJob, QConf, Query, QueueRequest, Request, Runs,
-    ShellCommand, With, WorkerRequest, command_reply, lookup, resolve,
+    Attempt, COMMANDS, CommandError, CommandTable, GetJob, NackReply, QConf, Query, QueueRequest, Request,
+    Runs, ShellCommand, With, WorkerRequest, command_reply, lookup, resolve,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -244,10 +244,11 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::Worker(WorkerRequest::Nack { ids, failure, attempt }) => {
             with_failure(on_ids("NACK", ids), failure, *attempt)
         }
-        Request::Worker(WorkerRequest::Fenced(fenced, progress, attempt)) => {
+        Request::Worker(WorkerRequest::Fenced(fenced, progress, attempt, reply)) => {
             let begin = |name| {
                 let mut words = on_queue(name, &fenced.id.text());
                 words.option("TOKEN", Some(fenced.token));
+                words.option("WITHSTATE", (*reply == NackReply::State).then_some(""));
                 words
             };
             match &fenced.act {
