@@ -12,12 +12,14 @@
 //! | 15     | …    | the reason                        |
 
 use super::extras::{DELIVERIES, HISTORY, POSTPONED, TIMEOUTS};
+use super::failure::{LINE_BYTES, shortened};
 use super::{Extras, UnixMillis, error_text};
 
 /// How many recent failures are kept in addition to the first one.
 const LATEST: usize = 4;
 /// The maximum length of an entry's reason, in bytes.
 const MAX_REASON: usize = 256;
+const _: () = assert!(LINE_BYTES <= MAX_REASON);
 
 /// How an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,7 +89,7 @@ pub(crate) fn entries(mut history: &[u8]) -> impl Iterator<Item = FailedAttempt<
 /// numbering of the last entry.
 pub(crate) fn appended(history: &[u8], failure: FailedAttempt<'_>) -> Vec<u8> {
     let next = entries(history).last().map_or(1, |last| last.attempt.saturating_add(1));
-    let reason = error_text::start_of(error_text::summary(failure.reason), MAX_REASON);
+    let reason = &shortened(error_text::summary(failure.reason));
     let failure = FailedAttempt { attempt: failure.attempt.max(next), reason, ..failure };
     encode(entries(history).chain([failure]).collect())
 }

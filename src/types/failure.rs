@@ -9,8 +9,8 @@ use super::attempts::{self, FailureCause};
 use super::extras::{DEAD_LETTER, HISTORY, LAST_ERROR, POSTPONED, Pairs};
 use super::{Extras, UnixMillis, error_text};
 pub(crate) use patterns::{
-    LINE_BYTES, MIN_NUMBERS, covered_name, covers, generalizations, pattern, status_generalizations,
-    without_statuses,
+    LINE_BYTES, MIN_NUMBERS, covered_name, covers, generalizations, pattern, shortened,
+    status_generalizations, without_statuses,
 };
 
 /// How many bytes of an exception's line a group keeps as its example.

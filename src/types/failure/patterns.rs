@@ -6,7 +6,11 @@
 //!
 //! One line does not reveal whether `404` is a status code or the number of an order. Such a *possible status* stays,
 //! and a pattern with `*` in its place covers it. So the lines are one group once other numbers occur there.
+//!
+//! The packages write an error with a cause as `WRAPPER (caused by CAUSE)`. Each part is masked by the rules of its own
+//! class, and cut on its own, so that a long wrapper does not crowd out the cause.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::ops::Range;
 
@@ -18,12 +22,20 @@ pub(crate) const MIN_NUMBERS: usize = 16;
 /// Stands for an unquoted name in a pattern.
 const NAME: &[u8] = b"<name>";
 
-/// How many bytes of a line are read. The history of a job stores no more.
+/// How many bytes of a line, or of each of its parts, are read. The history of a job stores no more.
 pub(crate) const LINE_BYTES: usize = 256;
 /// A pattern ends after this many words, so that the lengths of its values do not decide where a long line is cut.
 const MAX_WORDS: usize = 24;
 /// This leaves space for [`NAME`] within [`LINE_BYTES`].
 const MAX_BYTES: usize = 240;
+/// The limits of a wrapper, which leave the larger part of a pattern to its cause.
+const MAX_WRAPPER_WORDS: usize = 16;
+const MAX_WRAPPER_BYTES: usize = 96;
+const CAUSED_BY: &[u8] = b" (caused by ";
+/// A pattern ends with one of these, because PostgreSQL and SQLAlchemy go on with a row or a statement.
+const DATA_LABELS: [&str; 2] = [" DETAIL:", " [SQL:"];
+/// A wrapper also ends with this, because Drizzle goes on with a statement and its unquoted parameters.
+const QUERY_LABEL: &str = "Failed query:";
 /// The most capitalized words that count as one name, as in `Mary Ann Smith`.
 const MAX_NAME_WORDS: usize = 3;
 /// A message needs this many words besides a name. In `invalid email` or `connection reset`, each word is the cause.
@@ -53,12 +65,59 @@ const NAMING_CLASSES: [&str; 7] = [
 /// The exception's class, error codes, possible statuses, hosts, and names from the program or its database stay. A
 /// pattern is its own pattern, so commands accept both a pattern and an example.
 pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
-    let mut pattern = masked(error_text::start_of(line.trim_ascii(), LINE_BYTES));
+    let line = line.trim_ascii();
+    let Some((wrapper, cause)) = split_cause(line) else {
+        return pattern_of_part(line, MAX_WORDS, MAX_BYTES);
+    };
+    let wrapper = pattern_of_part(up_to(wrapper, QUERY_LABEL), MAX_WRAPPER_WORDS, MAX_WRAPPER_BYTES);
+    let room = MAX_BYTES - with_cause(&wrapper, b"").len();
+    with_cause(&wrapper, &pattern_of_part(cause, MAX_WORDS, room))
+}
+
+fn pattern_of_part(part: &[u8], max_words: usize, max_bytes: usize) -> Vec<u8> {
+    let start = error_text::start_of(part.trim_ascii(), LINE_BYTES);
+    let mut pattern = masked(DATA_LABELS.into_iter().fold(start, up_to));
     // A cut may leave a quote open, so mask the rest again.
-    while let Some(end) = end_if_too_long(&pattern) {
+    while let Some(end) = end_if_too_long(&pattern, max_words, max_bytes) {
         pattern = masked(&pattern[..end]);
     }
     pattern
+}
+
+/// Shortens a line to [`LINE_BYTES`] without changing its pattern.
+pub(crate) fn shortened(line: &[u8]) -> Cow<'_, [u8]> {
+    let Some((wrapper, cause)) = split_cause(line).filter(|_| line.len() > LINE_BYTES) else {
+        return error_text::start_of(line, LINE_BYTES).into();
+    };
+    let room = LINE_BYTES - with_cause(b"", b"").len();
+    let wrapper = error_text::start_of(wrapper, room.saturating_sub(cause.len()).max(MAX_WRAPPER_BYTES));
+    let (cut, wanted) =
+        (with_cause(wrapper, error_text::start_of(cause, room - wrapper.len())), pattern(line));
+    // If long values leave no room for the words after them, the values must go.
+    if pattern(&cut) == wanted { cut } else { wanted }.into()
+}
+
+/// Returns the wrapper and the cause of a line or a pattern. A line that was cut lacks the closing parenthesis.
+pub(super) fn split_cause(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (wrapper, rest) = line.split_at(find(line, CAUSED_BY)?);
+    let cause = &rest[CAUSED_BY.len()..];
+    Some((wrapper, cause.strip_suffix(b")").unwrap_or(cause)))
+}
+
+fn with_cause(wrapper: &[u8], cause: &[u8]) -> Vec<u8> {
+    [wrapper, CAUSED_BY, cause, b")"].concat()
+}
+
+/// Returns the wrapper and the cause of a pattern, or else the whole pattern, each with its offset.
+fn parts(pattern: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let (wrapper, cause) = split_cause(pattern).unzip();
+    let first = wrapper.unwrap_or(pattern);
+    [(0, first)].into_iter().chain(cause.map(|cause| (first.len() + CAUSED_BY.len(), cause)))
+}
+
+/// Cuts a text after `label`, if it has that.
+fn up_to<'a>(text: &'a [u8], label: &str) -> &'a [u8] {
+    find(text, label.as_bytes()).map_or(text, |at| &text[..at + label.len()])
 }
 
 /// Returns a pattern with `*` for all of its possible statuses.
@@ -108,16 +167,16 @@ pub(crate) fn status_generalizations(pattern: &[u8]) -> impl Iterator<Item = Vec
     statuses.filter_map(|at| Some([pattern.get(..at)?, b"*", pattern.get(at + STATUS_LEN..)?].concat()))
 }
 
-fn end_if_too_long(pattern: &[u8]) -> Option<usize> {
+fn end_if_too_long(pattern: &[u8], max_words: usize, max_bytes: usize) -> Option<usize> {
     let mut spaces = pattern.iter().enumerate().filter(|(_, byte)| **byte == b' ').map(|(at, _)| at);
     // Cut well below the limit, because closing a quote or a URL adds a few bytes.
     let by_bytes =
-        || (pattern.len() > MAX_BYTES).then(|| error_text::start_of(pattern, MAX_BYTES - 16).len());
-    spaces.nth(MAX_WORDS - 1).or_else(by_bytes)
+        || (pattern.len() > max_bytes).then(|| error_text::start_of(pattern, max_bytes - 16).len());
+    spaces.nth(max_words - 1).or_else(by_bytes)
 }
 
 fn masked(line: &[u8]) -> Vec<u8> {
-    Masker::of(line).pattern.trim_ascii_end().to_vec()
+    Masker::of_part(line).pattern.trim_ascii_end().to_vec()
 }
 
 /// Builds a pattern from left to right.
@@ -133,6 +192,15 @@ struct Masker<'a> {
 impl<'a> Masker<'a> {
     /// Masks a whole line.
     fn of(line: &'a [u8]) -> Masker<'a> {
+        let Some((wrapper, cause)) = split_cause(line) else { return Masker::of_part(line) };
+        let (mut masker, cause) = (Masker::of_part(wrapper), Masker::of_part(cause));
+        let offset = masker.pattern.len() + CAUSED_BY.len();
+        masker.possible_statuses.extend(cause.possible_statuses.iter().map(|at| offset + at));
+        masker.pattern = with_cause(&masker.pattern, &cause.pattern);
+        masker
+    }
+
+    fn of_part(line: &'a [u8]) -> Masker<'a> {
         let class = class_of(line);
         let mut masker =
             Masker { class, previous_word: b"", pattern: class.to_vec(), possible_statuses: Vec::new() };
@@ -255,11 +323,23 @@ fn without_punctuation(text: &[u8]) -> &[u8] {
 
 /// Returns the places in a pattern that could be an unquoted name or a host.
 fn name_places(pattern: &[u8]) -> Vec<Range<usize>> {
+    let mut places = Vec::new();
+    for (offset, part) in parts(pattern) {
+        places.extend(name_places_of_part(part).iter().map(|place| offset + place.start..offset + place.end));
+    }
+    // A pattern has at most one `NAME`.
+    if let Some(known) = find(pattern, NAME) {
+        places.retain(|place| place.contains(&known));
+    }
+    places
+}
+
+fn name_places_of_part(pattern: &[u8]) -> Vec<Range<usize>> {
     let class = class_of(pattern);
     if is_one_of(class, &NAMING_CLASSES) {
         return Vec::new();
     }
-    let statuses = Masker::of(pattern).possible_statuses;
+    let statuses = Masker::of_part(pattern).possible_statuses;
     let (mut start, mut words) = (class.len(), Vec::new());
     for word in pattern[class.len()..].split(|byte| *byte == b' ') {
         words.extend((!word.is_empty()).then_some(start..start + word.len()));
@@ -283,10 +363,6 @@ fn name_places(pattern: &[u8]) -> Vec<Range<usize>> {
                 _ => break,
             }
         }
-    }
-    // A pattern has at most one `NAME`.
-    if let Some(known) = find(pattern, NAME) {
-        places.retain(|place| place.contains(&known));
     }
     places
 }
@@ -417,10 +493,13 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(testkit::budget::tries(4096)))]
         #[test]
         fn a_pattern_is_its_own_pattern_and_its_generalizations_cover_it(
-            line in "(KeyError: |Err: )?(code|error|host=|http://|503| |[aAb1 :.,/()'\"*@é-]){0,16}|(code|Err|[a1 :./'\"*@é-]){190}"
+            line in "(KeyError: |Err: )?(code|error| \\(caused by | DETAIL:|host=|http://|503| |[aAb1 :.,/()'\"*@é-]){0,16}|(code|Err|[a1 :./'\"*@é-]){190}( \\(caused by [a1 :')é]{0,190})?"
         ) {
             let once = pattern(line.as_bytes());
             prop_assert_eq!(String::from_utf8_lossy(&pattern(&once)).into_owned(), String::from_utf8_lossy(&once));
+            let short = shortened(line.as_bytes().trim_ascii());
+            prop_assert!(short.len() <= LINE_BYTES);
+            prop_assert_eq!(&pattern(&short), &once);
             for general in generalizations(&once).chain(status_generalizations(&once)) {
                 prop_assert!(covers(&general, &once));
             }

@@ -234,8 +234,8 @@ fn page_of_states(store: &Store, ids: &[JobId]) -> Answer {
     let only = |extras: &Extras<'_>| {
         let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
         let failure = extras.get(DEAD_LETTER).and_then(|_| LastFailure::of(extras));
-        let line = failure.map(|last| (LAST_ERROR, error_text::start_of(last.line, failure::LINE_BYTES)));
-        Extras::of(&kept.chain(line).collect::<Vec<_>>())
+        let line = failure.map(|last| failure::shortened(last.line));
+        Extras::of(&kept.chain(line.as_deref().map(|line| (LAST_ERROR, line))).collect::<Vec<_>>())
     };
     let state_of = |id: JobId| {
         if let Some(outcome) = store.outcomes.get(&id) {

@@ -13,7 +13,7 @@ import { cards, healthCards, pauseWords } from './queues.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
 import { setText } from './tables.js';
-import { errorSection, errorText } from './traces.js';
+import { beginsWithLine, errorSection, errorText } from './traces.js';
 import { ask, clock, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 import { blamesMember, graphSection, loadWorkflow, recoverySection, showCurrentStep } from './workflow.js';
 
@@ -175,7 +175,7 @@ function outcomeTexts(job) {
 }
 
 /** The reason that a worker gave for snoozing a job. Without one, the last error is that of an earlier failure. */
-const snoozeReason = (job) => (job.snoozed && job.error && !(job.failure && job.error.startsWith(job.failure.line)) ? job.error : undefined);
+const snoozeReason = (job) => (job.snoozed && job.error && !(job.failure && beginsWithLine(job.error, job.failure.line)) ? job.error : undefined);
 
 /** The story of a dead letter: where it comes from, why, and since when. */
 function letterOf(job) {

@@ -101,13 +101,23 @@ export const errorText = (error) =>
   typeof error === 'string' ? prettyPrint(error) : shown(error).replaceAll('\\x0a', '\n');
 
 /**
+ * Returns whether an error begins with the line of a failure. To keep the cause of a long line, the server cuts its
+ * middle, or masks its values.
+ * @param {string} error
+ * @param {string} line
+ * @returns {boolean}
+ */
+export const beginsWithLine = (error, line) =>
+  error.startsWith(line.includes(' (caused by ') ? line.split(/\*| \(caused by /, 1)[0] : line);
+
+/**
  * @param {string} line The line of the job's last failure, which may be cut.
  * @param {Name | undefined} error The last error that a worker has reported.
  * @returns {Element}
  */
 export function errorSection(line, error) {
   const lines = error ? errorText(error).trimEnd().split(/\r?\n/) : [];
-  const headline = lines[0]?.startsWith(line) ? (lines.shift() ?? line) : line;
+  const headline = beginsWithLine(lines[0] ?? '', line) ? (lines.shift() ?? line) : line;
   // After an expired lease, the error is that of an earlier attempt.
   const isEarlier = line === 'lease expired' && lines.length > 0;
   const entries = parse(lines);
