@@ -48,6 +48,19 @@ impl<'a> LastFailure<'a> {
     }
 }
 
+/// Returns the patterns by which the option ERROR selects a job: that of its failure group, and that of its error
+/// without the cause.
+pub(crate) fn selecting_patterns(extras: &Extras<'_>) -> impl Iterator<Item = Vec<u8>> {
+    let line = LastFailure::of(extras).map(|last| last.line);
+    // The history may have only a part of the line. Before 0.10.0, that was its start.
+    let whole = extras.get(LAST_ERROR).map(error_text::summary).filter(|whole| {
+        whole.len() > LINE_BYTES
+            && (line == Some(error_text::start_of(whole, LINE_BYTES)) || line == Some(&shortened(whole)))
+    });
+    let wrapper = whole.or(line).and_then(patterns::split_cause).map(|(wrapper, _)| wrapper);
+    [line, whole, wrapper].into_iter().flatten().map(pattern)
+}
+
 /// What the jobs of a [`FailureGroup`] have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FailureKey {

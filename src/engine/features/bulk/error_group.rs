@@ -41,9 +41,8 @@ impl GroupSearch {
         let reads = BodyReads::default();
         let matcher = JobMatcher::new(local, search, &reads);
         self.scan.visit(&local.store.jobs, SLOTS_PER_BATCH, |_, job| {
-            let alike =
-                matcher.failure_pattern(local, job).filter(|pattern| failure::covers(&self.widest, pattern));
-            self.found.extend(alike);
+            let patterns = matcher.failure_patterns(local, job).into_iter();
+            self.found.extend(patterns.filter(|pattern| failure::covers(&self.widest, pattern)));
             self.found.len() < MAX_PATTERNS && !matcher.is_exhausted()
         });
         (!self.scan.is_running() || self.found.len() >= MAX_PATTERNS)

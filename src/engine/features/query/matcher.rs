@@ -33,7 +33,8 @@ pub(crate) struct JobMatcher<'a> {
     /// The text of FIND, unless it is a job ID. The caller looks that job up directly.
     find: &'a [u8],
     pub(super) states: JobStates,
-    /// Whether `states` are those that the dashboard shows, which differ for snoozed and prepared jobs.
+    /// Whether `states` are those that the dashboard shows, which differ for snoozed and prepared jobs, and whether an
+    /// error names exactly one failure group.
     is_for_dashboard: bool,
     /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
     queue: Option<QueueId>,
@@ -100,15 +101,16 @@ impl<'a> JobMatcher<'a> {
         is_found.then(|| time_of(job, part, local.store.now))
     }
 
-    /// Returns the pattern of a job's last failure, if the job is of the search's queue. Another node may be responsible
-    /// for it.
-    pub(crate) fn failure_pattern(&self, local: &Local, job: &Job) -> Option<Vec<u8>> {
+    /// Returns the patterns that select a job's last failure, if the job is of the search's queue. Another node may be
+    /// responsible for it.
+    pub(crate) fn failure_patterns(&self, local: &Local, job: &Job) -> Vec<Vec<u8>> {
         let extras = local.store.jobs.extras(job);
         let is_of_queue = self.queue.is_none_or(|queue| queue == job.queue)
             && self.admits_origin(dead_letter_source(extras));
-        let last = LastFailure::of(extras).filter(|_| is_of_queue && job.phase != Phase::Ended)?;
-        self.charge(BYTES_PER_JOB);
-        Some(failure::pattern(last.line))
+        if !is_of_queue || job.phase == Phase::Ended {
+            return Vec::new();
+        }
+        failure::selecting_patterns(extras).inspect(|_| self.charge(BYTES_PER_JOB)).collect()
     }
 
     /// Returns whether the page has used its budget and must end, so that clients are not delayed.
@@ -156,7 +158,11 @@ impl<'a> JobMatcher<'a> {
         let Criteria { error, group, ids, .. } = &self.search.criteria;
         let fails_alike = || {
             self.charge(BYTES_PER_JOB);
-            LastFailure::of(extras).is_some_and(|last| failure::covers(error, &failure::pattern(last.line)))
+            if self.is_for_dashboard {
+                return LastFailure::of(extras)
+                    .is_some_and(|last| failure::covers(error, &failure::pattern(last.line)));
+            }
+            failure::selecting_patterns(extras).any(|pattern| failure::covers(error, &pattern))
         };
         (ids.is_empty() || ids.contains(&{ job.id }))
             && (group.is_empty() || extras.get(GROUP) == Some(group))
