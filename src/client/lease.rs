@@ -195,11 +195,11 @@ impl Lease {
         client: &mut Client,
         command: &[Vec<u8>],
         resend: Resend,
-    ) -> Result<(), Error> {
+    ) -> Result<Reply, Error> {
         let is_elsewhere = client.current.as_ref().is_none_or(|current| !current.is(&self.node));
         if is_elsewhere && !client.config.topology.has_failed(&self.node.address) {
             match client.run_at(&self.node, command) {
-                Ok(_) => return Ok(()),
+                Ok(reply) => return Ok(reply),
                 // After a lost connection the command may have run, so it is not sent to a second node.
                 Err(error) if matches!(error, Error::Lost { .. }) || !error.is_passing() => {
                     return Err(error);
@@ -207,6 +207,6 @@ impl Lease {
                 Err(_) => {}
             }
         }
-        client.number(command, resend).map(drop)
+        client.run(command, resend, Duration::ZERO)
     }
 }

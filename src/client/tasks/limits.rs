@@ -26,7 +26,7 @@ const NO_LIMIT: u64 = u64::MAX;
 pub(super) struct Verdict {
     /// What the NACK says.
     pub(super) failure: Failure,
-    /// Whether that NACK dead-letters the job.
+    /// Whether that NACK is expected to dead-letter the job. Servers before 0.10.0 do not report that.
     pub(super) is_final: bool,
 }
 

@@ -121,11 +121,17 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     }
     let Verdict { failure, is_final } = limits::judge(client, run, leased, failure);
     // With the token, any node accepts the NACK, and a repeated one cannot take the job from its next worker.
-    let nack = || {
-        failure.nack(&job.id(), lease.token, |command| lease.send_to_holder(client, command, Resend::Safe))
+    let mut send = |command: &[Vec<u8>]| {
+        match lease.send_to_holder(client, &[command, &words(&[b"WITHSTATE"])].concat(), Resend::Safe) {
+            // A server before 0.10.0 does not know the option.
+            Err(error) if matches!(error.code(), Some("ERR" | "BADID")) => {
+                lease.send_to_holder(client, command, Resend::Safe)
+            }
+            outcome => outcome,
+        }
     };
-    match persist(run, nack) {
-        Ok(()) if is_final => {
+    match persist(run, || failure.nack(&job.id(), lease.token, &mut send)) {
+        Ok(reply) if is_dead(&reply).unwrap_or(is_final) => {
             let (queue, why) = (&run.tasks[*task].queue, failure.reason.lines().next().unwrap_or_default());
             tracing::error!("job {} of {queue} is dead-lettered: {why}", job.id());
         }
@@ -134,6 +140,14 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
         }
         _ => {}
     }
+}
+
+/// Returns whether a NACK has dead-lettered its job, if the reply says so. The NACK may have been sent twice.
+fn is_dead(reply: &Reply) -> Option<bool> {
+    reply
+        .bytes()
+        .filter(|state| *state != b"accepted")
+        .map(|state| matches!(state, b"dead" | b"already-dead"))
 }
 
 /// Repeats a command through an outage, until the worker has ended.
