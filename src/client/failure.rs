@@ -8,6 +8,10 @@ use super::{Error, JobId, words};
 
 /// The most causes of an error that a reason lists.
 const MAX_CAUSES: usize = 16;
+/// The server groups failures by the start of their message, so a cause that comes later is repeated after it.
+const MAX_WORDS_BEFORE_CAUSE: usize = 12;
+/// A longer first line is broken, so that the server's limit on a reason does not cut off the cause.
+const MAX_BYTES_BEFORE_CAUSE: usize = 500;
 
 /// The error that a worker's handler returns for a failed job. Every error converts into it, so `?` is enough.
 ///
@@ -39,7 +43,8 @@ impl Failure {
     /// names the root cause. With `RUST_BACKTRACE` set, the reason ends with the backtrace of this call.
     pub fn from_error(error: &(impl std::error::Error + ?Sized)) -> Failure {
         let causes = std::iter::successors(error.source(), |cause| cause.source()).take(MAX_CAUSES);
-        let head = with_root_cause(error.to_string(), causes.clone().last().map(ToString::to_string));
+        let head =
+            with_root_cause(error.to_string(), causes.clone().last().map(ToString::to_string).as_deref());
         let mut reason = causes.fold(head, |text, cause| format!("{text}\nCaused by: {cause}"));
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
@@ -106,12 +111,15 @@ impl Failure {
     }
 }
 
-/// Adds the root cause to the first line of a message, unless that line names it.
-fn with_root_cause(message: String, cause: Option<String>) -> String {
+/// Adds the root cause to the first line of a message, unless the start of that line names it.
+fn with_root_cause(message: String, cause: Option<&str>) -> String {
     let first_line = message.lines().next().unwrap_or_default();
-    match cause.as_deref().and_then(|cause| cause.lines().next()) {
-        Some(cause) if !first_line.contains(cause) => {
-            format!("{first_line} (caused by {cause}){}", &message[first_line.len()..])
+    let is_early = |at| first_line[..at].split(' ').count() <= MAX_WORDS_BEFORE_CAUSE;
+    match cause.and_then(|cause| cause.lines().next()) {
+        Some(cause) if !first_line.find(cause).is_some_and(is_early) => {
+            let (start, rest) = message.split_at(first_line.floor_char_boundary(MAX_BYTES_BEFORE_CAUSE));
+            let separator = if start.len() < first_line.len() { "\n" } else { "" };
+            format!("{start} (caused by {cause}){separator}{rest}")
         }
         _ => message,
     }
@@ -123,7 +131,10 @@ impl<Reason: Display> From<Reason> for Failure {
     fn from(reason: Reason) -> Failure {
         // In the alternate form, anyhow and eyre append the causes. Other types, such as JSON values, only change their layout.
         let (plain, alternate) = (reason.to_string(), format!("{reason:#}"));
-        let reason = if alternate.starts_with(&plain) { alternate } else { plain };
+        let reason = match alternate.strip_prefix(&plain) {
+            Some(causes) => with_root_cause(alternate.clone(), causes.strip_prefix(": ")),
+            None => plain,
+        };
         Failure { reason, delay: None, for_good: false, counts: true }
     }
 }
@@ -135,14 +146,17 @@ mod tests {
     #[test]
     fn the_first_line_names_the_root_cause_unless_the_message_does() {
         let long = "the query has failed: select a from b where 'Mary Ann Smith'";
+        let (late, wide) = (format!("{long}: refused"), "é".repeat(250));
         for (message, cause, expected) in [
+            (&*late, Some("refused"), &*format!("{late} (caused by refused)")),
+            (&format!("{wide}x"), Some("refused"), &format!("{wide} (caused by refused)\nx")),
             ("no sync", None, "no sync"),
             ("no sync", Some("refused"), "no sync (caused by refused)"),
             ("no sync: refused", Some("refused"), "no sync: refused"),
             ("no\nsync", Some("refused\ntwice"), "no (caused by refused)\nsync"),
             (long, Some("refused"), &format!("{long} (caused by refused)")),
         ] {
-            assert_eq!(with_root_cause(message.to_owned(), cause.map(str::to_owned)), expected);
+            assert_eq!(with_root_cause(message.to_owned(), cause), expected);
         }
     }
 }
