@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::run::{Ending, Run};
-use super::{Job, callbacks, isolation, limits, settling};
+use super::{Job, callbacks, isolation, json, limits, settling};
 use crate::client::peers::Peer;
 use crate::client::{Aborted, Client, Failure, panics};
 
@@ -91,7 +91,10 @@ impl Attempt {
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
         let decoded = match (served.decoder)(&data, job.for_handler()) {
             Ok(decoded) => decoded,
-            Err(error) if error.is_data() => return Ok(Ending::Misfit(misfit(error.to_string()))),
+            // serde_json reports some wrong types as syntax errors, such as `null` for an enum.
+            Err(error) if error.is_data() || json::is_valid(&data) => {
+                return Ok(Ending::Misfit(misfit(error.to_string())));
+            }
             Err(error) => return Err(Failure::from(misfit(format!("it is not JSON: {error}"))).for_good()),
         };
         drop(data);

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::mem::discriminant;
 
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::census::Census;
 use super::tags;
@@ -85,6 +85,10 @@ pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<Dec
     })?;
     reader.end()?;
     Ok(Decoded { value, unknown_field })
+}
+
+pub(super) fn is_valid(json: &[u8]) -> bool {
+    str::from_utf8(json).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
 }
 
 /// Returns the JSON without its lists of unset fields, and the names in those lists.

@@ -469,6 +469,18 @@ fn data_that_does_not_fit_waits_for_a_newer_worker() -> Result<(), Error> {
 }
 
 #[test]
+fn a_wrong_type_for_an_enum_waits_for_a_newer_worker() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let old: Task<Vec<Result<u8, u8>>> = Task::new("q");
+    let running = Running::start(worker(&disque).task(old, |_, job| ping((), job)));
+    for data in [json!([null]), json!([7]), json!([{}])] {
+        let error = last_error(&mut client, enqueue(Task::<Value>::new("q"), &disque, data).id());
+        assert!(error.starts_with("NeedsNewerWorker: "), "{error}");
+    }
+    running.stop()
+}
+
+#[test]
 fn data_that_does_not_fit_is_dead_lettered_after_the_deploy_window() -> Result<(), Error> {
     let (_server, disque, _) = start();
     let running = Running::start(worker(&disque).deploy_window(SECOND).task(SEND, send));
