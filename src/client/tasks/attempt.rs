@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::run::{Ending, Run};
-use super::{Job, callbacks, isolation, json, limits, settling};
+use super::{Job, callbacks, isolation, json, limits, lock, settling};
 use crate::client::peers::Peer;
 use crate::client::{Aborted, Client, Failure, panics};
 
@@ -42,16 +42,19 @@ struct Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
+        if self.ending.is_none() {
+            // Unless the watchdog has aborted the future, the runtime is shutting down.
+            lock(&self.job.0.execution.aborted).get_or_insert(Aborted::Shutdown);
+        }
         let ending = match (self.ending.take(), self.job.check()) {
             (Some(success @ Ending::Succeeded(_)), _) => success,
             (Some(ending), Ok(()) | Err(Aborted::LeaseLost)) => ending,
             // Its work may go on in another thread, so the watchdog settles the job later.
-            (_, Err(Aborted::TimeLimit)) if self.job.is_held_by_application() => {
+            (_, Err(Aborted::TimeLimit | Aborted::Shutdown)) if self.job.is_held_by_application() => {
                 return self.job.0.execution.is_outlived.store(true, Ordering::Relaxed);
             }
             // The handler's own error may only be the consequence of the abort.
             (_, Err(reason)) => Ending::Aborted(reason),
-            // The runtime is shutting down.
             (None, Ok(())) => Ending::Aborted(Aborted::Shutdown),
         };
         settling::finish(&self.run, &self.job, ending);

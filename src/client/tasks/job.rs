@@ -62,7 +62,7 @@ pub(super) struct Execution {
     pub(super) aborted: Mutex<Option<Aborted>>,
     /// Counts the clones of the job that the application has.
     clones: OnceLock<Weak<()>>,
-    /// Whether the future has ended at its time limit, and left such a clone behind.
+    /// Whether the future has ended at its time limit or by a shutdown, and left such a clone behind.
     pub(super) is_outlived: AtomicBool,
 }
 
@@ -132,7 +132,7 @@ impl Job {
 
     /// Returns an error if the work should stop. Call it in code that an abort cannot reach, as in `spawn_blocking`.
     /// After a time limit, the job is retried only once that code has dropped its `Job`, or after the worker's
-    /// [grace period](super::Worker::grace).
+    /// [grace period](super::Worker::grace). A shutdown waits up to ten seconds for that code.
     ///
     /// Only this method reports [`Aborted::LeaseLost`]. The future is not aborted then, since its success still ends
     /// the job.

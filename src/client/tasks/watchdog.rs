@@ -22,7 +22,9 @@ const HUNG_AFTER: Duration = Duration::from_secs(1);
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// After this time, a job without a time limit causes a warning, and a blocked runtime loses the jobs that wait for it.
 const LONG_TIME: Duration = Duration::from_secs(300);
-/// How long after the grace period the worker keeps trying to settle its jobs.
+/// How long after the grace period the worker holds a job whose code runs on in another thread.
+pub(super) const SHUTDOWN_HOLD: Duration = Duration::from_secs(10);
+/// How long after the grace period, or after holding a job, the worker keeps trying to settle its jobs.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 struct Watchdog<'a> {
@@ -41,6 +43,8 @@ struct Watchdog<'a> {
 pub(super) fn watch(run: &Arc<Run>, grace: Duration, ended: oneshot::Sender<()>) {
     let (last_tick, warned) = (Instant::now(), HashSet::new());
     let mut watchdog = Watchdog { run, grace, last_tick, heartbeat: None, is_blocked: false, warned };
+    // Both count from the stop.
+    let (mut grace_end, mut hold_end) = (grace, Duration::ZERO);
     loop {
         std::thread::sleep(TICK);
         if ended.is_closed() && !run.stop.is_stopped() {
@@ -48,13 +52,14 @@ pub(super) fn watch(run: &Arc<Run>, grace: Duration, ended: oneshot::Sender<()>)
         }
         let stopped_for = run.stop.stopped_at().map(|at| at.elapsed());
         if let Some(stopped_for) = stopped_for.filter(|_| ended.is_closed()) {
-            watchdog.grace = watchdog.grace.min(stopped_for);
+            grace_end = grace_end.min(stopped_for);
         }
-        watchdog.tick(stopped_for.is_some_and(|time| time >= watchdog.grace));
+        let is_holding = watchdog.tick(stopped_for.and_then(|time| time.checked_sub(grace_end)));
+        hold_end = stopped_for.filter(|_| is_holding).unwrap_or(hold_end);
         if stopped_for.is_some() && run.capacity.is_unused() {
             break;
         }
-        if stopped_for.is_some_and(|time| time >= watchdog.grace.saturating_add(SETTLING_TIME)) {
+        if stopped_for.is_some_and(|time| time >= grace_end.max(hold_end).saturating_add(SETTLING_TIME)) {
             tracing::warn!("the worker ends although no node answers; its jobs return when their leases end");
             break;
         }
@@ -63,7 +68,8 @@ pub(super) fn watch(run: &Arc<Run>, grace: Duration, ended: oneshot::Sender<()>)
 }
 
 impl Watchdog<'_> {
-    fn tick(&mut self, is_grace_over: bool) {
+    /// `past_grace` is the time since the end of the grace period. Returns whether a job is held for code that runs on.
+    fn tick(&mut self, past_grace: Option<Duration>) -> bool {
         let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
         let blocked_for = self.check_runtime();
         let mut aborted = Vec::new();
@@ -75,7 +81,7 @@ impl Watchdog<'_> {
             if is_bystander && has_started && !blocked_for.is_zero() {
                 running.excused += elapsed;
             }
-            let must_return = is_grace_over || (is_bystander && blocked_for >= LONG_TIME);
+            let must_return = past_grace.is_some() || (is_bystander && blocked_for >= LONG_TIME);
             if running.aborted_at.is_none()
                 && let Some(reason) = self.check(running).or(must_return.then_some(Aborted::Shutdown))
             {
@@ -85,13 +91,20 @@ impl Watchdog<'_> {
             aborted.extend(running.aborted_at.map(|at| (running.leased.job.clone(), at)));
         }
         drop(jobs);
+        let mut is_holding = false;
         for (job, at) in aborted {
+            let reason = job.check().err().unwrap_or(Aborted::Shutdown);
+            let hold = if reason == Aborted::TimeLimit { self.grace } else { SHUTDOWN_HOLD };
             if !job.0.execution.is_outlived.load(Ordering::Relaxed) {
                 self.abort(&job, at);
-            } else if !job.is_held_by_application() || is_grace_over || at.elapsed() >= self.grace {
-                self.settle_outlived(&job);
+            } else if job.is_held_by_application() && at.elapsed() < hold && past_grace < Some(SHUTDOWN_HOLD)
+            {
+                is_holding = true;
+            } else {
+                self.settle_outlived(&job, reason);
             }
         }
+        is_holding
     }
 
     /// Returns for how long the runtime has been blocked.
@@ -116,14 +129,18 @@ impl Watchdog<'_> {
     /// Returns why a job must be aborted. A lost lease is only reported.
     fn check(&mut self, Running { leased, excused, .. }: &Running) -> Option<Aborted> {
         let (execution, span) = (&leased.job.0.execution, &leased.job.0.span);
-        match leased.lease.signal.reason() {
-            Some(Aborted::Cancelled) => return Some(Aborted::Cancelled),
-            Some(lost) if lock(&execution.aborted).replace(lost).is_none() => {
-                tracing::warn!(parent: span, "{lost}")
-            }
-            Some(_) => {}
-            // A late renewal has saved the lease.
-            None => *lock(&execution.aborted) = None,
+        let (signalled, mut aborted) = (leased.lease.signal.reason(), lock(&execution.aborted));
+        // A future that is dropped with its runtime has set the shutdown itself.
+        if let (reason @ Some(Aborted::Cancelled), _) | (_, reason @ Some(Aborted::Shutdown)) =
+            (signalled, *aborted)
+        {
+            return reason;
+        }
+        // This also clears a lost lease that a late renewal has saved.
+        let previous = std::mem::replace(&mut *aborted, signalled);
+        drop(aborted);
+        if let (None, Some(lost)) = (previous, signalled) {
+            tracing::warn!(parent: span, "{lost}");
         }
         let ran_for = execution.started.get()?.elapsed().saturating_sub(*excused);
         let limit = self.run.tasks[leased.task].declared.time_limit;
@@ -133,12 +150,12 @@ impl Watchdog<'_> {
         limit.is_some_and(|limit| ran_for >= limit).then_some(Aborted::TimeLimit)
     }
 
-    /// Fails a job whose future has ended at its time limit, before the rest of its work.
-    fn settle_outlived(&self, job: &Job) {
+    /// Gives back a job whose future was aborted before the rest of its work had ended.
+    fn settle_outlived(&self, job: &Job, reason: Aborted) {
         if job.is_held_by_application() {
-            tracing::error!(parent: &job.0.span, "the job's code has not stopped at its time limit, and may overlap its retry");
+            tracing::error!(parent: &job.0.span, "the job's code has not stopped, and may overlap its retry: {reason}");
         }
-        settling::finish(self.run, job, Ending::Aborted(Aborted::TimeLimit));
+        settling::finish(self.run, job, Ending::Aborted(reason));
     }
 
     /// Aborts a job's future, which then settles the job.

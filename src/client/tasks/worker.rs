@@ -26,7 +26,7 @@ const CALL_THREADS_MAX: usize = 8;
 /// A worker needs one open GETJOB, and one more for each task with a `concurrency`, up to this limit.
 const FETCH_THREADS_MAX: usize = 8;
 /// How long a dropped worker may delay the end of its runtime.
-const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
+const EXIT_DELAY_MAX: Duration = watchdog::SHUTDOWN_HOLD.saturating_add(Duration::from_secs(5));
 
 /// Runs the jobs of tasks, each as a future that is spawned on the current runtime.
 ///
@@ -73,7 +73,8 @@ impl Worker {
     /// Sets how long running jobs may go on after the shutdown has begun. They are then aborted, and return to their
     /// queues without using up an attempt. The default is 30 s.
     ///
-    /// Code that still has its [`Job`] after a time limit gets the same time to stop.
+    /// Code that still has its [`Job`] after a time limit gets the same time to stop. After the grace period, such code
+    /// gets ten more seconds, in which no other worker gets the job.
     pub fn grace(self, grace: Duration) -> Worker {
         Worker { grace, ..self }
     }
@@ -136,7 +137,7 @@ impl Worker {
     /// Runs jobs until `shutdown` completes, and then for up to the grace period.
     ///
     /// Fails for a mistake in the declarations, and for an error that would recur, such as a wrong password. Dropping
-    /// the future stops the worker without a grace period. If `main` then returns, the runtime waits up to five seconds
+    /// the future stops the worker without a grace period. If `main` then returns, the runtime waits up to 15 seconds
     /// for the jobs to be given back.
     pub async fn run_until(mut self, shutdown: impl Future) -> Result<(), Error> {
         self.check()?;

@@ -6,4 +6,5 @@ pub mod isolation;
 pub mod producer;
 pub mod redrives;
 pub mod rerun;
+pub mod shutdown;
 pub mod worker;
