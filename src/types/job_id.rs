@@ -154,6 +154,39 @@ impl fmt::Display for JobId {
     }
 }
 
+impl std::str::FromStr for JobId {
+    type Err = JobIdError;
+
+    fn from_str(text: &str) -> Result<JobId, JobIdError> {
+        JobId::parse(text.as_bytes())
+    }
+}
+
+#[cfg(feature = "tasks")]
+impl serde::Serialize for JobId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(feature = "tasks")]
+impl<'de> serde::Deserialize<'de> for JobId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<JobId, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+impl fmt::Display for JobIdError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            JobIdError::BadShape => "a job ID has 40 characters: D, and three parts that each follow a dash",
+            JobIdError::Unknowable => "the job ID has an invalid character",
+        })
+    }
+}
+
+impl std::error::Error for JobIdError {}
+
 impl fmt::Debug for JobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -429,3 +429,17 @@ fn a_capture_records_jobs_without_a_server() -> Result<(), Error> {
         Ok(())
     })
 }
+
+#[test]
+fn a_job_id_is_text_in_a_url_and_in_json() -> Result<(), Box<dyn std::error::Error>> {
+    let text = "D-d4b00577-BCslPUWLwDHs4w7On7XFOoD4-05a1";
+    let id: JobId = text.parse()?;
+    assert_eq!(serde_json::to_value(id)?, text);
+    assert_eq!(serde_json::from_value::<JobId>(text.into())?, id);
+    assert!(text[1..].parse::<JobId>().is_err());
+    assert!(serde_json::from_value::<JobId>("D-".into()).is_err());
+    let (task, disque) = (Task::<JobId>::new("q"), Disque::capture());
+    block_on(task.enqueue(&disque, &id))?;
+    assert_eq!(task.captured(&disque), [id]);
+    Ok(())
+}
