@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::callbacks::Member;
 use super::error::is_outage;
-use super::latest::{self, Standing};
+use super::latest::{self, Latest, Standing};
 use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
@@ -62,12 +62,37 @@ impl<R> Handle<R> {
     }
 
     /// Ends the job. If it is running, its worker aborts it within about five seconds.
+    ///
+    /// A job that has failed stays a dead letter, which a redrive would run. This method only logs a warning then;
+    /// see [`Handle::try_cancel`] and [`Handle::discard`].
     pub async fn cancel(&self) -> Result<(), Error> {
-        match &self.disque.shared.capture {
-            Some(capture) => capture.set_state(self.id(), State::Cancelled),
-            None => self.call(cancel_latest).await?,
+        self.try_cancel().await.map(drop)
+    }
+
+    /// Like [`Handle::cancel`], but returns whether the job is now cancelled. It is not if it had already succeeded,
+    /// failed or expired, or if no node remembers it.
+    pub async fn try_cancel(&self) -> Result<bool, Error> {
+        if let Some(capture) = &self.disque.shared.capture {
+            capture.set_state(self.id(), State::Cancelled);
+            return Ok(capture.state(self.id()) == State::Cancelled);
         }
-        Ok(())
+        let latest = self.call(cancel_latest).await?;
+        if matches!(latest.standing, Standing::DeadLetter { .. }) {
+            tracing::warn!(
+                "job {} is not cancelled, since it has failed; discard removes its dead letter",
+                self.id()
+            );
+        }
+        Ok(is_cancelled(&latest))
+    }
+
+    /// Cancels the job, or deletes its dead letter if it has failed, so that no redrive runs it. Returns false if there
+    /// was nothing to cancel or delete.
+    pub async fn discard(&self) -> Result<bool, Error> {
+        match self.disque.shared.capture {
+            Some(_) => self.try_cancel().await,
+            None => self.call(discard_latest).await,
+        }
     }
 
     /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers. It is safe to repeat.
@@ -205,14 +230,48 @@ fn latest_status(client: &mut Client, id: &JobId) -> Result<Status, client::Erro
     Ok(status::status(client, id, shown))
 }
 
-fn cancel_latest(client: &mut Client, id: &JobId) -> Result<(), client::Error> {
-    if client.cancel(&[*id])? == 0 && may_be_redriven(latest::find_if_permitted(client, id)?.shown.as_ref()) {
-        let latest = latest::of_handle(client, id)?;
-        if matches!(latest.standing, Standing::Unfinished) {
-            client.cancel(&[latest.id])?;
-        }
+/// Cancels the job, or the latest one that redrives have made of it. Returns where that job stood.
+fn cancel_latest(client: &mut Client, id: &JobId) -> Result<Latest, client::Error> {
+    if client.cancel(&[*id])? > 0 {
+        return Ok(Latest { id: *id, standing: Standing::Unfinished });
     }
-    Ok(())
+    // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.
+    let shown = latest::find_if_permitted(client, id)?.shown.filter(|shown| !status::is_in(shown, "acked"));
+    if !may_be_redriven(shown.as_ref()) {
+        let reason = shown.and_then(|shown| shown.text("ended"));
+        return Ok(Latest { id: *id, standing: reason.map_or(Standing::Unfinished, Standing::Ended) });
+    }
+    let latest = latest::of_handle(client, id)?;
+    if matches!(latest.standing, Standing::Unfinished) {
+        client.cancel(&[latest.id])?;
+    }
+    Ok(latest)
+}
+
+/// Whether a job that [`cancel_latest`] has returned is now cancelled.
+fn is_cancelled(latest: &Latest) -> bool {
+    match &latest.standing {
+        Standing::Unfinished => true,
+        Standing::Ended(reason) => reason == "cancelled" || reason == "replaced",
+        Standing::Unknown | Standing::DeadLetter { .. } => false,
+    }
+}
+
+fn discard_latest(client: &mut Client, id: &JobId) -> Result<bool, client::Error> {
+    let latest = cancel_latest(client, id)?;
+    if is_cancelled(&latest) {
+        return Ok(true);
+    }
+    // The dead letter may exist although this user cannot see it.
+    if client.cancel(&[latest.id.later_ids().next().expect("it yields six IDs")])? > 0 {
+        return Ok(true);
+    }
+    if !matches!(latest.standing, Standing::DeadLetter { .. }) {
+        return Ok(false);
+    }
+    // Either this node has no replica of the dead letter, or a redrive has just taken it.
+    let again = cancel_latest(client, id)?;
+    Ok(again.id == latest.id || is_cancelled(&again))
 }
 
 /// Whether the job is dead or unknown.

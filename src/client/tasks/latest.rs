@@ -82,7 +82,7 @@ pub(super) fn is_redriven(shown: &Fields) -> bool {
 
 /// Finds a job on any node. One that this user may not read counts as unknown.
 pub(super) fn find_if_permitted(client: &mut Client, id: &JobId) -> Result<Found, Error> {
-    match status::find(client, id, |_| true) {
+    match status::find(client, id, |shown| !status::is_placeholder(shown)) {
         Err(Error::Refused { code, .. }) if code == "NOPERM" || code == "ERR" => {
             Ok(Found { shown: None, has_all_answers: true })
         }

@@ -207,12 +207,17 @@ fn last_failure(shown: &Fields) -> Option<Fields> {
     Fields::from_reply(history(shown).last()?)
 }
 
-fn is_in(shown: &Fields, state: &str) -> bool {
+pub(super) fn is_in(shown: &Fields, state: &str) -> bool {
     shown.get("state").and_then(Reply::bytes) == Some(state.as_bytes())
 }
 
 pub(super) fn has_ended(shown: &Fields) -> bool {
     is_in(shown, "done") || is_in(shown, "acked")
+}
+
+/// Whether the node only passes on an ACKJOB or a CANCEL of a job that it does not know.
+pub(super) fn is_placeholder(shown: &Fields) -> bool {
+    is_in(shown, "acked") && shown.text("queue").is_none()
 }
 
 fn is_running(shown: &Fields) -> bool {

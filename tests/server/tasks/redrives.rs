@@ -62,3 +62,22 @@ fn a_handle_looks_for_no_redrive_of_a_dead_letter_that_was_acknowledged() -> Res
     assert_eq!(block_on(handle.status())?.state, State::Failed);
     Ok(())
 }
+
+#[test]
+fn a_failed_job_is_not_cancelled_but_can_be_discarded() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    for redrives in [0, 2] {
+        let handle = block_on(SEND.enqueue(&disque, &mail("a")))?;
+        fail_next(&mut client, "bug");
+        for _ in 0..redrives {
+            client.redrive("mail", None)?;
+            fail_next(&mut client, "bug");
+        }
+        assert_eq!((block_on(handle.try_cancel())?, client.queue_len("mail.dead")?), (false, 1));
+        assert_eq!((block_on(handle.discard())?, block_on(handle.discard())?), (true, false));
+        assert_eq!(client.redrive("mail", None)?, 0);
+    }
+    let waiting = block_on(SEND.enqueue(&disque, &mail("a")))?;
+    assert_eq!((block_on(waiting.discard())?, block_on(waiting.try_cancel())?), (true, true));
+    Ok(())
+}
