@@ -106,7 +106,8 @@ impl AddOptions {
     }
 
     /// Makes a run follow this call, even if the job with this [`key`](AddOptions::key) is already running. The runs of
-    /// a key do not overlap: their [`group`](AddOptions::group) is the key, unless you set one.
+    /// a key are in one [`group`](AddOptions::group), which is the key unless you set one. So they overlap only if the
+    /// queue's `group-in-flight` is not 1, or if a run goes on after its job was cancelled or has lost its lease.
     ///
     /// It is for single jobs. With a window, `after`, a barrier, `asynchronous` or a lease of zero, adding the job
     /// fails with [`Error::Invalid`](super::Error::Invalid).

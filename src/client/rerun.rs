@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::jobs::{job_id, unexpected};
 use super::options::millis;
-use super::{AddOptions, Client, Error, JobId, Resend, words};
+use super::{AddOptions, Client, Error, Fields, JobId, Resend, words};
 
 /// A call tries so many keys. It needs more than three only if many jobs of its group may run at once.
 const KEYS_MAX: usize = 100;
@@ -54,13 +54,15 @@ pub(super) fn add(
     let key = check(options)?;
     let group = options.value("GROUP").unwrap_or(key);
     let is_shared = |entry: &&[Vec<u8>]| !matches!(&entry[0][..], b"DEDUP" | b"REPLACE" | b"GROUP");
-    for number in 0..KEYS_MAX {
+    let replaces = options.entries().any(|entry| entry[0] == b"REPLACE");
+    // A job that was added during a run waits under the second key, also once the first is free again.
+    let first_two = if replaces && is_taken(client, queue, &numbered(key, 1))? { [1, 0] } else { [0, 1] };
+    for number in first_two.into_iter().chain(2..KEYS_MAX) {
         let timeout = before_command(client)?;
-        let prefix = if number == 0 { String::new() } else { format!("disque-rerun:{number}:") };
         let mut command = words(&[b"ADDJOB", queue, body, millis(timeout).to_string().as_bytes()]);
-        command.extend(words(&[b"GROUP", group, b"DEDUP", &[prefix.as_bytes(), key].concat(), b"WITHSTATE"]));
+        command.extend(words(&[b"GROUP", group, b"DEDUP", &numbered(key, number), b"WITHSTATE"]));
         // The first job keeps its place in a backlog.
-        if number > 0 || options.entries().any(|entry| entry[0] == b"REPLACE") {
+        if number > 0 || replaces {
             command.push(b"REPLACE".to_vec());
         }
         command.extend(options.entries().filter(is_shared).flatten().cloned());
@@ -73,4 +75,21 @@ pub(super) fn add(
     }
     let reply = format!("known, because {KEYS_MAX} jobs with this key are unfinished; the job was not added");
     Err(Error::Unexpected { command: "ADDJOB".to_owned(), reply })
+}
+
+fn numbered(key: &[u8], number: usize) -> Vec<u8> {
+    let prefix = if number == 0 { String::new() } else { format!("disque-rerun:{number}:") };
+    [prefix.as_bytes(), key].concat()
+}
+
+/// Returns whether an unfinished job has this key, as far as the server says. A wrong answer costs one more run.
+fn is_taken(client: &mut Client, queue: &[u8], key: &[u8]) -> Result<bool, Error> {
+    match client.run(&words(&[b"SHOW", b"KEY", queue, key]), Resend::Safe, Duration::ZERO) {
+        Ok(reply) => {
+            let state = Fields::from_reply(&reply).and_then(|shown| shown.text("state"));
+            Ok(state.is_some_and(|state| state != "done" && state != "acked"))
+        }
+        Err(Error::Refused { .. } | Error::Lost { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
 }

@@ -55,6 +55,22 @@ fn a_burst_causes_two_runs_or_one_with_replace() -> Result<(), Error> {
 }
 
 #[test]
+fn a_change_after_a_run_replaces_the_one_from_during_that_run() -> Result<(), Error> {
+    let (_server, _, mut client) = start();
+    let options = rerun().replace().keep(60 * SECOND);
+    client.add_job_with("q", "first", &options)?;
+    for expected in ["first", "after", "after", "after"] {
+        let running = client.get_jobs(&["q"], no_wait())?.remove(0);
+        assert_eq!(running.body, expected.as_bytes());
+        client.add_job_with("q", "during", &options)?;
+        client.ack(&[running.id])?;
+        client.add_job_with("q", "after", &options)?;
+    }
+    assert_eq!(drain(&mut client, "q"), ["after"]);
+    Ok(())
+}
+
+#[test]
 fn the_longest_key_fits_the_last_prefix_and_the_commands_are_bounded() -> Result<(), Error> {
     let (_server, _, mut client) = start();
     let key = "k".repeat(1008);
