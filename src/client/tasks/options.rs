@@ -2,7 +2,7 @@
 //! defaults here.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use super::callbacks::Member;
@@ -17,6 +17,7 @@ const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
 /// With the server's default of one day, a weekend without workers would delete jobs.
 const DEFAULT_TTL: Duration = Duration::from_secs(30 * 86_400);
 const DEFAULT_LEASE: Duration = Duration::from_secs(60);
+const LEASE_MIN: Duration = Duration::from_secs(1);
 /// The attribute that tells a worker not to apply its task's options to a job, and its value.
 pub(super) const OWN_OPTIONS: (&str, &str) = ("disque-options", "own");
 /// How long a queue's policy is cached.
@@ -97,7 +98,12 @@ impl Policy {
         // A short TTL keeps the server's lease of a tenth of it, or the job would expire before its retry.
         let lease = (is_unset("retry") && ttl / 10 > DEFAULT_LEASE).then_some(DEFAULT_LEASE);
         let default_ttl = default_ttl(&stated);
-        stated
+        let extended = ttl_after_delay(&stated);
+        // The server would derive the lease from the extended TTL.
+        let lease = lease.or(extended.filter(|_| is_unset("retry")).map(|_| (ttl / 10).max(LEASE_MIN)));
+        extended
+            .into_iter()
+            .fold(stated, AddOptions::ttl)
             .or(
                 "MAXDELIVERIES",
                 is_unset("max-deliveries").then_some(DEFAULT_ATTEMPTS),
@@ -112,6 +118,20 @@ impl Policy {
 /// The server counts a TTL from the command, so the delay is added to it.
 fn default_ttl(stated: &AddOptions) -> Duration {
     DEFAULT_TTL + stated.duration("DELAY").unwrap_or_default()
+}
+
+/// Returns the TTL to send if the stated one would end before the job is due. It then counts from the end of the delay.
+fn ttl_after_delay(stated: &AddOptions) -> Option<Duration> {
+    static WARNING: Once = Once::new();
+    let (delay, ttl) = (stated.duration("DELAY")?, stated.duration("TTL").filter(|ttl| !ttl.is_zero())?);
+    if delay < ttl && delay > ttl / 2 {
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "a ttl of {ttl:?} includes the delay of {delay:?}, so the job expires soon after it is due"
+            );
+        });
+    }
+    (ttl <= delay).then(|| delay.saturating_add(ttl))
 }
 
 /// A cache of the policies of queues.

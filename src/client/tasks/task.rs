@@ -77,6 +77,8 @@ impl<A, R> Task<A, R> {
     }
 
     /// Sets when an unfinished job is deleted. The default is 30 days after it is due.
+    ///
+    /// The TTL includes a shorter [delay](AddOptions::delay). Otherwise it counts from when the job is due.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Task<A, R> {
         self.declared.ttl = Some(ttl);

@@ -443,3 +443,16 @@ fn a_job_id_is_text_in_a_url_and_in_json() -> Result<(), Box<dyn std::error::Err
     assert_eq!(task.captured(&disque), [id]);
     Ok(())
 }
+
+#[test]
+fn a_ttl_counts_from_the_end_of_a_delay_that_it_cannot_include() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    for (delay, minutes) in [(60, 5), (300, 10), (7200, 125)] {
+        let options = AddOptions::new().delay(delay * SECOND);
+        let handle = block_on(SEND.ttl(300 * SECOND).enqueue_with(&disque, &mail("a"), &options))?;
+        let shown = show(&mut client, handle.id());
+        assert_eq!(shown.number("ttl").map(|left| (left + 59) / 60), Some(minutes));
+        assert_eq!(shown.number("retry"), Some(30));
+    }
+    Ok(())
+}
