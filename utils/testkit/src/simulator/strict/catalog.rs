@@ -124,7 +124,7 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("LEASE", "get", "LEASE {500ms|5s|20s}"),
     ("TOKEN", "ack", "TOKEN $token"),
     ("KEEP", "ack", "RESULT $body"),
-    ("TOKEN", "nack", "TOKEN $token"),
+    ("TOKEN", "nack", "TOKEN $token WITHSTATE"),
     ("NACK-DELAY", "nack", "DELAY {1s|8s}"),
     ("NOCOUNT", "nack", "NOCOUNT"),
     ("FIND", "nack", "REASON smtp"),

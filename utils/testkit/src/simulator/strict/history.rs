@@ -143,15 +143,22 @@ impl Call {
         self.answered && self.error().is_none()
     }
 
+    /// Whether the reply to a NACK says that it has returned its job.
+    pub fn has_returned_job(&self) -> bool {
+        let state = self.reply().and_then(Reply::text);
+        self.reply() == Some(&Reply::Int(1)) || matches!(state, Some("retrying" | "dead" | "cancelled"))
+    }
+
     /// Whether the command may have taken effect. False only if the reply says that nothing was done.
     pub fn may_have_run(&self) -> bool {
-        self.error().is_none_or(|error| {
-            error.starts_with("NOREPL Timeout")
-                || error.contains("job removed")
-                || error.starts_with("PARTIAL")
-                || error.contains("may have taken effect")
-                || error.contains("error saving")
-        })
+        self.reply().and_then(Reply::text) != Some("already-dead")
+            && self.error().is_none_or(|error| {
+                error.starts_with("NOREPL Timeout")
+                    || error.contains("job removed")
+                    || error.starts_with("PARTIAL")
+                    || error.contains("may have taken effect")
+                    || error.contains("error saving")
+            })
     }
 }
 

@@ -70,7 +70,7 @@ impl<'a> Model<'a> {
             _ => 0,
         });
         let must_be_known = |nack: &Call| {
-            nack.reply() == Some(&Reply::Int(1))
+            nack.has_returned_job()
                 && self.settled(nack) <= show.sent
                 && self.timeline.is_quiet(nack.sent, show.finished)
         };

@@ -6,7 +6,7 @@
 //! Quotations are from the manual in `docs/`.
 
 use super::super::disruption::{Disruption, Kind};
-use super::super::history::{Call, Reply, duration};
+use super::super::history::{Call, duration};
 use super::{Model, SKEW, Tracked};
 
 impl<'a> Model<'a> {
@@ -121,8 +121,7 @@ impl<'a> Model<'a> {
     /// The accepted NACK that ended the job's last delivery.
     pub(super) fn last_nack(&self, job: &Tracked<'a>) -> Option<&'a Call> {
         let last = job.deliveries.last()?;
-        job.effective(&["NACK"])
-            .find(|call| call.after == Some(last.number) && call.reply() == Some(&Reply::Int(1)))
+        job.effective(&["NACK"]).find(|call| call.after == Some(last.number) && call.has_returned_job())
     }
 
     /// Returns the shortest wait after `nack`: its DELAY, none with NOCOUNT, or else the first delay of the backoff

@@ -349,7 +349,7 @@ impl<'a> Model<'a> {
         // The backoff is certain only if the first worker's NACK was the only one, and arrived within the lease.
         if let [nack] = nacks[..]
             && nack.after == Some(first.number)
-            && nack.reply() == Some(&Reply::Int(1))
+            && nack.has_returned_job()
             && nack.sent + PROPAGATION < lease_end
             && !nack.has("DEAD")
             && !is_renewed
@@ -379,6 +379,7 @@ impl<'a> Model<'a> {
             let had_effect = call.succeeded()
                 && !adds_nothing
                 && call.reply() != Some(&Reply::Int(0))
+                && (call.name() != "NACK" || call.has_returned_job())
                 && delivery.token.is_some();
             if let Some(later) =
                 later.filter(|later| later.at + PROPAGATION < at && had_effect && call.has("TOKEN"))

@@ -9,7 +9,7 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
-use super::super::history::{Call, Reply, Sample, duration, ms, rate_interval};
+use super::super::history::{Call, Sample, duration, ms, rate_interval};
 use super::families::Source;
 use super::{Delivery, Model, SKEW, Tracked};
 
@@ -275,7 +275,7 @@ impl<'a> Model<'a> {
 
     /// Checks that a job in the backoff of a NACK is queued when ENQUEUE IN selects it.
     fn check_enqueue_in(&self, job: &Tracked<'a>) {
-        let is_delayed = |call: &&Call| call.reply() == Some(&Reply::Int(1)) && call.has("DELAY");
+        let is_delayed = |call: &&Call| call.has_returned_job() && call.has("DELAY");
         for nack in job.effective(&["NACK"]).filter(is_delayed).filter(|_| job.retry > 0) {
             for call in self
                 .effective("ENQUEUE")

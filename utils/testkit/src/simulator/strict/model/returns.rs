@@ -6,7 +6,7 @@
 
 use super::super::SECOND;
 use super::super::disruption::PROPAGATION;
-use super::super::history::{Call, Reply, duration, ms};
+use super::super::history::{Call, duration, ms};
 use super::flow::PROMPTLY;
 use super::{Delivery, Model, Tracked};
 
@@ -76,7 +76,7 @@ impl<'a> Model<'a> {
     fn ends_lease(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, call: &Call) -> bool {
         call.name() == "NACK"
             && call.after == Some(delivery.number)
-            && call.reply() == Some(&Reply::Int(1))
+            && call.has_returned_job()
             && !self.timeline.has_fault(
                 self.involved(job, call.finished),
                 delivery.at,
