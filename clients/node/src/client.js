@@ -14,7 +14,7 @@ const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
-const { CALL, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { CALL, CLUSTER, NACK_REPORT, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
 const { parseData, withoutMarker } = require('./markers.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
@@ -354,6 +354,10 @@ class Disque {
     // The lack of NOCOUNT is not remembered, since the nodes may be upgraded.
     const forms = counts === false && !dead ? [[...options, 'NOCOUNT']] : [];
     if (options.length > 0 && !this.#lacking.has('NACK')) forms.push(options);
+    if (token && forms.length > 0 && all[NACK_REPORT]) {
+      const count = await all[NACK_REPORT].read(this.#send(['NACK', ...names, ...forms[0], 'WITHSTATE'], route));
+      if (count !== undefined) return count;
+    }
     for (const form of forms) {
       try {
         return Number(await this.#send(['NACK', ...names, ...form], route));

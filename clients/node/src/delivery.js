@@ -16,9 +16,10 @@ const { failureText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { inOwnContext } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, ROUTE, STATE } = require('./internal.js');
+const { CLUSTER, NACK_REPORT, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
+const { NackReport } = require('./nack-report.js');
 const { warnOnce } = require('./options.js');
 const { isOutage, isUnknownForm } = require('./replies.js');
 const { afterFailure, logDeadLetter } = require('./tasks/limits.js');
@@ -437,9 +438,9 @@ class Delivery {
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
     const next = dead || failure.count === false ? {} : await afterFailure(disque, this.#job, this.#task?.options);
     Object.assign(failure, next.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? next.delay });
-    const isDead = Boolean(failure.dead || next.isLast);
+    const report = new NackReport();
     try {
-      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure });
+      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, [NACK_REPORT]: report });
       // Without a token, a second NACK could take the job from its next worker.
       if (
         !(await this.#persist(
@@ -453,7 +454,8 @@ class Delivery {
       await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });
       await this.#complete(undefined);
     }
-    if (!isDead) return void (this.#ending = failure.count === false ? 'returned' : 'failed');
+    if (!report.isDead(Boolean(failure.dead || next.isLast)))
+      return void (this.#ending = failure.count === false ? 'returned' : 'failed');
     this.#ending = 'dead_lettered';
     logDeadLetter(this.#job, failure.reason);
     await this.#task?.afterDeadLetter(this.#job, error);

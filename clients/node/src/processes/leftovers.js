@@ -5,7 +5,8 @@
 const { JobAborted } = require('../errors.js');
 const { isOutdated } = require('../fencing.js');
 const { isAtLeastOnce } = require('../ids.js');
-const { CLUSTER, POLICIES } = require('../internal.js');
+const { CLUSTER, NACK_REPORT, POLICIES } = require('../internal.js');
+const { NackReport } = require('../nack-report.js');
 const { fields, pairs } = require('../replies.js');
 const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter, serverLimit } = require('../tasks/limits.js');
 
@@ -39,11 +40,12 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
   const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${message}${mark}`;
   const shown = queue === '' ? undefined : await show(disque, job);
+  const report = new NackReport();
   const count = await disque
-    .nack(id, { token, reason, count: isCounted, dead })
+    .nack(id, { token, reason, count: isCounted, dead, [NACK_REPORT]: report })
     .catch((error) => (isOutdated(error) ? 0 : Promise.reject(error)));
   if (count === 0 || !shown) return undefined;
-  const isDead = dead || (isCounted && shown.isLastAttempt);
+  const isDead = report.isDead(dead || (isCounted && shown.isLastAttempt));
   if (isDead) logDeadLetter(job, reason);
   const loss = { row: shown.row, message, isCounted: isCounted || dead, isOverdue: isOverdue || Boolean(isHung) };
   /** @type {import('./link.js').Order[]} */

@@ -83,7 +83,8 @@ function workerLimit(task, ofJob, ofQueue) {
 }
 
 /**
- * Resolves to the options for the NACK of an attempt that has failed, and to whether the server will dead-letter the job by itself.
+ * Resolves to the options for the NACK of an attempt that has failed, and to whether it is expected to reach the
+ * server's limit. Servers before 0.10.0 do not report that.
  *
  * @param {Disque} disque
  * @param {Job} job

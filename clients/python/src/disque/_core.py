@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from ._client import _rerun, _resending, _tracing
+from ._client import _nack_state, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._defaults import QueuePolicies
@@ -274,7 +274,11 @@ class Core:
         options += ["DELAY", duration(delay)] if delay is not None else []
         options += ["DEAD"] if dead else []
         options += ["REASON", reason] if reason is not None else []
-        if ids and not dead and list(ids) == uncounted.get():
+        is_uncounted = bool(ids) and not dead and list(ids) == uncounted.get()
+        if token and (report := _nack_state.current.get()) and list(ids) == [report.id]:
+            if (count := (yield from report.send(self.command, [*options, "NOCOUNT"] if is_uncounted else options))) is not None:
+                return count
+        if is_uncounted:
             try:
                 return int((yield from self.command(["NACK", *ids, *options, "NOCOUNT"])))
             except Refused as error:

@@ -79,6 +79,10 @@ class TaskRules:
         has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
         return Verdict(False, None if has_backoff else self._backoff(job.nacks))
 
+    def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
+        """Called if the server has dead-lettered a job that was given back for a retry, as at the end of its TTL."""
+        yield from ()
+
     def may_succeed(self, core: Core, job: Job) -> Call[bool]:
         """Whether to acknowledge a job whose function has returned."""
         yield from ()

@@ -15,7 +15,9 @@ from functools import partial
 from typing import Any, Literal, NamedTuple
 
 from .. import _results
+from .._client import _nack_state
 from .._client._options import seconds
+from .._connection._context import Assignment
 from .._connection._protocol import Call, Request
 from .._core import Core, ack_words
 from .._results import Then
@@ -74,12 +76,15 @@ class Nack(NamedTuple):
     kind: Literal["failure", "uncounted", "dead"]
     reason: str | None
     delay: float | None = None
-    #: The server dead-letters the job, since this failure reaches its limit.
+    #: This failure is expected to reach the server's limit. Servers before 0.10.0 do not report that.
     is_last: bool = False
 
 
 class Delivery:
     """The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again."""
+
+    #: Set once the job is being given back.
+    _report: _nack_state.NackReport | None = None
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
         self.job = job
@@ -315,17 +320,21 @@ class Delivery:
             self._has_judged = True
         if (nack := self._nack) is None:
             return
-        if nack.kind == "dead":
-            yield from self._dead_letter(core, nack.reason or "")
-        elif nack.kind == "uncounted":
-            yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
-        else:
-            yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
+        report = self._report = self._report or _nack_state.NackReport(self.job.id)
+        with Assignment(_nack_state.current, report):
+            if nack.kind == "dead":
+                yield from self._dead_letter(core, nack.reason or "")
+            elif nack.kind == "uncounted":
+                yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
+            else:
+                yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
         self.settled_as = "returned" if nack.kind == "uncounted" else "failed"
-        if nack.kind == "dead" or nack.is_last:
+        if report.is_dead(expected=nack.kind == "dead" or nack.is_last):
             self.settled_as = "dead_lettered"
             summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
             log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
+            if self._rules and nack.kind != "dead":
+                yield from self._rules.on_refused_retry(self.job, error)
             yield from self._functions._after_dead_letter(self.job, error)
         elif "NACK" in core.lacking:
             yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.

@@ -55,6 +55,8 @@ class Attempt:
     unrecorded: int = 0
     #: The fields of the queue's policy, once the attempt has failed.
     policy: Mapping[str, str] = field(default_factory=dict)
+    #: The result as it was stored after the attempt's failure.
+    recorded: TaskResult | None = None
 
 
 #: A job is not hashable, so its cancellation signal stands for it.
@@ -136,6 +138,14 @@ class Runner(TaskRules):
         self._attempt(job).policy = yield from core.policies.of(job.queue)
         return Verdict((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
 
+    def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
+        if (result := self._attempt(job).recorded) is None:
+            yield "call", lambda: self.record_failure(job, error, is_final=True)
+            return
+        if not _is_listed(error):
+            result.errors.append(task_error(error))
+        yield "call", lambda: self._store_failure(job, result, error, is_final=True)
+
     def may_succeed(self, core: Core, job: Job) -> Call[bool]:
         # A late acknowledgement would turn a task that has failed into a success.
         if job.cancellation.reason in ("cancelled", "lease-lost"):
@@ -176,10 +186,15 @@ class Runner(TaskRules):
                 return bool(result.status == TaskResultStatus.FAILED)
             if not isinstance(error, GiveUp):
                 self._begin(result, UNKNOWN_WORKER)
-        if is_final or (_rules.is_counted(error) and not isinstance(error, TryAgain)):
+        if is_final or _is_listed(error):
             result.errors.append(task_error(error))
             limit = self._settings.of(result.task).attempt_limit(attempt.policy)
             is_final |= len(result.errors) + attempt.unrecorded >= limit
+        self._store_failure(job, result, error, is_final=is_final)
+        return is_final
+
+    def _store_failure(self, job: Job, result: TaskResult, error: BaseException, *, is_final: bool) -> None:
+        self._attempt(job).recorded = result
         status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
         _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
         self.store(result, is_legacy=_is_legacy(job))
@@ -190,7 +205,6 @@ class Runner(TaskRules):
             except BaseException:
                 self._announce(result)
             error.__traceback__ = frames  # This frame would form a cycle with the error, and keep the task's variables.
-        return is_final
 
     def store(self, result: TaskResult, *, is_legacy: bool, replace: bool = True) -> None:
         """The job matters more than its record, so a failure is only logged."""
@@ -284,6 +298,11 @@ def backend_of(job: Job) -> str:
     if (result := _attempts.get(job.cancellation, Attempt()).result) is None:
         raise LookupError("this is no Django task")
     return str(result.backend)
+
+
+def _is_listed(error: BaseException) -> bool:
+    """Whether a result lists this error even if the task is retried."""
+    return _rules.is_counted(error) and not isinstance(error, TryAgain)
 
 
 def task_error(error: BaseException) -> TaskError:
