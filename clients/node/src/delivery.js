@@ -69,6 +69,9 @@ class NoAttemptLeft extends GiveUp {}
 /** @param {unknown} error */
 const describe = (error) => (error instanceof NoAttemptLeft ? error.message : failureText(error));
 
+/** @param {TryAgain} again */
+const describeRetry = (again) => (again.cause ? failureText(again, again.message) : again.message || undefined);
+
 /** @param {any} error */
 const isShortage = (error) => error instanceof Refused && SHORTAGES.includes(error.code);
 
@@ -422,6 +425,9 @@ class Delivery {
     const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
     if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit') && !this.#isHung)
       this.report(error);
+    // It is no 'error' event, since the task has asked for the retry.
+    if (error instanceof TryAgain && error.cause && !(error instanceof Snooze))
+      console.error(`disque-client: job ${this.id} of ${this.#job.queue} has failed:`, error);
     const isHopeless = this.#state.isHopeless && !(error instanceof TryAgain || error instanceof JobAborted);
     const dead = error instanceof GiveUp || this.#isLastAttempt || isHopeless;
     // After a lost lease, NACK would queue a job that another worker is running.
@@ -430,7 +436,7 @@ class Delivery {
     /** @type {import('./index.d.ts').NackOptions} */
     const failure =
       error instanceof TryAgain && !dead
-        ? { delay: this.#delayOf(error), reason: error.message || undefined }
+        ? { delay: this.#delayOf(error), reason: describeRetry(error) }
         : { reason: describe(error) };
     if (error instanceof Snooze && !dead)
       Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });

@@ -27,10 +27,10 @@ class Refused extends DisqueError {
 /** The server is too old for this. */
 class Unsupported extends DisqueError {}
 
-/** Thrown by a handler: the job is to be delivered again, after `delay` milliseconds if given. Nothing is reported. */
+/** Thrown by a handler: the job is to be delivered again, after `delay` milliseconds if given. Only a `cause` is logged. */
 class TryAgain extends Error {
   constructor(reason, options) {
-    super(reason ?? '');
+    super(reason ?? '', options ?? undefined);
     this.delay = options?.delay ?? undefined;
   }
 }

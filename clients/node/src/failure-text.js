@@ -10,25 +10,28 @@ const { fitTrace } = require('./traces.js');
 /** The limit of NACK REASON. */
 const MAX_REASON_BYTES = 4096;
 const MAX_LINE = 500;
+/** So much of the first line stays for an error, however long its cause is. */
+const MIN_WRAPPER = 256;
+/** The server groups failures by the start of their message, so a cause that comes later is repeated after it. */
+const MAX_WORDS_BEFORE_CAUSE = 12;
+const BUILT_IN_NAME = /^(Aggregate|Eval|Range|Reference|Syntax|Type|URI)?Error$/;
 /** How many causes, and how many members of an `AggregateError`, are described. */
 const MAX_NESTED = 4;
 
 /**
- * One line, and for an unexpected error its stack trace and causes.
+ * One line, and the stack trace and causes of an error that is unexpected or has a cause.
  *
  * @param {any} error Handlers can throw any value.
+ * @param {string} [reason] Takes the place of the error's type and message.
  */
-function failureText(error) {
+function failureText(error, reason) {
   const lines = ['Error: a value that cannot be described'];
   try {
     lines[0] = headline(error);
     const isExpected = error instanceof GiveUp || error instanceof JobAborted;
-    if (!isExpected) lines[0] = headlineWithCause(error);
-    for (
-      let each = isExpected ? error.cause : error, depth = 0;
-      each && depth < MAX_NESTED;
-      each = each.cause, depth++
-    ) {
+    if (!(isExpected && error.message)) lines[0] = headlineWithCause(error, reason);
+    if (isExpected && !error.cause) return lines[0];
+    for (let each = error, depth = isExpected ? -1 : 0; each && depth < MAX_NESTED; each = each.cause, depth++) {
       if (each !== error) lines.push(`Caused by ${headline(each)}`);
       for (const frame of String(each.stack).match(/(?<=\n) +at .*/g) ?? []) lines.push(frame.slice(0, MAX_LINE));
     }
@@ -43,14 +46,27 @@ function failureText(error) {
  * `TypeError: fetch failed` stands for every network error.
  *
  * @param {any} error
+ * @param {string} [reason]
  */
-function headlineWithCause(error) {
-  const own = headline(error);
+function headlineWithCause(error, reason) {
+  const own = reason ? oneLine(reason) : headline(error);
   let cause = error;
   for (let depth = 1; depth < MAX_NESTED && cause?.cause; depth++) cause = cause.cause;
-  const message = typeof cause === 'string' ? cause : cause?.message;
-  if (cause === error || (message && own.includes(message))) return own;
-  return `${own.trimEnd()} (caused by ${headline(cause)})`.slice(0, MAX_LINE);
+  if (cause === error || namesCause(own, cause)) return own;
+  const suffix = ` (caused by ${headline(cause)})`;
+  return oneLine(own.slice(0, Math.max(MIN_WRAPPER, MAX_LINE - suffix.length)).trimEnd() + suffix);
+}
+
+/**
+ * @param {string} own
+ * @param {any} cause
+ */
+function namesCause(own, cause) {
+  const message = String((typeof cause === 'string' ? cause : cause.message) ?? '');
+  // The server tells the quoted names in a TypeError apart, but only after the name of that class.
+  if (cause.name === 'TypeError' && message.includes("'") && !own.startsWith('TypeError:')) return false;
+  const at = message ? own.indexOf(message) : -1;
+  return at >= 0 && own.slice(0, at).split(' ').length <= MAX_WORDS_BEFORE_CAUSE;
 }
 
 /**
@@ -71,8 +87,23 @@ function headline(error, depth = 0) {
     if (errors.length > MAX_NESTED) members.push(`${errors.length - MAX_NESTED} more`);
     message = `${message} [${members.join('; ')}]`.trim();
   }
-  const name = isError || typeof error?.name === 'string' ? error.name : 'Error';
-  return `${name}: ${message}`.replaceAll('\n', ' ').slice(0, MAX_LINE);
+  const name = isError ? classOf(error) : typeof error?.name === 'string' ? error.name : 'Error';
+  return oneLine(`${name}: ${message}`);
+}
+
+/** @param {string} text */
+const oneLine = (text) => text.replaceAll('\n', ' ').slice(0, MAX_LINE);
+
+/**
+ * Returns the name of an error, or that of its class if the class has only inherited a name. A plain `GiveUp` stays an
+ * `Error`, which programs look for, and so does a class whose name a minifier has shortened.
+ *
+ * @param {Error} error
+ */
+function classOf(error) {
+  const { name, constructor: type } = error;
+  const isInherited = BUILT_IN_NAME.test(name) && !Object.hasOwn(error, 'name');
+  return isInherited && type !== GiveUp && type?.name?.length > 2 ? type.name : name;
 }
 
 /**

@@ -468,7 +468,7 @@ export class Refused extends DisqueError {
 export class Unsupported extends DisqueError {}
 /** Thrown by a handler: the job is to be delivered again, after `delay` ms if given. */
 export class TryAgain extends Error {
-  constructor(reason?: string, options?: { delay?: number });
+  constructor(reason?: string, options?: { delay?: number; cause?: unknown });
   readonly delay?: number;
 }
 /** Like `TryAgain`, but no failure is counted towards `maxDeliveries`, and the default delay is one second. */

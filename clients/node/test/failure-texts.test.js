@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
 
-import { GiveUp, Worker } from '../src/index.js';
+import { GiveUp, TryAgain, Worker } from '../src/index.js';
 import { freePort } from './servers.js';
 import { single } from './setup.js';
 import { serve } from './workers.js';
@@ -62,6 +62,32 @@ test('the first line names the root cause, unless the message does', async (t) =
     [new Error('no sync: refused', { cause: refused }), 'Error: no sync: refused'],
     [new GiveUp('no address', { cause: refused }), 'Error: no address'],
     [new Error(query, { cause: refused }), `Error: ${query} (caused by Error: refused)`],
+  ];
+  const statuses = await failures(
+    t,
+    cases.map(([error]) => throwing(error)),
+  );
+  assert.deepEqual(
+    statuses.map(({ error }) => error.split('\n')[0]),
+    cases.map(([, line]) => line),
+  );
+});
+
+test('the first line has the class of an error, and the reason and the cause of a retry', async (t) => {
+  class CardDeclined extends Error {}
+  class Named extends Error {
+    name = 'Chosen';
+  }
+  const cause = new CardDeclined('no');
+  const cases = [
+    [cause, 'CardDeclined: no'],
+    [new Named('no'), 'Chosen: no'],
+    [new (class extends RangeError {})('no'), 'RangeError: no'],
+    [new DOMException('no', 'TimeoutError'), 'TimeoutError: no'],
+    [new TryAgain('busy'), 'busy'],
+    [new TryAgain('busy', { cause }), 'busy (caused by CardDeclined: no)'],
+    [new GiveUp('', { cause }), 'Error: (caused by CardDeclined: no)'],
+    [new Error("no 'to'", { cause: new TypeError("'to'") }), "Error: no 'to' (caused by TypeError: 'to')"],
   ];
   const statuses = await failures(
     t,

@@ -157,6 +157,21 @@ class FirstLines(Failures):
         }
         self.assertEqual(self.lines_of(*cases), list(cases.values()))
 
+    def test_it_repeats_a_cause_that_the_server_would_not_tell_apart(self):
+        statement, refused = "column, " * 100, OSError("refused")
+        field, silent, long = self.lines_of(
+            raising(ValueError("no 'to'"), KeyError("to")),
+            raising(disque.GiveUp(), refused),
+            raising(RuntimeError(f"{statement}: refused"), refused),
+        )
+        self.assertEqual(field, "ValueError: no 'to' (caused by KeyError: 'to')")
+        self.assertEqual(silent, "GiveUp: (caused by OSError: refused)")
+        self.assertRegex(long, r"^RuntimeError: column, .{400,} \(caused by OSError: refused\)$")
+
+    def test_a_retry_keeps_the_reason_that_the_task_has_given(self):
+        lines = self.lines_of(raising(disque.TryAgain("busy")), raising(disque.TryAgain("busy"), OSError("refused")))
+        self.assertEqual(lines, ["busy", "busy (caused by OSError: refused)"])
+
     @needs_groups
     def test_the_server_tells_groups_apart_by_their_members_but_not_by_their_number(self):
         groups = [in_task_group(OSError("down")), in_task_group(*[OSError("down")] * 2), in_task_group(KeyError("to"))]

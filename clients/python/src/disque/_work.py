@@ -65,7 +65,7 @@ def run_in_job_context(function: Callable[[T], bool], argument: T) -> bool:
 
 
 class TryAgain(Exception):
-    """Raised by a function: the job is to be delivered again, after `delay` seconds if given. Nothing is reported."""
+    """Raised by a function: the job is to be delivered again, after `delay` seconds if given. Only a cause is logged."""
 
     def __init__(self, reason: str = "", *, delay: Duration | None = None) -> None:
         super().__init__("" if reason is None else reason)

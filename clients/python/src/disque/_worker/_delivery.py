@@ -22,7 +22,7 @@ from .._connection._protocol import Call, Request
 from .._core import Core, ack_words
 from .._results import Then
 from .._tasks import _batches, _exception_groups, _rules
-from .._tasks._failure_text import describe, one_line
+from .._tasks._failure_text import describe, describe_retry
 from .._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from ..cancellation import JobAborted
 from ..errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
@@ -361,7 +361,7 @@ class Delivery:
         if verdict.is_final:
             return Nack("dead", reason)
         delay = _delay(job, error) if isinstance(error, TryAgain) else None
-        text = one_line(str(error)) or None if isinstance(error, TryAgain) else reason
+        text = describe_retry(error) if isinstance(error, TryAgain) else reason
         if _rules.is_counted(error):
             is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
             return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
@@ -383,6 +383,8 @@ def _log_failure(job: Job, error: BaseException) -> None:
         log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
     elif not isinstance(error, (TryAgain, GiveUp)):
         log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
+    elif error.__cause__ is not None and not isinstance(error, Snooze):
+        log.warning("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
 
 
 def _delay(job: Job, again: TryAgain) -> float | None:
