@@ -5,7 +5,9 @@
 
 'use strict';
 
-const { DisqueError } = require('./errors.js');
+const { DisqueError, Refused, ReplyLost } = require('./errors.js');
+const { fields } = require('./replies.js');
+const { hasEnded } = require('./tasks/latest-job.js');
 const { jobOptions } = require('./words.js');
 
 /** @typedef {Record<string, any>} Options */
@@ -42,11 +44,39 @@ function checkRerun({ key, window, prepared, after, barrier, asynchronous, retry
  * Yields each key to try, and whether it replaces a waiting job. The first job keeps its place in a backlog.
  *
  * @param {Options} options
+ * @param {boolean} isSecondTaken
  */
-function* rerunKeys({ key, replace }) {
-  yield { key: bytesOf(key), replace: Boolean(replace) };
-  for (let number = 1; number < MAX_KEYS; number++)
-    yield { key: Buffer.concat([Buffer.from(`disque-rerun:${number}:`), bytesOf(key)]), replace: true };
+function* rerunKeys({ key, replace }, isSecondTaken) {
+  for (let at = 0; at < MAX_KEYS; at++) {
+    const number = isSecondTaken && at < 2 ? 1 - at : at;
+    yield { key: numbered(key, number), replace: Boolean(number || replace) };
+  }
+}
+
+/** @type {(key: unknown, number: number) => Buffer} */
+const numbered = (key, number) => Buffer.concat([Buffer.from(number ? `disque-rerun:${number}:` : ''), bytesOf(key)]);
+
+/**
+ * Returns the key to look up before a job with `replace` is added. A job that was added during a run waits under that
+ * key, also once the first is free again.
+ *
+ * @param {Options} options
+ */
+const secondKey = ({ key, rerun, replace }) => (rerun && replace ? numbered(key, 1) : undefined);
+
+/**
+ * Whether the reply to SHOW KEY is an unfinished job. A wrong answer costs one more run.
+ *
+ * @param {Promise<any>} reply
+ */
+async function isTaken(reply) {
+  try {
+    const shown = fields(await reply);
+    return shown !== null && !hasEnded(shown);
+  } catch (error) {
+    if (error instanceof Refused || error instanceof ReplyLost) return false;
+    throw error;
+  }
 }
 
 /** Checks the options, and returns the words that all commands of the call have. @param {Options} options */
@@ -64,8 +94,11 @@ function sharedWords(options) {
  * @param {import('./adding.js').Adding & { rerun: Options }} adding
  */
 async function addForRerun(cluster, { job, timeout, options, deadline, rerun }) {
-  let isFirst = true;
-  for (const { key, replace } of rerunKeys(rerun)) {
+  const second = secondKey(rerun);
+  const route = { repeatable: true, deadline };
+  const isSecondTaken = second !== undefined && (await isTaken(cluster.send(['SHOW', 'KEY', job[0], second], route)));
+  let isFirst = second === undefined;
+  for (const { key, replace } of rerunKeys(rerun, isSecondTaken)) {
     const build = () => {
       const left = isFirst || !deadline ? timeout : deadline.fit(timeout);
       isFirst = false;
@@ -82,4 +115,4 @@ async function addForRerun(cluster, { job, timeout, options, deadline, rerun }) 
   throw new DisqueError(`the job was not added, because ${MAX_KEYS} jobs with its key are unfinished`);
 }
 
-module.exports = { addForRerun, checkRerun, rerunKeys, sharedWords };
+module.exports = { addForRerun, checkRerun, rerunKeys, secondKey, sharedWords };

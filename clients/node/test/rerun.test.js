@@ -28,6 +28,17 @@ for (const mode of ['server', 'capture', 'eager capture']) {
   });
 }
 
+test('capture: with replace, a change after a run replaces the one from during that run', async (t) => {
+  const [worker, seen] = [new Worker('unused.invalid'), []];
+  const task = worker.task('q', (version) => seen.push(version) === 1 && task.enqueue(2), { ...RERUN, replace: true });
+  const tasks = capture({ worker });
+  t.after(() => tasks.restore());
+  await task.enqueue(1);
+  await worker.task('later', () => task.enqueue(3)).enqueue();
+  await tasks.run();
+  assert.deepEqual(seen, [1, 3]);
+});
+
 test('a burst causes two runs, or one with replace', async (t) => {
   const { disque } = await single(t);
   for (const [replace, expected] of [

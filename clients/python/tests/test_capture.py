@@ -79,6 +79,7 @@ def ran(names):
     return [event for name in names for event in (f"{name} in session", f"{name} ends")]
 
 
+DEBOUNCE = {"key": "k", "rerun": True, "replace": True}
 OK, CANCELLED, FAILED = "succeeded", "cancelled", "failed"
 #: Each scenario enqueues, and may let the worker `run` in between. Then come the events of all runs, and for each
 #: handle the number of the first handle with the same job, and its state.
@@ -126,6 +127,15 @@ SCENARIOS = {
         lambda app, run: app.adds_while_running("bc", key="k", rerun=True),
         ran("ac"),
         [(0, OK), (1, CANCELLED), (2, OK)],
+    ),
+    "rerun with replace during a run and after it": (
+        lambda app, run: [
+            app.adds_while_running("b", **DEBOUNCE),
+            app.actions.update(x=lambda: app.add("c", **DEBOUNCE) and None),
+            app.add("x"),
+        ],
+        ran("axc"),
+        [(0, OK), (1, OK), (2, CANCELLED), (3, OK)],
     ),
     "a failure releases the key": (
         lambda app, run: [app.raises(KeyError()), run(), app.add("b", key="k")],

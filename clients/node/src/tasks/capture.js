@@ -9,7 +9,7 @@ const { JobFailed, NoResult, ResultExpired, Snooze, TimedOut } = require('../err
 const { failureText } = require('../failure-text.js');
 const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
-const { rerunKeys } = require('../rerun.js');
+const { rerunKeys, secondKey } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
 const { decodeBody } = require('./body.js');
@@ -117,10 +117,15 @@ class Capture {
    * @returns {{ key?: string, duplicate?: Entry }}
    */
   #takeKey(queue, options) {
+    if (options.key == null) return {};
+    const holderOf = (/** @type {string} */ key) =>
+      [...this.#entries.values()].findLast((entry) => entry.job.queue === queue && entry.key === key);
+    const second = secondKey(options);
+    const isSecondTaken = second !== undefined && isUnfinished(holderOf(String(second)));
     let duplicate;
-    for (const { key: bytes, replace } of options.key == null ? [] : rerunKeys(options)) {
+    for (const { key: bytes, replace } of rerunKeys(options, isSecondTaken)) {
       const key = String(bytes);
-      duplicate = [...this.#entries.values()].findLast((entry) => entry.job.queue === queue && entry.key === key);
+      duplicate = holderOf(key);
       if (!duplicate || !(isUnfinished(duplicate) || Date.now() < duplicate.reservedUntil)) return { key };
       if (replace && duplicate.status.state === 'waiting') {
         duplicate.status.state = 'cancelled';

@@ -6,11 +6,12 @@ so they run one at a time. A reply of `known` never suffices, because a node tha
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from .._connection._protocol import Call, Word, to_text
-from ..errors import DisqueError
+from .._connection._protocol import Call, Word, to_fields, to_text
+from ..errors import DisqueError, Refused, ReplyLost
 from ._after import CallbackBody
 from ._options import AddOptions, milliseconds, seconds
 from ._resending import time_left
@@ -39,11 +40,19 @@ def group_of(options: Mapping[str, Any]) -> str:
     return group
 
 
-def keys(options: Mapping[str, Any]) -> Iterator[tuple[bytes, bool]]:
+def keys(options: Mapping[str, Any], *, is_second_taken: bool = False) -> Iterator[tuple[bytes, bool]]:
     """Yield each key to try, and whether it replaces a waiting job. The first job keeps its place in a backlog."""
-    yield (key := _encode(options["key"])), bool(options.get("replace"))
-    for number in range(1, MAX_KEYS):
-        yield b"disque-rerun:%d:%b" % (number, key), True
+    first_two = (1, 0) if is_second_taken else (0, 1)
+    for number in itertools.chain(first_two, range(2, MAX_KEYS)):
+        yield _numbered(options["key"], number), bool(number or options.get("replace"))
+
+
+def second_key(options: Mapping[str, Any]) -> bytes | None:
+    """The key to look up before a job with `replace` is added.
+
+    A job that was added during a run waits under that key, also once the first is free again.
+    """
+    return _numbered(options["key"], 1) if options.get("rerun") and options.get("replace") else None
 
 
 def shared_options(body: str | bytes, options: AddOptions) -> AddOptions:
@@ -61,7 +70,11 @@ def add(
     shared: list[Word],
 ) -> Call[str]:
     """`shared` are the words of `shared_options`. A resend that finds its own job goes on to the next key."""
-    for key, replaces in keys(options):
+    is_second_taken = False
+    if second := second_key(options):
+        is_second_taken = yield from _is_taken(command, queue, second)
+        timeout = time_left(timeout)
+    for key, replaces in keys(options, is_second_taken=is_second_taken):
         words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), "DEDUP", key, "WITHSTATE"]
         words += ["REPLACE", *shared] if replaces else shared
         id, state = yield from command(words, patience=timeout, repeatable=True)
@@ -69,6 +82,19 @@ def add(
             return to_text(id)
         timeout = time_left(timeout)
     raise DisqueError(f"the job was not added, because {MAX_KEYS} jobs with its key are unfinished")
+
+
+def _is_taken(command: Callable[..., Call[Any]], queue: str, key: bytes) -> Call[bool]:
+    """Whether an unfinished job has this key, as far as the server says. A wrong answer costs one more run."""
+    try:
+        shown = to_fields((yield from command(["SHOW", "KEY", queue, key], repeatable=True)))
+    except (Refused, ReplyLost):
+        return False
+    return bool(shown) and shown["state"] not in (b"done", b"acked")
+
+
+def _numbered(key: object, number: int) -> bytes:
+    return b"disque-rerun:%d:%b" % (number, _encode(key)) if number else _encode(key)
 
 
 def _encode(key: object) -> bytes:

@@ -181,9 +181,11 @@ class Capture:
 
     def _take_key(self, entry: EnqueuedTask) -> EnqueuedTask | None:
         """Give a new job its key as the server would, or return the job that keeps it from being added."""
-        for key, replaces in _rerun.keys(entry.options):
-            holders = (each for each in reversed(self.enqueued) if each._key == key and each.queue == entry.queue)
-            holder = next(holders, None)
+        holders = {each._key: each for each in self.enqueued if each._key is not None and each.queue == entry.queue}
+        second = _rerun.second_key(entry.options)
+        is_second_taken = second in holders and holders[second]._is_unfinished
+        for key, replaces in _rerun.keys(entry.options, is_second_taken=is_second_taken):
+            holder = holders.get(key)
             if holder and replaces and holder._snapshot.state == "waiting":
                 holder._snapshot = replace(holder._snapshot, state="cancelled", reason="replaced")
             elif holder and (holder._is_unfinished or time.time() < holder._reserved_until):
