@@ -89,7 +89,18 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   readonly queue: string;
   /** Where the job is now. It does not wait for the job. */
   status(options?: CallOptions): Promise<TaskStatus>;
-  cancel(options?: CallOptions): Promise<void>;
+  /**
+   * Ends the job, and resolves to whether it is now cancelled. It is not if it had already succeeded, failed or expired,
+   * or if no node remembers it.
+   */
+  cancel<Done extends boolean | void = boolean>(options?: CancelOptions): Promise<Done>;
+  // The type parameter and this overload are for callers and test doubles that are written for `Promise<void>`.
+  cancel(options?: CancelOptions): Promise<void>;
+}
+
+export interface CancelOptions extends CallOptions {
+  /** If the job has failed, deletes its dead letter, so that no redrive runs it. That counts as a cancellation. */
+  discard?: boolean;
 }
 
 export interface TaskStatus {

@@ -177,3 +177,11 @@ export async function outboxes(pool: Pool) {
   // @ts-expect-error The outbox has no such option.
   await outbox.enqueue(client, ship, { order: 17 }, { prepared: 1 });
 }
+
+export async function cancelling(real: import('../src/index.js').JobHandle): Promise<void> {
+  const isCancelled = await real.cancel({ discard: true });
+  const double: typeof real = { ...real, cancel: async () => {} };
+  const later: () => Promise<void> = () => double.cancel();
+  if (isCancelled && !(await real.cancel())) await later();
+  return real.cancel();
+}

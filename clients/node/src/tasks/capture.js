@@ -225,9 +225,16 @@ class CapturedHandle {
     return { state: 'unknown', progress: null, attempt: 0, error: null, ...this.#find()?.status };
   }
 
-  async cancel() {
+  /** @param {{ discard?: boolean }} [options] */
+  async cancel(options) {
     const status = this.#find()?.status;
+    // The error stands for the dead letter.
+    if (options?.discard && status?.error) {
+      status.error = null;
+      return true;
+    }
     if (status?.state === 'waiting') status.state = 'cancelled';
+    return status?.state === 'cancelled';
   }
 }
 

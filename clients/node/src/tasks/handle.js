@@ -43,6 +43,12 @@ const FINAL_STATES = {
   expired: 'expired',
 };
 
+/** @param {import('./latest-job.js').Latest} latest */
+const isCancelled = ({ reason = '' }) => FINAL_STATES[reason] === 'cancelled';
+
+/** Whether the node only passes on an ACKJOB or a CANCEL of a job that it does not know. @param {Shown} shown */
+const isPlaceholder = ({ state, queue }) => state === 'acked' && queue === null;
+
 class TaskHandle {
   #disque;
   #enqueueTimeout;
@@ -142,14 +148,48 @@ class TaskHandle {
     return { state: reason || letter ? 'failed' : 'unknown', progress: null, attempt, error: errorOf(letter) ?? null };
   }
 
-  /** @param {{ signal?: AbortSignal }} [options] */
+  /** @param {{ signal?: AbortSignal, discard?: boolean }} [options] */
   async cancel(options) {
-    const [cluster, deadline] = [this.#disque[CLUSTER], Deadline.ofTask(this.#enqueueTimeout, options?.signal)];
-    const cancel = (/** @type {string} */ id) => cluster.send(['CANCEL', id], { repeatable: true, deadline });
-    if (await cancel(this.id)) return;
-    const { shown } = await showIfPermitted(cluster, this.id, deadline);
-    const latest = shown && shown.ended !== 'dead' ? undefined : await this.#latest(this.id, deadline);
-    if (latest?.isUnfinished) await cancel(latest.id);
+    const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
+    const latest = await this.#cancelLatest(deadline);
+    if (isCancelled(latest)) return true;
+    if (!(options?.discard && isJobId(this.id))) {
+      const text = `job ${this.id} is not cancelled, since it has failed; { discard: true } deletes its dead letter`;
+      if (latest.letter) process.emitWarning(text, { code: 'DISQUE_CANCEL_TOO_LATE' });
+      return false;
+    }
+    // The dead letter may exist although this user cannot see it.
+    if (await this.#sendCancel(deadLetterId(latest.id), deadline)) return true;
+    if (!latest.letter) return false;
+    // Either this node has no replica of the dead letter, or a redrive has just taken it.
+    const again = await this.#cancelLatest(deadline);
+    return again.id === latest.id || isCancelled(again);
+  }
+
+  /**
+   * Cancels the job, or the latest one that redrives have made of it.
+   *
+   * @param {Deadline} deadline
+   * @returns {Promise<import('./latest-job.js').Latest>}
+   */
+  async #cancelLatest(deadline) {
+    const { id } = this;
+    if (await this.#sendCancel(id, deadline)) return { id, reason: 'cancelled' };
+    const { shown } = await showIfPermitted(this.#disque[CLUSTER], id, deadline);
+    // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.
+    if (shown && shown.state !== 'acked' && shown.ended !== 'dead') return { id, reason: shown.ended ?? 'cancelled' };
+    const latest = await this.#latest(id, deadline);
+    if (!latest.isUnfinished) return latest;
+    await this.#sendCancel(latest.id, deadline);
+    return { id: latest.id, reason: 'cancelled' };
+  }
+
+  /**
+   * @param {string} id
+   * @param {Deadline} deadline
+   */
+  #sendCancel(id, deadline) {
+    return this.#disque[CLUSTER].send(['CANCEL', id], { repeatable: true, deadline });
   }
 
   /**
@@ -269,7 +309,7 @@ function openStatus(shown) {
  * @param {(shown: Shown) => boolean} [isConclusive]
  * @returns {Promise<{ shown: Shown | null, hasAllAnswers: boolean }>}
  */
-async function showAnywhere(cluster, id, deadline, isConclusive = () => true) {
+async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !isPlaceholder(shown)) {
   const words = ['SHOW', id, 'WORKER', 'HISTORY'];
   const { reply, node } = await cluster.exchange(() => words, { repeatable: true, deadline });
   let shown = fields(reply);

@@ -10,7 +10,7 @@ from . import _markers
 from ._client import _status
 from ._client._options import Duration, seconds
 from ._client._status import Snapshot, State
-from ._tasks import _capture
+from ._tasks import _cancelling, _capture
 from ._tasks._producer import Producer, deadline
 from .errors import JobFailed, NoResult, ResultExpired
 
@@ -98,23 +98,19 @@ class TaskHandle(Generic[R_co]):
         with deadline(self._timeout):
             return _public(await client._run(_status.look(client._core, self.id)))
 
-    def cancel(self) -> None:
+    def cancel(self, *, discard: bool = False) -> bool:
         if self._capture:
-            return self._capture._cancel(self.id)
+            return self._capture._cancel(self.id, discard=discard)
+        client = self._producer.blocking()
         with deadline(self._timeout):
-            client = self._producer.blocking()
-            if not client.cancel(self.id) and (id := client._run(_status.unfinished_redrive(client._core, self.id))):
-                client.cancel(id)
+            return client._run(_cancelling.cancel(client._core, client.cancel, self.id, discard=discard))
 
-    async def acancel(self) -> None:
+    async def acancel(self, *, discard: bool = False) -> bool:
         if self._capture:
-            return self.cancel()
+            return self.cancel(discard=discard)
+        client = self._producer.asyncio()
         with deadline(self._timeout):
-            client = self._producer.asyncio()
-            if await client.cancel(self.id):
-                return
-            if id := await client._run(_status.unfinished_redrive(client._core, self.id)):
-                await client.cancel(id)
+            return await client._run(_cancelling.cancel(client._core, client.cancel, self.id, discard=discard))
 
     def _result(self, job: Snapshot) -> R_co:
         if not _public(job).is_finished:

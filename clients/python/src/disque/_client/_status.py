@@ -116,14 +116,6 @@ def follow_redrives(core: Core, id: str) -> Call[Latest]:
     return latest
 
 
-def unfinished_redrive(core: Core, id: str) -> Call[str | None]:
-    """The ID of the unfinished job that a redrive has made of this one, if there is one."""
-    if not _ids.is_id(id) or (yield from show(core, id)).get("ended", b"dead") != b"dead":
-        return None
-    latest = yield from follow_redrives(core, id)
-    return latest.id if latest.reason is None else None
-
-
 def show(core: Core, id: str) -> Call[dict[str, Any]]:
     """Find a job on any node. One that this user may not read counts as unknown."""
     try:
@@ -203,7 +195,8 @@ def find(core: Core, id: str, *, any_replica: bool = False) -> Call[tuple[dict[s
             have_all_answered = False
             continue
         # A node that merely has a replica does not know whether the job is queued or with a worker.
-        if fields and (any_replica or fields["state"] in (b"queued", b"done") or fields.get("in-flight")):
+        is_enough = any_replica and not _is_placeholder(fields)
+        if fields and (is_enough or fields["state"] in (b"queued", b"done") or fields.get("in-flight")):
             return fields, have_all_answered
         best = best or fields
     return best, have_all_answered
@@ -221,6 +214,11 @@ def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
             return ids
         unfinished |= {id for id, each in zip(ids, requests, strict=True) if is_unfinished(to_fields(each.reply))}
     return [id for id in ids if id in unfinished]
+
+
+def _is_placeholder(fields: Mapping[str, Any]) -> bool:
+    """Whether the node only passes on an ACKJOB or a CANCEL of a job that it does not know."""
+    return fields.get("state") == b"acked" and fields["queue"] is None
 
 
 def is_unfinished(fields: Mapping[str, Any]) -> bool:

@@ -204,9 +204,15 @@ class Capture:
     def _look(self, id: str) -> Snapshot:
         return entry._snapshot if (entry := self._find(id)) else Snapshot("unknown")
 
-    def _cancel(self, id: str) -> None:
-        if (entry := self._find(id)) and entry._snapshot.state in ("prepared", "waiting"):
+    def _cancel(self, id: str, *, discard: bool = False) -> bool:
+        if not (entry := self._find(id)):
+            return False
+        if discard and entry._snapshot.error:  # The error stands for the dead letter.
+            entry._snapshot = replace(entry._snapshot, error=None)
+            return True
+        if entry._snapshot.state in ("prepared", "waiting"):
             entry._snapshot = replace(entry._snapshot, state="cancelled", reason="cancelled")
+        return entry._snapshot.state == "cancelled"
 
     def _commit(self, id: str) -> None:
         if (entry := self._find(id)) and entry._snapshot.state == "prepared":

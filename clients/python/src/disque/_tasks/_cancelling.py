@@ -1,0 +1,54 @@
+"""Cancels the job of a handle, or the job that a redrive has made of it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from .._client import _ids, _status
+from .._client._status import Latest
+from .._connection._protocol import Call, to_text
+from .._core import Core
+from .._work import log
+
+#: The `cancel` method of a client, which a subclass may override.
+Send = Callable[[str], object]
+
+_CANCELLED = ("cancelled", "replaced")
+
+
+def cancel(core: Core, send: Send, id: str, *, discard: bool) -> Call[bool]:
+    """Return whether the job is now cancelled, or its dead letter was deleted."""
+    latest = yield from _cancel_latest(core, send, id)
+    if latest.reason in _CANCELLED:
+        return True
+    has_letter = latest.dead_since is not None
+    if not (discard and _ids.is_id(id)):
+        if has_letter:
+            log.warning("job %s is not cancelled, since it has failed; discard=True deletes its dead letter", id)
+        return False
+    # The dead letter may exist although this user cannot see it.
+    if (yield "call", partial(send, _ids.of_dead_letter(latest.id))):
+        return True
+    if not has_letter:
+        return False
+    # Either this node has no replica of the dead letter, or a redrive has just taken it.
+    again = yield from _cancel_latest(core, send, id)
+    return again.id == latest.id or again.reason in _CANCELLED
+
+
+def _cancel_latest(core: Core, send: Send, id: str) -> Call[Latest]:
+    if (yield "call", partial(send, id)):
+        return Latest(id, "cancelled")
+    if not _ids.is_id(id):
+        return Latest(id, "")
+    shown = yield from _status.show(core, id)
+    # The state `acked` does not say how a job has ended.
+    if shown and shown["state"] != b"acked" and shown.get("ended") != b"dead":
+        # A node without a replica passes the command on, and counts nothing.
+        return Latest(id, to_text(shown.get("ended", b"cancelled")))
+    latest = yield from _status.follow_redrives(core, id)
+    if latest.reason is not None:
+        return latest
+    yield "call", partial(send, latest.id)
+    return Latest(latest.id, "cancelled")
