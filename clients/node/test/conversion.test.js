@@ -117,6 +117,25 @@ test('a value whose content JSON drops is refused, and one whose type it changes
   }
 });
 
+test('a value whose content JSON drops is refused only if the schema rejects it', async (t) => {
+  const [record, headers] = [z.record(z.string(), z.unknown()), new Headers({ a: 'b' })];
+  for (const value of [headers, new URLSearchParams('a=b'), new Error('no')]) {
+    await assert.rejects(deliver(t, record, value), { name: 'TypeError', message: /^the data is of the class/ });
+    const schema = z.object({ at: z.date(), any: z.any(), list: z.array(record) });
+    await assert.rejects(deliver(t, schema, { at: AT, any: value, list: [{}, value] }), /list\.1 is of the class/);
+  }
+  const accepted = [
+    [z.object({ id: z.number() }), { id: 1, headers }, { id: 1 }],
+    [z.object({ code: z.number() }), Object.assign(new Error('no'), { code: 7 }), { code: 7 }],
+    [z.object({ at: z.string(), any: z.any() }), { at: AT, any: headers }, { at: AT.toJSON(), any: {} }],
+    [record, new Headers(), {}],
+    [record, Uint8Array.of(7), { 0: 7 }],
+    [record, Object.assign(new (class Row {})(), { id: 1 }), { id: 1 }],
+  ];
+  for (const [schema, data, received] of accepted)
+    assert.deepEqual((await deliver(t, schema, data)).received, received);
+});
+
 test('an invalid time is refused, also where the schema would accept the null that JSON makes of it', async (t) => {
   const ofLibrary = { toJSON: () => null, valueOf: () => NaN };
   const renamed = z.object({ at: z.coerce.date() }).transform(({ at }) => ({ when: at }));

@@ -13,6 +13,7 @@ const { isPlain } = require('../json.js');
  * @property {string} kind
  * @property {string} [loss] Set if its content is dropped too.
  * @property {object} [invalid] The value, if it is an invalid time.
+ * @property {object} [opaque] The value, if it has content that its JSON lacks.
  */
 
 /** @param {Path} path */
@@ -45,7 +46,7 @@ function findChanges(value, path = [], changes = []) {
     let loss;
     if (!hasOwnJson && hasHiddenContent(value))
       loss = `is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`;
-    changes.push({ path: [...path], kind, loss });
+    changes.push({ path: [...path], kind, loss, opaque: loss && !isWholeInJson(value) ? value : undefined });
     if (hasOwnJson) findInvalidTimesInJson(value, path, changes);
     if (hasOwnJson || loss) return changes;
   }
@@ -91,6 +92,13 @@ function hasHiddenContent(value) {
   const members = Object.values(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(value)));
   return Symbol.toStringTag in value || members.some(({ get }) => get);
 }
+
+/** Whether it is a typed array, whose JSON has its numbers by index, or an empty collection. @param {any} value */
+const isWholeInJson = (value) =>
+  types.isTypedArray(value) ||
+  (typeof value.entries === 'function' &&
+    typeof value[Symbol.iterator] === 'function' &&
+    value[Symbol.iterator]().next().done);
 
 /** @param {Change} change */
 function refuseLoss({ path, loss }) {

@@ -18,7 +18,7 @@ const { findShadowedField, findUnknownFields, readDeeply } = require('./unknown-
  * @property {string} [problem] Why the schema rejects the data.
  * @property {Path[]} [unknown] The fields that the schema drops, because it does not know them.
  * @property {() => Promise<Path | undefined>} [findShadowed] Finds one of those that a later member of a union would keep.
- * @property {(changes: Change[]) => Promise<Change | undefined>} [findMisread] Finds a value that means something else as null.
+ * @property {(changes: Change[]) => Promise<Change | undefined>} [findMisread] Finds a value that the schema accepts only as its JSON, which means something else.
  * @property {Path[]} [guessedDates] Where text became a `Date` although the schema did not ask for one at that very path.
  */
 
@@ -68,7 +68,8 @@ async function applySchema(schema, json, side) {
         guessedDates,
         unknown,
         findShadowed: () => findShadowedField(schema, parse, unknown),
-        findMisread: (changes) => findMisreadNull(schema, parse, value, changes),
+        findMisread: async (changes) =>
+          (await findMisreadNull(schema, parse, value, changes)) ?? findRejectedOpaque(schema, parse, changes),
       };
     }
     const [data, known] = [parse(), dates.length + nulls.length];
@@ -132,6 +133,28 @@ async function findMisreadNull(schema, parse, output, changes) {
     if (differing || isRejected) return differing ?? suspects[0];
   }
   return undefined;
+}
+
+/**
+ * JSON writes a value such as `Headers` as `{}`. Resolves to such a value if the schema accepts only that, and not the value.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse
+ * @param {Change[]} changes
+ */
+async function findRejectedOpaque(schema, parse, changes) {
+  const rejects = async (/** @type {Change[]} */ some) => {
+    const data = some.reduce((all, { path, opaque }) => replaceAt(all, [path], () => opaque), parse());
+    return !(await outputOf(schema, data));
+  };
+  let suspects = changes.filter(({ opaque }) => opaque);
+  if (suspects.length === 0 || !(await rejects(suspects))) return undefined;
+  // A binary search names the right one with few validations.
+  while (suspects.length > 1) {
+    const half = suspects.splice(0, suspects.length >> 1);
+    if (await rejects(half)) suspects = half;
+  }
+  return suspects[0];
 }
 
 /** Whether it is what `Number`, `String` or `Date` makes of null. @param {unknown} value */

@@ -214,7 +214,7 @@ class Task {
     const reading = this.#schema ? await applySchema(this.#schema, json, 'producer') : { value: JSON.parse(json) };
     const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
     if (reading.problem) throw misfit(reading.problem);
-    const misread = await reading.findMisread?.(changes);
+    const misread = changes.length > 0 && (await reading.findMisread?.(changes));
     if (misread) refuseLoss({ loss: 'is undefined, and would arrive as a coerced null', ...misread });
     const shadowed = await reading.findShadowed?.();
     if (shadowed) throw misfit(`${describeLoss([shadowed])}. Give each member of the union a literal field`);
