@@ -104,12 +104,14 @@ def test_delay_counts_from_the_call_and_ttl_from_the_sending(shop, queue):
     now = datetime.now(timezone.utc)
     future, past = ((now + timedelta(days=days)).isoformat() for days in (4, -1))
     cases = [{"delay": 3 * DAY, "ttl": 5 * DAY}, {"delay": 60}, {"at": future}, {"at": past, "ttl": 600}]
+    cases += [{"delay": 3 * DAY, "ttl": 2.5 * DAY}]
     shop.order(*(call(number, f"{queue}{number}", **options) for number, options in enumerate(cases)))
     yesterday = "datetime(created, '-1 day')" if "sqlite" in shop.kind else "created - interval '1 day'"
     shop.sql(f"UPDATE disque_outbox SET created = {yesterday}")
     shop.flush()
     [delayed], [dated] = shop.jobs(f"{queue}0"), shop.jobs(f"{queue}2")
     assert [round(seconds / 3600) for seconds in (delayed["delay"], delayed["ttl"], dated["delay"])] == [48, 120, 96]
+    assert round(shop.jobs(f"{queue}4")[0]["ttl"] / 3600) == 48 + 60, "the TTL does not begin after the delay"
     assert shop.take(f"{queue}1", 1) + shop.take(f"{queue}3", 1) == ["1", "3"]
 
 
@@ -171,7 +173,7 @@ def test_a_refused_row_waits_and_its_group_continues(shop, queue, options, code)
 
 def test_each_invalid_option_counts_as_err(shop, queue):
     cases = [{"max_len": -1}, {"replicate": 0}, {"ttl": 0}, {"group": ""}, {"key": "k" * 2000}, {"max_attempts": -1}]
-    cases += [{"delay": 900, "ttl": 1}, {"backoff": [2, 1]}, {"attributes": {"a": "x" * 5000}}]
+    cases += [{"backoff": [2, 1]}, {"attributes": {"a": "x" * 5000}}]
     shop.order(*(call(number, queue, **options) for number, options in enumerate(cases)))
     shop.flush()
     assert [row.due and row.error[:4] for row in shop.rows()] == ["ERR "] * len(cases)

@@ -135,7 +135,11 @@ class Sender {
       const delay = options.delay && Math.max(0, Math.ceil(createdAt + options.delay - performance.now()));
       const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
       const memberIds = members && [...(options.after ?? []), ...members];
-      const adding = withCall(withDefaults(stated, policy, memberIds), { deadline, memberIds, withState });
+      const adding = withCall(withDefaults(stated, policy, memberIds, options.delay), {
+        deadline,
+        memberIds,
+        withState,
+      });
       await this.#disque.add(row.queue, body, adding);
       round.sent.push(row.id);
       return true;

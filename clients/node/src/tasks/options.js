@@ -18,6 +18,7 @@ const DEFAULT_KEEP = 3_600_000;
 const DEFAULT_TTL = 30 * 86_400_000;
 /** How long the jobs of a worker that has died wait for another. */
 const DEFAULT_LEASE = 60_000;
+const MIN_LEASE = 1000;
 /** The lease that the server gives by default: a tenth of the TTL, up to this limit. */
 const SERVER_LEASE = 300_000;
 /** The attribute that tells a worker not to apply its task's options to a job. */
@@ -96,9 +97,10 @@ const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep:
  * @param {Options} options
  * @param {import('../policies.js').SetFields} policy
  * @param {string[]} [memberIds] The members of a callback, which its TTL must outlast.
+ * @param {number} [statedDelay] The whole delay, if a part of it has passed in an outbox.
  * @returns {Options}
  */
-function withDefaults(options, policy, memberIds = []) {
+function withDefaults(options, policy, memberIds = [], statedDelay = options.delay) {
   const wait = 60_000 * memberIds.filter(isJobId).reduce((longest, id) => Math.max(longest, ttlMinutes(id)), 0);
   const defaults = {};
   if (policy['max-deliveries'] === undefined) defaults.maxDeliveries = DEFAULT_ATTEMPTS;
@@ -108,7 +110,20 @@ function withDefaults(options, policy, memberIds = []) {
   // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
   const ttl = options.ttl ?? (policy.ttl === undefined ? DEFAULT_TTL : milliseconds(policy.ttl));
   if (policy.retry === undefined && ttl / 10 > DEFAULT_LEASE) defaults.retry = DEFAULT_LEASE;
-  return Object.assign(defaults, options);
+  if (!(options.ttl > 0 && Number(options.ttl) <= statedDelay)) return Object.assign(defaults, options);
+  // This TTL counts from the end of the delay. The server would derive the lease from the extended one.
+  if (policy.retry === undefined) defaults.retry ??= Math.max(MIN_LEASE, Math.round(ttl / 10));
+  return Object.assign(defaults, options, { ttl: Number(options.delay) + Number(ttl) });
+}
+
+/**
+ * @param {string} queue
+ * @param {Options} options
+ */
+function warnOfShortTtl(queue, { delay, ttl }) {
+  if (!(ttl / 2 < delay && delay < Number(ttl))) return;
+  const text = 'the ttl includes the delay, so the job expires soon after it is due. With at, it starts then';
+  warnOnce('DISQUE_MISLEADING_OPTION', `task ${queue}: ${text}`, `ttl ${queue}`);
 }
 
 module.exports = {
@@ -117,6 +132,7 @@ module.exports = {
   OWN_OPTIONS,
   readOptions,
   mergeOptions,
+  warnOfShortTtl,
   withPlainDefaults,
   withDefaults,
 };

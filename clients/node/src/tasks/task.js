@@ -17,7 +17,7 @@ const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
 const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
-const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
+const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
 const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
 
 /**
@@ -152,16 +152,10 @@ class Task {
     const changes = items.map((data) => findChanges(data));
     // A schema may drop such a value, or need only what JSON keeps of it.
     if (!this.#schema) changes.flat().forEach(refuseLoss);
-    return {
-      jsons,
-      changes,
-      options: mergeOptions(
-        this.#options,
-        readOptions(this.queue, options, [...BATCH_OPTIONS, ...others]),
-        this.#declared,
-      ),
-      batch: batchOf(options ?? {}),
-    };
+    const own = readOptions(this.queue, options, [...BATCH_OPTIONS, ...others]);
+    const merged = mergeOptions(this.#options, own, this.#declared);
+    warnOfShortTtl(this.queue, merged);
+    return { jsons, changes, options: merged, batch: batchOf(options ?? {}) };
   }
 
   /**

@@ -100,6 +100,8 @@ class Outbox:
         if not isinstance(task, Task):
             raise TypeError(f"the outbox needs a task, as @worker.task returns it, not {type(task).__name__}")
         body, options = task._single_job(args, kwargs)
+        if "ttl" in task.options:  # The sender extends it by what is then left of the delay.
+            options["ttl"] = task.options["ttl"]
         self._tasks[task.queue] = task
         with _tracing.tracer.send(task.queue, options.get("attributes")) as sending:
             if sending.attributes:

@@ -25,9 +25,7 @@ class StoredJob(NamedTuple):
     def add_options(self, age: float = 0.0) -> dict[str, Any]:
         """Return the options with the defaults of tasks, for a row that was inserted `age` seconds ago."""
         options = cast(JobOptions, {**_task_options.DEFAULTS, **self.options})
-        if delay := self.options.get("delay"):
-            options["delay"] = max(0, delay - max(0, age))
-        return _task_options.for_add(options, options)
+        return _task_options.for_add(options, options, max(0, age))
 
 
 class _Codec(NamedTuple):

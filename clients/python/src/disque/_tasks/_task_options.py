@@ -60,6 +60,12 @@ def warn_of_retry(queue: str, retry: object, attempts_option: str) -> None:
         warn(queue, f"retry={retry} is a lease in seconds. For retries use {attempts_option}, or else write lease")
 
 
+def warn_of_short_ttl(queue: str, options: JobOptions) -> None:
+    delay, ttl = options.get("delay"), options.get("ttl")
+    if delay and ttl and seconds(ttl) / 2 < seconds(delay) < seconds(ttl):
+        warn(queue, "the ttl includes the delay, so the job expires soon after it is due. With at=, it starts then")
+
+
 @functools.cache
 def warn(queue: str, text: str) -> None:
     """Each warning is logged once. `warnings.warn` would fail programs that turn warnings into errors."""
@@ -75,14 +81,24 @@ def merge(defaults: JobOptions, options: JobOptions) -> JobOptions:
     return merged
 
 
-def for_add(options: JobOptions, declared: JobOptions) -> dict[str, Any]:
-    """The keyword arguments of `Disque.add` for a job with these options, of a task that has `declared` its own."""
-    ttl = options.get("ttl")
-    added: dict[str, Any] = {"ttl": Fallback(DEFAULT_TTL + seconds(options.get("delay") or 0))}
+def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict[str, Any]:
+    """The keyword arguments of `Disque.add` for a job with these options, of a task that has `declared` its own.
+
+    `age` is the seconds that the job has waited in an outbox, which count towards its delay.
+    """
+    ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
+    delay_left = max(0, delay - age) if age else delay
+    added: dict[str, Any] = {"ttl": Fallback(DEFAULT_TTL + delay_left)}
     # With a short TTL, the server's default of a tenth of it leaves time for another attempt.
     if ttl is None or seconds(ttl) >= 10 * DEFAULT_LEASE:
         added["retry"] = Fallback(DEFAULT_LEASE)
     added |= options
+    if delay and age:
+        added["delay"] = delay_left
+    if delay and ttl and 0 < seconds(ttl) <= delay:
+        # The server counts a TTL from the command, and would derive the lease from the extended one.
+        added["ttl"] = delay_left + seconds(ttl)
+        added.setdefault("retry", Fallback(max(1, seconds(ttl) / 10)))
     if "timeout" in options:
         added["timeout"] = add_timeout(options["timeout"])
     if _looks_like_default(options, declared):
