@@ -14,7 +14,7 @@ const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
-const { CALL, CLUSTER, NACK_REPORT, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { CALL, CAPTURE, CLUSTER, NACK_REPORT, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
 const { parseData, withoutMarker } = require('./markers.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
@@ -341,7 +341,7 @@ class Disque {
   }
 
   cancel(...ids) {
-    return this.#onJobs('CANCEL', ids.flat());
+    return this.#onCapturedJobs('CANCEL', ids.flat());
   }
 
   async nack(ids, all) {
@@ -387,7 +387,16 @@ class Disque {
   }
 
   enqueue(...ids) {
-    return this.#onJobs('ENQUEUE', ids.flat());
+    return this.#onCapturedJobs('ENQUEUE', ids.flat());
+  }
+
+  /** Like `#onJobs`, but the jobs that a capture has do not reach the server. */
+  async #onCapturedJobs(command, ids) {
+    const capture = CAPTURE.current;
+    if (!capture) return this.#onJobs(command, ids);
+    let count = 0;
+    for (const id of ids.filter(capture.has)) count += Number(await capture.apply(command, id));
+    return count + (await this.#onJobs(command, ids.filter((id) => !capture.has(id))));
   }
 
   async length(queue) {

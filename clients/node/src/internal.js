@@ -33,6 +33,8 @@ const REPORT = Symbol('report');
  * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
  * @property {(queue: string, bodies: string[], options: Record<string, any>) => Promise<string[]>} add
  * @property {(queue: string, id: string) => { id: string, queue: string }} handle
+ * @property {(id: string) => boolean} has
+ * @property {(command: 'ENQUEUE' | 'CANCEL', id: string) => Promise<boolean>} apply Resolves to whether the job has changed.
  * @property {object} owner
  */
 

@@ -48,5 +48,5 @@ export interface Capture extends Disposable {
   restore(): void;
 }
 
-/** Records the jobs of all tasks in this process instead of sending them, until `restore`. Other methods of `Disque` are not affected. */
+/** Records the jobs of all tasks in this process instead of sending them, until `restore`. Of `Disque`, only `enqueue` and `cancel` of these jobs are affected. */
 export function capture(options?: CaptureOptions): Capture;

@@ -82,3 +82,25 @@ test('keys deduplicate, a cancelled job does not run, and only one capture is ac
   assert.deepEqual(ran, ['first', 'final']);
   assert.throws(() => capture(), /already captured/);
 });
+
+for (const eager of [false, true]) {
+  test(`a prepared task runs only after its commit, ${eager ? 'eagerly' : 'on demand'}`, async (t) => {
+    const { worker, tasks } = setUp(t, { eager });
+    const [{ disque }, ran] = [worker, []];
+    const task = worker.task('q', (number) => void ran.push(number), { prepared: 30_000, key: 'k' });
+    const [open, dropped, checked, committed] = await Promise.all([0, 1, 2, 3].map((number) => task.enqueue(number)));
+    await tasks.run();
+    assert.deepEqual([ran, await dropped.cancel(), await disque.cancel(checked.id)], [[], true, 1]);
+    const commit = await worker.task('commit', () => disque.enqueue(dropped.id, checked.id, committed.id)).enqueue();
+    if (!eager) await tasks.run();
+    assert.deepEqual([ran, await commit.result(), (await open.status()).state], [[3], 1, 'prepared']);
+  });
+}
+
+test('a failed task is not cancelled, but can be discarded', async (t) => {
+  const { worker, tasks } = setUp(t);
+  const handle = await worker.task('q', () => Promise.reject(new RangeError('no'))).enqueue();
+  await assert.rejects(tasks.run(), RangeError);
+  const outcomes = await Promise.all([false, true, true].map((discard) => handle.cancel({ discard })));
+  assert.deepEqual(outcomes, [false, true, false]);
+});

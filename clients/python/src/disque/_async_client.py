@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import _results
 from ._async_wire import AsyncWire
-from ._client import _features
+from ._client import _captured, _features
 from ._client._options import AddOptions, Duration
 from ._connection._protocol import Word, to_text
 from ._core import ROUNDS, Core
@@ -92,7 +92,8 @@ class Disque:
 
     async def cancel(self, *ids: str) -> int:
         """Ends jobs wherever they are; their workers learn of it when they ask for more time."""
-        return await self._run(self._core.on_jobs("CANCEL", ids))
+        count, others = _captured.divert("CANCEL", ids)
+        return count + await self._run(self._core.on_jobs("CANCEL", others))
 
     async def fast_ack(self, *ids: str) -> int:
         """The same with fewer messages between nodes; during failures jobs may be delivered again."""
@@ -117,7 +118,10 @@ class Disque:
 
     async def enqueue(self, *ids: str) -> int:
         """Queues jobs now, whatever they wait for."""
-        return await self._run(self._core.on_jobs("ENQUEUE", ids))
+        count, others = _captured.divert("ENQUEUE", ids)
+        if count and _captured.active and _captured.active._eager:
+            await _captured.active.arun()
+        return count + await self._run(self._core.on_jobs("ENQUEUE", others))
 
     async def delete(self, *ids: str) -> int:
         """Deletes jobs from one node, without telling the others."""

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _results
-from ._client import _features
+from ._client import _captured, _features
 from ._core import ROUNDS, Core
 from ._client._options import AddOptions, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
@@ -117,7 +117,8 @@ class Disque:
 
     def cancel(self, *ids: str) -> int:
         """Ends jobs wherever they are; their workers learn of it when they ask for more time."""
-        return self._run(self._core.on_jobs("CANCEL", ids))
+        count, others = _captured.divert("CANCEL", ids)
+        return count + self._run(self._core.on_jobs("CANCEL", others))
 
     def fast_ack(self, *ids: str) -> int:
         """The same with fewer messages between nodes; during failures jobs may be delivered again."""
@@ -143,7 +144,10 @@ class Disque:
 
     def enqueue(self, *ids: str) -> int:
         """Queues jobs now, whatever they wait for."""
-        return self._run(self._core.on_jobs("ENQUEUE", ids))
+        count, others = _captured.divert("ENQUEUE", ids)
+        if count and _captured.active and _captured.active._eager:
+            _captured.active.run()
+        return count + self._run(self._core.on_jobs("ENQUEUE", others))
 
     def delete(self, *ids: str) -> int:
         """Deletes jobs from one node, without telling the others."""
