@@ -96,6 +96,11 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     }
     for (const [code, message] of [
       ['exports.worker = later.then(() => Promise.reject(new Error("no database")));', /no database/],
+      ['exports.worker = new Promise(() => {});', /could settle the promise that app.cjs exports as worker/],
+      [
+        'exports.db = new Promise((_, reject) => setTimeout(reject, 9000)); exports.worker = later.then(declare);',
+        /still waiting for the promise that app.cjs exports as db\. .* app.cjs:NAME/,
+      ],
       ['exports.worker = worker.onStart(declare);', /give disque-worker a promise of the worker/],
     ]) {
       const { log, ended } = start(code);

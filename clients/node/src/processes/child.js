@@ -12,6 +12,8 @@ const { IS_LOADING, PROTOCOL, SERVE, onOrder, sendReport } = require('./protocol
 
 /** How often the process shows its supervisor that its event loop runs. */
 const HEARTBEAT = 10_000;
+/** When the process first says what it waits for while it loads the application. The interval then doubles. */
+const SLOW_LOAD = 5000;
 
 /** @type {import('./worker-process.js').ProcessSettings} */
 const settings = JSON.parse(process.argv.splice(2)[0]);
@@ -23,17 +25,59 @@ class LoadError extends Error {}
 /** @param {any} value */
 const isWorker = (value) => typeof value?.[SERVE]?.protocol === 'number';
 
+/**
+ * Waits for a step of loading, and logs it while it takes long. Fails if nothing is left that could settle it.
+ *
+ * @template T
+ * @param {Promise<T>} promise
+ * @param {() => string} describe
+ * @returns {Promise<T>}
+ */
+function awaitLoading(promise, describe) {
+  let delay = SLOW_LOAD;
+  const remind = () => {
+    console.error(`disque-worker: still waiting for ${describe()}`);
+    timer = setTimeout(remind, (delay = Math.min(2 * delay, 100 * SLOW_LOAD))).unref();
+  };
+  let timer = setTimeout(remind, delay).unref();
+  // The channel to the supervisor alone must not keep the event loop alive.
+  process.channel?.unref();
+  return new Promise((resolve, reject) => {
+    const onIdle = () => reject(new LoadError(`nothing is left that could settle ${describe()}`));
+    process.once('beforeExit', onIdle);
+    promise.finally(() => process.off('beforeExit', onIdle)).then(resolve, reject);
+  }).finally(() => {
+    clearTimeout(timer);
+    process.channel?.ref();
+  });
+}
+
+/**
+ * Resolves to the values of the exported promises.
+ *
+ * @param {[string, unknown][]} entries The names and values of the exports.
+ */
+function awaitExports(entries) {
+  const promises = entries.filter(([, value]) => types.isPromise(value));
+  const pending = new Set(promises.map(([name]) => name));
+  const values = promises.map(([name, value]) => Promise.resolve(value).finally(() => pending.delete(name)));
+  const hint = promises.length > 1 ? `. To wait only for the worker, name it with ${settings.file}:NAME` : '';
+  const describe = () => `the promise that ${settings.file} exports as ${[...pending].join(', ')}${hint}`;
+  return awaitLoading(Promise.all(values), describe);
+}
+
 /** @returns {Promise<(settings: import('./worker-process.js').ProcessSettings) => Promise<boolean>>} */
 async function loadWorker() {
   const { file, exportName } = settings;
   Reflect.set(globalThis, IS_LOADING, true);
-  const loaded = await import(pathToFileURL(resolve(file)).href);
+  const loaded = await awaitLoading(import(pathToFileURL(resolve(file)).href), () => `the import of ${file}`);
   // The exports of a CommonJS module are its default export.
   const isCommonJs = typeof loaded.default === 'object' && !isWorker(loaded.default);
   const exported = { ...loaded, ...(isCommonJs ? loaded.default : {}) };
-  let values = exportName ? [exported[exportName]] : Object.values(exported);
+  const entries = Object.entries(exported).filter(([name]) => !exportName || name === exportName);
+  let values = entries.map(([, value]) => value);
   // An application that starts asynchronously exports a promise of its worker. Beside a worker, a promise is something else.
-  if (!values.some(isWorker)) values = await Promise.all(values.filter(types.isPromise));
+  if (!values.some(isWorker)) values = await awaitExports(entries);
   Reflect.set(globalThis, IS_LOADING, false);
   const found = new Set(values.filter(isWorker));
   if (found.size > 1) throw new LoadError(`${file} exports several workers; choose one with ${file}:NAME`);
