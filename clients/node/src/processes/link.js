@@ -65,7 +65,7 @@ class SupervisorLink {
   #disque;
   #maxTasks;
   #maxMemory;
-  #isWorn = false;
+  #needsReplacement = false;
   /** @type {WorkerControls | undefined} */
   #worker;
   /** @type {unknown} The list of members that was last reported. The client replaces it whenever it asks the cluster. */
@@ -110,7 +110,7 @@ class SupervisorLink {
       case 'resume':
         this.quota = order.type === 'retire' ? 0 : Infinity;
         this.isRetiring = order.type === 'retire';
-        this.#isWorn = true;
+        this.#needsReplacement = true;
         return this.#worker?.wake();
       case 'isolation':
         return this.#onAnswer.get(order.id)?.(order.place);
@@ -220,15 +220,15 @@ class SupervisorLink {
     const isFirst = this.#released.push({ id, token, ending }) === 1;
     if (this.isIsolator) this.flush();
     else if (isFirst) this.#releaseTimer.refresh();
-    if (this.#maxMemory === undefined || this.#isWorn) return;
+    if (this.#maxMemory === undefined || this.#needsReplacement) return;
     const used = process.memoryUsage.rss();
     if (used > this.#maxMemory) this.#wearOut(`it uses ${Math.round(used / 2 ** 20)} MB of memory`);
   }
 
   /** Asks for a replacement, and fetches no more unless the supervisor says so. @param {string} why */
   #wearOut(why) {
-    if (this.#isWorn) return;
-    this.#isWorn = true;
+    if (this.#needsReplacement) return;
+    this.#needsReplacement = true;
     this.quota = 0;
     this.send({ type: 'worn', why });
   }

@@ -123,7 +123,7 @@ class Supervisor {
       return;
     }
     const wanted = this.#settings.processes;
-    for (const each of this.#processes) if (each.isWorn && !each.isRetiring) this.#replace(each);
+    for (const each of this.#processes) if (each.needsReplacement && !each.isRetiring) this.#replace(each);
     const active = () =>
       this.processes.filter(
         ({ isIsolator, isRetiring, awaitsReplacement }) => !isIsolator && !isRetiring && !awaitsReplacement,

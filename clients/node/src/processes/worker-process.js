@@ -42,11 +42,11 @@ class WorkerProcess {
   isReady = false;
   /** @type {boolean | undefined} Whether a node has answered its latest fetch. It is undefined until the first has ended. */
   isAnswered;
-  /** Whether it needs a replacement, since it has a hung job or has reached a limit. */
-  isWorn = false;
+  /** Whether it has a hung job or has reached a limit. */
+  needsReplacement = false;
   /** Whether it has a job that only its end can stop. */
   hasHung = false;
-  /** Whether it is worn, and keeps fetching until its replacement is ready. */
+  /** Whether it keeps fetching until its replacement is ready. */
   awaitsReplacement = false;
   /** Whether it fetches no more jobs, and will end. */
   isRetiring = false;
@@ -222,8 +222,8 @@ class WorkerProcess {
 
   /** @param {string} why */
   #wearOut(why) {
-    if (!this.isWorn) log(`process ${this.pid} is to end, since ${why}`);
-    this.isWorn = true;
+    if (!this.needsReplacement) log(`process ${this.pid} is to end, since ${why}`);
+    this.needsReplacement = true;
   }
 
   /** @param {{ id: string, isInHook: boolean }[]} candidates The jobs that may be what blocks the event loop. All are beyond their time limits. */
