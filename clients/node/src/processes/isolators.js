@@ -39,11 +39,11 @@ class Isolators {
     const isolator = free ?? (active.length < this.#limit ? this.#spawn() : undefined);
     if (!isolator) return refuse(request);
     this.#states.set(isolator, { ...this.#states.get(isolator), request });
-    this.tend(isolator);
+    this.assignOrStop(isolator);
   }
 
   /** Gives an isolator its suspect once it is ready, and stops it when no suspects come. @param {WorkerProcess} isolator */
-  tend(isolator) {
+  assignOrStop(isolator) {
     const state = this.#states.get(isolator);
     if (!state || !(isolator.isReady || isolator.isRetiring)) return;
     const { request } = state;

@@ -183,7 +183,7 @@ class Supervisor {
   #onReport(child, report) {
     const { type } = report;
     if (type === 'worn' || type === 'hung' || type === 'stopped') this.#update();
-    if (child.isIsolator) return this.#isolators.tend(child);
+    if (child.isIsolator) return this.#isolators.assignOrStop(child);
     if (type === 'nodes' && !child.isRetiring) this.#known = report.known;
     if (type === 'scheduled' && !child.isRetiring) this.#hasScheduled = true;
     if (type === 'fetch') this.#failedStarts = 0;
