@@ -64,9 +64,10 @@ class TaskHandle(Generic[R_co]):
         return f"TaskHandle({self.id!r})"
 
     def result(self, timeout: Duration = 30.0) -> R_co:
-        """Wait for what the function returns.
+        """Wait up to `timeout` seconds for the job to end, and return what its function has returned.
 
-        Raises `TimeoutError`, `JobFailed` if the job has failed for good, or `ResultExpired` if it ended too long ago.
+        Raises `TimeoutError` if the job has not ended, `JobFailed` if it was dead-lettered or cancelled or has expired,
+        `ResultExpired` if it ended too long ago, and `NoResult` if its result was not stored.
         """
         if self._capture:
             return self._result(self._capture._look(self.id))
@@ -76,6 +77,7 @@ class TaskHandle(Generic[R_co]):
             return self._result(client._run(waiting))
 
     async def aresult(self, timeout: Duration = 30.0) -> R_co:
+        """Like `result`, for a coroutine."""
         if self._capture:
             return self.result()
         client = self._producer.asyncio()
@@ -84,7 +86,10 @@ class TaskHandle(Generic[R_co]):
             return self._result(await client._run(waiting))
 
     def status(self) -> TaskStatus:
-        """Where the job stands now. It does not wait for the job."""
+        """Return where the job stands now, without waiting for it.
+
+        Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
+        """
         if self._capture:
             return _public(self._capture._look(self.id))
         client = self._producer.blocking()
@@ -92,6 +97,7 @@ class TaskHandle(Generic[R_co]):
             return _public(client._run(_status.look(client._core, self.id)))
 
     async def astatus(self) -> TaskStatus:
+        """Like `status`, for a coroutine."""
         if self._capture:
             return self.status()
         client = self._producer.asyncio()
@@ -99,6 +105,13 @@ class TaskHandle(Generic[R_co]):
             return _public(await client._run(_status.look(client._core, self.id)))
 
     def cancel(self, *, discard: bool = False) -> bool:
+        """End the job, and return whether it is now cancelled. Running code learns of it from `job.cancellation`.
+
+        Returns false if the job had already succeeded, failed or expired, or if no node remembers it. A failed job
+        stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result is true.
+
+        Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
+        """
         if self._capture:
             return self._capture._cancel(self.id, discard=discard)
         client = self._producer.blocking()
@@ -106,6 +119,7 @@ class TaskHandle(Generic[R_co]):
             return client._run(_cancelling.cancel(client._core, client.cancel, self.id, discard=discard))
 
     async def acancel(self, *, discard: bool = False) -> bool:
+        """Like `cancel`, for a coroutine."""
         if self._capture:
             return self.cancel(discard=discard)
         client = self._producer.asyncio()

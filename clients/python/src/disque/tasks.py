@@ -76,7 +76,10 @@ class Task(Generic[P, R_co]):
         return self.function(*args, **kwargs)
 
     def using(self, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
-        """The same task with other options of `Disque.add`, such as `delay` or `at`."""
+        """Return a copy of the task with other options of `Disque.add`, such as `delay` or `at`.
+
+        Raises `TypeError` for an unknown option.
+        """
         task = copy.copy(self)
         task.options = _task_options.merge(self.options, _task_options.normalize(self.queue, options))
         return task
@@ -96,21 +99,29 @@ class Task(Generic[P, R_co]):
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
+        """Add a job with these arguments, and return its handle. If its key is taken, return that job's handle.
+
+        Raises `TypeError` for arguments that do not fit or cannot be sent, `ValueError` for options that conflict, and
+        `Refused` if the server declines the job. After `Unreachable` no job was added, and after `ReplyLost` it may
+        have been.
+        """
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
             body = self._wrap(body, self._add_barriers(options))
             return self.handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
+        """Like `enqueue`, for a coroutine."""
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
             body = self._wrap(body, await self._aadd_barriers(options))
             return self.handle(await self._producer.aadd(self, self.queue, body, options))
 
     def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
-        """Enqueue up to 10,000 jobs in one command, all or none. Each call is a tuple of arguments, or a dict of them.
+        """Enqueue up to 10,000 jobs in one command, all or none, and return their handles in order.
 
-        The jobs have no key, so they are not sent again after `ReplyLost`.
+        Each call is a tuple of arguments, or a dict of them. Raises what `enqueue` does. The jobs have no key, so they
+        are not sent again after `ReplyLost`.
         """
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
@@ -119,6 +130,7 @@ class Task(Generic[P, R_co]):
             return [self.handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
 
     async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+        """Like `enqueue_many`, for a coroutine."""
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
             barriers = await self._aadd_barriers(options) if bodies else []
@@ -135,6 +147,7 @@ class Task(Generic[P, R_co]):
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
+        """Return the handle of a job that any process has enqueued. It does not check that the job exists."""
         load = self._conversion.load_result
         is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
         return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
