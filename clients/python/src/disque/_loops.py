@@ -19,7 +19,10 @@ class _Entry(NamedTuple):
 
 
 class LoopCores:
-    """All cores share the settings and the known nodes of `template`, which never connects."""
+    """Gives an asyncio client one `Core` for each event loop.
+
+    All cores share the settings and the known nodes of `template`, which never connects.
+    """
 
     def __init__(self, template: Core) -> None:
         self._template = template

@@ -42,7 +42,10 @@ class Store(Protocol):
 
 
 class Chord:
-    """A frozen chord can run several times with one group ID. Each run has a token, and its own part of the log."""
+    """The stored state of one chord.
+
+    A frozen chord can run several times with one group ID. Each run has a token, and its own part of the log.
+    """
 
     def __init__(self, backend: Any, store: Store, group_id: str, ttl: float) -> None:
         self._backend = backend

@@ -65,9 +65,10 @@ def seconds_until_eta(message: Message) -> float | None:
 
 
 class Revocations:
-    """Workers forget revoked IDs when they restart, and a delayed task can outlive them. So the servers keep a record.
+    """The IDs of revoked tasks.
 
-    A record is a job with the task's ID as its key. It is delayed for its whole life, so that it is not a backlog.
+    Workers forget revoked IDs when they restart, and a delayed task can outlive them. So the servers keep a record. A
+    record is a job with the task's ID as its key. It is delayed for its whole life, so that it is not a backlog.
     """
 
     def __init__(self, disque: Disque, prefix: str, ttl: float) -> None:

@@ -22,7 +22,10 @@ Attempt = futures.Future[Any] | asyncio.Future[Any]
 
 
 class Connector:
-    """It takes no lock: whoever removes an attempt from `_late` owns it."""
+    """Opens connections, and keeps the attempts that outlast their call.
+
+    It takes no lock: whoever removes an attempt from `_late` owns it.
+    """
 
     def __init__(self, start: Callable[[Address], Attempt], drop: Callable[[Any], None]) -> None:
         self._start = start

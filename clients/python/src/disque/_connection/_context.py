@@ -9,7 +9,10 @@ T = TypeVar("T")
 
 
 class Assignment(Generic[T]):
-    """It avoids the helpers of `contextlib`, which are slow enough to show in the cost of an enqueue."""
+    """A context manager that sets a context variable.
+
+    It avoids the helpers of `contextlib`, which are slow enough to show in the cost of an enqueue.
+    """
 
     def __init__(self, variable: ContextVar[T], value: T) -> None:
         self._variable = variable

@@ -27,7 +27,10 @@ FORGET_AFTER = 10.0
 
 
 class Outage:
-    """It takes no lock, and does not outlast a fork, which its threads do not either."""
+    """Tracks a period in which no node answers, and probes the silent addresses.
+
+    It takes no lock, and does not outlast a fork, which its threads do not either.
+    """
 
     def __init__(self, on_answer: Callable[[Address], None]) -> None:
         self._on_answer = on_answer

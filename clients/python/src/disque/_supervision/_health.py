@@ -22,7 +22,10 @@ EXIT_REASONS = ("retired", "crashed", "frozen", "start_failed")
 
 
 class Health:
-    """The supervisor's loop writes the attributes, and the threads of the HTTP server read them."""
+    """The state behind the health checks and metrics.
+
+    The supervisor's loop writes the attributes, and the threads of the HTTP server read them.
+    """
 
     def __init__(self, children: list[Child], requests: StopRequests) -> None:
         self._children = children

@@ -23,7 +23,10 @@ PUT_BACK_TIMEOUT = 3.0
 
 
 class LeaseKeeper:
-    """It works in a thread, so that a silent node does not hold up the supervisor. It connects on first use."""
+    """Renews the leases of a worker process that is blocked.
+
+    It works in a thread, so that a silent node does not hold up the supervisor. It connects on first use.
+    """
 
     def __init__(self, topology: Topology) -> None:
         self._disque = Disque(topology, rounds=1)

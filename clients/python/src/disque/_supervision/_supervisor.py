@@ -41,7 +41,10 @@ ORPHANS_AT_ONCE = 8
 
 
 class Supervisor:
-    """If a process ends with a `FATAL` error, the others are stopped and `run` raises it."""
+    """Starts, watches and replaces worker processes.
+
+    If a process ends with a `FATAL` error, the others are stopped and `run` raises it.
+    """
 
     def __init__(self, start: Starter, processes: int, poll: Callable[[StopRequests], None] | None = None) -> None:
         """`poll` is called regularly, and can request a stop as a signal does."""

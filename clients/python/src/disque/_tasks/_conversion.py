@@ -46,7 +46,10 @@ def signature(function: Callable[..., object], *, follow_wrapped: bool = True) -
 
 
 class Conversion:
-    """For one function. Annotations are read at first use, when the names that they refer to are defined."""
+    """Converts the arguments and the result of one function to JSON and back.
+
+    Annotations are read at first use, when the names that they refer to are defined.
+    """
 
     def __init__(self, function: Callable[..., object]) -> None:
         self.signature = signature(function)

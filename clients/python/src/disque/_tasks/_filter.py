@@ -26,7 +26,10 @@ _WRAPPED = ("schema", "lax_schema", "json_schema")
 
 
 class Filter:
-    """For one annotation. Raises `ValueError` rather than pass on a secret, or an object that it cannot filter."""
+    """Reduces a value to the fields that one annotation declares.
+
+    Raises `ValueError` rather than pass on a secret, or an object that it cannot filter.
+    """
 
     def __init__(self, root: Schema, classes: Set[type]) -> None:
         self._root = root

@@ -36,7 +36,10 @@ _OMISSIONS: tuple[Omission, ...] = (
 
 
 class Converter:
-    """For one annotation. `None` always passes. Each method raises `ValueError` for a value that does not fit."""
+    """Converts the values of one annotation to JSON and back.
+
+    `None` always passes. Each method raises `ValueError` for a value that does not fit.
+    """
 
     def __init__(self, annotation: object) -> None:
         self._adapter: Any = pydantic.TypeAdapter(annotation)

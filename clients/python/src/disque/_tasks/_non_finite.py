@@ -15,7 +15,10 @@ _AS_TEXT = ("NaN", "Infinity", "-Infinity")
 
 
 class NonFiniteFinder:
-    """For the `TypeAdapter` of one annotation, and all nodes of its core schema."""
+    """Finds NaN and infinity in the values of one annotation.
+
+    It takes the annotation's `TypeAdapter`, and all nodes of its core schema.
+    """
 
     def __init__(self, adapter: Any, schemas: list[dict[str, Any]]) -> None:
         self._adapter = adapter

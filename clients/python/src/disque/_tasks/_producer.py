@@ -32,7 +32,10 @@ def deadline(enqueue_timeout: Duration | None, waiting: float = 0.0) -> Abstract
 
 
 class Producer:
-    """It takes no lock, so it is safe across a fork. Clients connect on first use, so a spare one costs nothing."""
+    """Enqueues tasks through a blocking or an asyncio client.
+
+    It takes no lock, so it is safe across a fork. Clients connect on first use, so a spare one costs nothing.
+    """
 
     def __init__(self, open: Callable[[], Any]) -> None:
         self._open = open

@@ -28,7 +28,7 @@ on_thread: contextvars.ContextVar[Callable[[], None]] = contextvars.ContextVar("
 
 
 class DaemonThreads:
-    """Every call starts at once, in an idle thread or in a new one."""
+    """Runs blocking calls for an event loop. Every call starts at once, in an idle thread or in a new one."""
 
     def __init__(self) -> None:
         _fork.reset_in_child(self)

@@ -51,7 +51,10 @@ class TaskDelivery(Delivery):
 
 
 class AsyncSlots:
-    """Each fetch is a task. Each job has one task for its handler, and one for its lease and its outcome."""
+    """Runs the jobs of an asyncio worker.
+
+    Each fetch is a task. Each job has one task for its handler, and one for its lease and its outcome.
+    """
 
     def __init__(
         self,

@@ -36,7 +36,10 @@ Isolation = Literal["taken", "busy", "in-place"]
 
 
 class StartInterrupted(SystemExit):
-    """A stop signal raises this in a start hook, which may be waiting for something that never comes."""
+    """Interrupts the start of a worker.
+
+    A stop signal raises this in a start hook, which may be waiting for something that never comes.
+    """
 
 
 class Channel:

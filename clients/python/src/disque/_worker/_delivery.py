@@ -81,7 +81,10 @@ class Nack(NamedTuple):
 
 
 class Delivery:
-    """The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again."""
+    """One fetched job, with its lease, its time limit and its outcome.
+
+    The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again.
+    """
 
     #: Set once the job is being given back.
     _report: _nack_state.NackReport | None = None

@@ -40,7 +40,7 @@ class Fetch:
 
 
 class Fetches:
-    """The caller holds a lock."""
+    """Tracks the open GETJOBs and the slots that they reserve. The caller must hold the worker's lock."""
 
     def __init__(self, functions: Functions[Any]) -> None:
         self._functions = functions

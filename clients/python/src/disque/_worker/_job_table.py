@@ -29,7 +29,7 @@ Key = tuple[str, int]
 
 
 class Record(NamedTuple):
-    """Times are on the monotonic clock."""
+    """What the supervisor knows of one job. Times are on the monotonic clock."""
 
     id: str
     queue: str
@@ -56,7 +56,10 @@ class Record(NamedTuple):
 
 
 class JobTable:
-    """Only the worker process writes. Its threads need no lock, since each cell belongs to one job."""
+    """The jobs of a worker process, in memory that its supervisor reads.
+
+    Only the worker process writes. Its threads need no lock, since each cell belongs to one job.
+    """
 
     def __init__(self, descriptor: int | None = None) -> None:
         """Open the table in the file `descriptor`, or else a new one."""

@@ -29,7 +29,10 @@ PERMANENT = ("ERR", "NOPERM")
 
 
 class Reconciler:
-    """Setting an identical schedule changes nothing, so any number of workers can do this at once."""
+    """Keeps the cluster's schedules in line with a worker's declarations.
+
+    Setting an identical schedule changes nothing, so any number of workers can do this at once.
+    """
 
     def __init__(self, declared: Mapping[str, Periodic]) -> None:
         self._declared = declared

@@ -43,10 +43,11 @@ class Finished(NamedTuple):
 
 
 class Slots:
-    """Each slot is a thread that runs one job at a time. Whoever removes a job from `_running` settles it.
+    """Runs the jobs of a thread worker.
 
-    A free slot takes a job that has arrived, or acknowledges the short jobs that have finished, or fetches jobs for all
-    free slots, or else waits. So one thread can do a batch of short jobs with two round trips and no thread switch.
+    Each slot is a thread that runs one job at a time. Whoever removes a job from `_running` settles it. A free slot
+    takes a job that has arrived, or acknowledges the short jobs that have finished, or fetches jobs for all free slots,
+    or else waits. So one thread can do a batch of short jobs with two round trips and no thread switch.
     """
 
     def __init__(

@@ -64,9 +64,10 @@ _attempts: WeakKeyDictionary[Cancellation, Attempt] = WeakKeyDictionary()
 
 
 class Runner(TaskRules):
-    """The handler stores nothing. What it returns or raises is recorded only if the worker accepts it as the outcome.
+    """Runs Django's tasks in a worker, and records their results.
 
-    So a thread that runs on after its time limit cannot change the result.
+    The handler stores nothing. What it returns or raises is recorded only if the worker accepts it as the outcome. So a
+    thread that runs on after its time limit cannot change the result.
     """
 
     records_results = True

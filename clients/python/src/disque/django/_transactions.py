@@ -58,7 +58,10 @@ def enqueue_on_commit(result: TaskResult, outbox: Outbox, on_enqueued: Callable[
 
 
 class PendingJob:
-    """Only the server can make a job's ID. So if the ID is needed before the commit, the job is added as prepared."""
+    """The job of a task whose transaction has not committed yet.
+
+    Only the server can make a job's ID. So if the ID is needed before the commit, the job is added as prepared.
+    """
 
     def __init__(self, outbox: Outbox) -> None:
         self._outbox = outbox
