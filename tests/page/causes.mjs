@@ -120,6 +120,18 @@ test('a step that depends on two failures is resumed with the second', async ({ 
   expect(await run('CANCEL IN * STATE delayed')).toBe(3);
 });
 
+test('the list of one cause has no job of another, and resumes its later steps', async ({ page }) => {
+  const cause = await add('list.cause');
+  const next = await add('list.next', cause);
+  await fail(cause, 'ValueError: sync failed');
+  await giveUp(next, cause);
+  await fail(await add('list.cause'), "ValueError: sync failed (caused by KeyError: 'to')");
+  await open(page, `${url}#queue=list.cause&state=dead&error=ValueError: sync failed`);
+  await shows(page, '#orders button', 'Resume all 1 with later steps | Redrive all 1 | Delete all 1');
+  await resume(page, '#orders [data-order=resume]', /^Redrive 1 dead job .*, and 1 later step\?/, 'Resume: 2 jobs.');
+  expect([await run('CANCEL IN list.next STATE delayed'), await run('CANCEL IN list.cause STATE dead')]).toEqual([1, 1]);
+});
+
 test('a failure beyond the first 500 members holds a step back, and so does a cancelled member', async ({ page }) => {
   const ids = await run('ADDJOBS wide.load 0 KEEP 1h BODIES', ...Array(600).fill('x'));
   const [first, other, cancelled] = [await add('wide.first'), await add('wide.other'), await add('wide.cancelled')];

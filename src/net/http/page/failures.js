@@ -38,7 +38,7 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
 
 /** What the page shows. The queue is percent-encoded. @type {{ queue: string | null, find: Name }} */
 const view = { queue: null, find: '' };
-const [slowList, slowAlike, slowFailing] = [slowView(), slowView(), slowView()];
+const [slowList, slowAlike, slowFailing, slowLater] = [slowView(), slowView(), slowView(), slowView()];
 
 const searchField = () => /** @type {HTMLInputElement} */ (el('failures-find'));
 
@@ -94,6 +94,19 @@ export async function loadFailing({ totals, failing }, mayList) {
   if (!mayList || totals.dead === 0) return failing;
   const answer = await slowFailing('api/causes?brief=yes&limit=0').catch(() => undefined);
   return answer?.failing.later > 0 ? answer.failing : failing;
+}
+
+/**
+ * Returns the later steps of the dead letters with this error, if some of them can be resumed.
+ * @param {string | null} queue Percent-encoded.
+ * @param {Name} error
+ * @returns {Promise<import('./resume.js').Later | undefined>}
+ */
+export async function loadLaterSteps(queue, error) {
+  const path = `api/causes?error=${coded(error)}${queue === null ? '' : `&queue=${queue}`}`;
+  /** @type {List | undefined} */
+  const list = await slowLater(path).catch(() => undefined);
+  return list?.groups.find(({ later }) => later.resumed > 0)?.later;
 }
 
 /** @type {(group: Pick<Group, 'count' | 'state'>) => string} */

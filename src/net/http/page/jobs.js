@@ -3,13 +3,14 @@
 import { firstFailure, historySection } from './attempts.js';
 import { batchSection } from './batches.js';
 import { bodyText, resultText } from './bodies.js';
-import { alikeSection } from './failures.js';
+import { alikeSection, loadLaterSteps } from './failures.js';
 import { fieldRows, moment } from './fields.js';
 import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
 import { knownJobs, listedJobs, matchingJobs, orderButtons, pauseButtons } from './orders.js';
 import { patch, pointerReleased } from './patch.js';
 import { cards, healthCards, pauseWords } from './queues.js';
+import { resumeButton } from './resume.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
 import { setText } from './tables.js';
@@ -89,7 +90,7 @@ function buttonsForChosen(isById) {
 }
 
 function buttonsForAll() {
-  const { matches, jobs, may } = listed;
+  const { matches, jobs, may, later } = listed;
   const queue = view.queue === null ? null : decoded(view.queue);
   // A search could read such a name as a pattern.
   if (view.conditions.group || (queue !== null && shown(queue).endsWith('*'))) return [];
@@ -99,7 +100,20 @@ function buttonsForAll() {
   const target = matches === jobs.length
     ? listedJobs(jobs.map((job) => ({ ...addressed(job, view.state), queue })), suffix, describe)
     : matchingJobs(queue, search.query(), suffix, describe);
-  return orderButtons(view.state, target, lookAgain, may);
+  const groups = orderButtons(view.state, target, lookAgain, may);
+  if (later && may.queue) {
+    groups[0].prepend(resumeButton(`Resume ${suffix} with later steps`, later, { queue, query: search.query(), describe }, lookAgain));
+    // With its own key, the group does not inherit the focus of another button.
+    groups[0].dataset.key = 'resumable';
+  }
+  return groups;
+}
+
+/** Loads the current page of the list, and for the dead letters of one cause their later steps. */
+export async function load() {
+  const { queue, state, conditions: { error } } = view;
+  const [list, later] = await Promise.all([search.load(), state === 'dead' && error ? loadLaterSteps(queue, error) : undefined]);
+  return { ...list, later };
 }
 
 const NO_JOBS = {
@@ -108,7 +122,7 @@ const NO_JOBS = {
   doneMatching: 'A completed job is listed only for its KEEP time. The search finds its ID and result, but its body or arguments only if its queue has the policy keep-body.',
 };
 
-export function draw({ now, matches, jobs, after, refusal }, { queue = null, nodes, now: countedAt }, lines, overview) {
+export function draw({ now, matches, jobs, after, refusal, later }, { queue = null, nodes, now: countedAt }, lines, overview) {
   const [, heading] = STATES.find(([state]) => state === view.state);
   setText('jobs-title', view.queue === null ? `${heading} jobs` : shown(decoded(view.queue)));
   drawQueue(queue, nodes, lines, now ?? countedAt);
@@ -122,7 +136,7 @@ export function draw({ now, matches, jobs, after, refusal }, { queue = null, nod
     rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.${why}`));
   }
   patch(el('jobs'), ...rows);
-  listed = { matches, jobs, after, may: queue?.may ?? overview.may.on_all_queues };
+  listed = { matches, jobs, after, later, may: queue?.may ?? overview.may.on_all_queues };
   selection.setListed(jobs.filter(isSelectable).map((job) => job.id));
   drawActions();
   drawConditions();

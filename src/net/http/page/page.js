@@ -109,7 +109,7 @@ async function load() {
       schedules: schedules.path, topics: policy.topicsPath,
       workers: workers.path(search.view.queue), policy: policy.path(search.view.queue),
     }[place];
-    const listing = () => (place === 'jobs' ? search.load() : place === 'failures' ? failures.load() : wanted ? ask(wanted) : null);
+    const listing = () => (place === 'jobs' ? jobs.load() : place === 'failures' ? failures.load() : wanted ? ask(wanted) : null);
     const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), listing(), drawn, ask(nodes.path)]);
     const failing = place === 'queues' && figures !== null ? await failures.loadFailing(figures, overview.may.failures) : null;
     await pointerReleased();
