@@ -54,6 +54,7 @@ test('ten diamonds fail at one step, and one action finishes them', async ({ pag
   await click(page, '#failures td.name a');
   await click(page, '#jobs .row');
   await shows(page, '#origin', /^taxRate \(.*diamonds.cjs:\d+:\d+\)$/);
+  await shows(page, '#error + #failed-body pre', /\d/);
   await shows(page, '#recovery', '2 later steps wait for this job. Resume 3 jobs');
   await shows(
     page,
@@ -113,6 +114,7 @@ test('a step that depends on two failures is resumed with the second', async ({ 
     /^Redrive this job, and 1 later step\?.* Left alone: 2 later steps/,
     'Resume: 2 jobs.',
   );
+  await shows(page, '#detail[open] #successor', /was moved or redriven/);
   // The error of `both` still names `left`.
   await go(page, '#queue=two.last&failures');
   await shows(page, '#failures :is(td.name > a, button)', 'KeyError: 7 | Resume 3 jobs');
@@ -129,7 +131,9 @@ test('the list of one cause has no job of another, and resumes its later steps',
   await open(page, `${url}#queue=list.cause&state=dead&error=ValueError: sync failed`);
   await shows(page, '#orders button', 'Resume all 1 with later steps | Redrive all 1 | Delete all 1');
   await resume(page, '#orders [data-order=resume]', /^Redrive 1 dead job .*, and 1 later step\?/, 'Resume: 2 jobs.');
-  expect([await run('CANCEL IN list.next STATE delayed'), await run('CANCEL IN list.cause STATE dead')]).toEqual([1, 1]);
+  expect([await run('CANCEL IN list.next STATE delayed'), await run('CANCEL IN list.cause STATE dead')]).toEqual([
+    1, 1,
+  ]);
 });
 
 test('a failure beyond the first 500 members holds a step back, and so does a cancelled member', async ({ page }) => {

@@ -266,6 +266,7 @@ async function details(codedId) {
     return section;
   };
   const again = () => { el('detail').close(); lookAgain(); };
+  const follow = () => { refreshOpen(); lookAgain(); };
   if (job.id !== id) parts.push(make('p', { class: 'soft', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
   const { queue } = addressed(job, state);
   const workflow = loadWorkflow(job);
@@ -274,13 +275,13 @@ async function details(codedId) {
     if (state !== 'dead') parts.push(make('p', { id: 'job-state' }, make('span', { class: 'badge warn' }, state), ` ${when(job, now)}`));
     const error = errorSection(job.failure.line, snoozeReason(job) === undefined ? extra(job, 'last-error') : undefined);
     error.classList.toggle('consequence', blamesMember(job.failure.line));
-    parts.push(error);
+    parts.push(error, make('div', { id: 'failed-body' }, ...contents(job)));
   }
   if (state === 'dead') {
-    parts.push(later('recovery', workflow.then((found) => (found ? recoverySection(found, { id: job.id, queue, mayRedrive: job.may.queue }, again) : []), () => [])));
+    parts.push(later('recovery', workflow.then((found) => (found ? recoverySection(found, { id: job.id, queue, mayRedrive: job.may.queue }, follow) : []), () => [])));
   }
   if (job.failure !== null && ['dead', 'retrying'].includes(state) && !blamesMember(job.failure.line)) {
-    parts.push(later('alike', alikeSection({ queue, state, error: job.failure.error }, again)));
+    parts.push(later('alike', alikeSection({ queue, state, error: job.failure.error }, follow)));
   }
   if (!isPrepared(job)) parts.push(...orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may));
   // Most jobs are no part of a workflow, and need no note that it is missing.
@@ -341,8 +342,8 @@ function drawOne(job, nodes, now) {
   const list = make('dl', { class: 'facts' });
   for (const [name, value] of pairs) list.append(make('dt', {}, name), make('dd', {}, value));
   const facts = [make('p', { class: 'mono id' }, job.id), list];
-  const parts = [...contents(job), ...historySection(job.history, now)];
-  // The error of a failed job heads its page.
+  const parts = [...(job.failure === null ? contents(job) : []), ...historySection(job.history, now)];
+  // The error and the body of a failed job head its page.
   const error = extra(job, 'last-error');
   if (error !== undefined && (job.failure === null || snoozeReason(job) !== undefined)) {
     parts.push(make('h3', {}, snoozeReason(job) === undefined ? 'Last error' : 'Reason for the snooze'), make('pre', { tabindex: '0' }, errorText(error)));
