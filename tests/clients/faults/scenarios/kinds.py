@@ -26,7 +26,7 @@ def python(worker_class, *features):
     return Kind(
         [PYTHON, "python_app.py"],
         worker,
-        {*SUPERVISED, "python", "standalone", "results", "one-client", *features},
+        {*SUPERVISED, "python", "standalone", "results", "keys", "one-client", *features},
         {"SCENARIO_WORKER": worker_class},
     )
 
@@ -45,13 +45,13 @@ KINDS = {
     "node": Kind(
         ["node", "node_app.mjs", "produce"],
         ["node", NODE_PACKAGE / "src/processes/cli.js", "node_app.mjs"],
-        {*SUPERVISED, "prepared", "standalone", "results", "one-client", "event-loop", "inspector"},
+        {*SUPERVISED, "prepared", "standalone", "results", "keys", "one-client", "event-loop", "inspector"},
         {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)},
     ),
     "rust": Kind(
         [RUST_PROGRAMS / "scenarios", "produce"],
         [RUST_PROGRAMS / "scenarios"],
-        {"schedules", "prepared", "results", "one-client", "rust"},
+        {"schedules", "prepared", "results", "keys", "one-client", "rust"},
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",

@@ -1,5 +1,7 @@
 """Scenarios for the options and arguments of tasks."""
 
+import math
+
 from processes import wait_until
 from stage import fields, scenario
 
@@ -90,3 +92,37 @@ def test_unknown_field(stage):
     stage.worker(has_new_field=True)
     stage.finish_once(newer)
     assert stage.wait("done", newer).detail == "new"
+
+
+@scenario("keys")
+def test_debouncing_across_the_end_of_a_run(stage):
+    """A change after a run replaces the one that has arrived during it, and does not wait for that one's delay."""
+    stage.start({"index": {}}, nodes=3)
+    stage.worker()
+    running = stage.enqueue("index", "hold", command="debounce 0")
+    for _ in range(3):
+        stage.wait("started", running)
+        during = stage.enqueue("index", command="debounce 3600")
+        stage.finish_once(running)
+        running = stage.enqueue("index", "hold", command="debounce 0")
+        stage.check_end(during, "cancelled", starts=0)
+
+
+@scenario("keys")
+def test_debouncing_by_a_user_who_may_only_produce(stage):
+    stage.start({"index": {}})
+    stage.nodes[0].ask("ACL", "SETUSER", "web", "on", ">secret", "~*", "+@connection", "+@produce")
+    stage.new_producer(url=stage.nodes[0].url.replace("://", "://web:secret@"))
+    *_, last = (stage.enqueue("index", command="debounce 3600") for _ in range(3))
+    assert stage.nodes[0].unfinished("index") == [last.id.encode()]
+
+
+@scenario("keys")
+def test_ttl_and_delay(stage):
+    """A TTL includes a shorter delay, with a warning if little is left. After any other delay, all of it is left."""
+    stage.start({"remind": {"ttl": 300}})
+    for delay, minutes, warnings in [(60, 5, 0), (300, 10, 0), (7200, 125, 0), (299, 5, 1), (298, 5, 1)]:
+        shown = fields(stage.nodes[0].ask("SHOW", stage.enqueue("remind", command=f"debounce {delay}").id))
+        assert (math.ceil(shown["ttl"] / 60), shown["retry"]) == (minutes, 30)
+        [log] = stage.directory.glob("producer*.log")
+        assert log.read_text().count("expires soon after it is due") == warnings

@@ -27,6 +27,7 @@ const OPTIONS = {
   retry_on: ['retryOn', errors],
   slots: ['concurrency', Number],
   time_limit: ['timeLimit', milliseconds],
+  ttl: ['ttl', milliseconds],
 };
 
 function convert(options) {
@@ -51,9 +52,14 @@ export const worker = new Worker(
   app.url,
   convert({ slots: app.slots, grace: app.grace, queue_prefix: app.queue_prefix }),
 );
+const onFinalFailure = app.has_final_hook && (({ name }) => report('final', name));
 const tasks = {};
 for (const [name, options] of Object.entries(app.tasks)) {
-  tasks[name] = worker.task(name, run, { ...convert({ ...options, enqueue_timeout: app.enqueue_timeout }), schema });
+  tasks[name] = worker.task(name, run, {
+    ...convert({ ...options, enqueue_timeout: app.enqueue_timeout }),
+    schema,
+    onFinalFailure,
+  });
 }
 for (const { task, name, every, steps } of app.schedules ?? []) {
   worker.schedule(tasks[task], { name, every: milliseconds(every), data: order(name, steps) });
@@ -85,6 +91,12 @@ const COMMANDS = {
   },
   await_result: (task, id, seconds) => tasks[task].handle(id).result({ timeout: milliseconds(seconds) }),
   prepare: async (task, ...words) => (await tasks[task].enqueue(order(...words), { prepared: 600_000 })).id,
+  async debounce(seconds, task, ...words) {
+    const options = { key: 'k', rerun: true, replace: true, delay: milliseconds(seconds) };
+    return (await tasks[task].enqueue(order(...words), options)).id;
+  },
+  cancel: async (task, id) => Number(await tasks[task].handle(id).cancel()),
+  discard: async (task, id) => Number(await tasks[task].handle(id).cancel({ discard: true })),
   status: async (task, id) => (await tasks[task].handle(id).status()).state,
 };
 

@@ -18,9 +18,11 @@ else:
     worker = disque.Worker(APP["url"], threads=APP["slots"], **settings)
 
 function = steps.run_async if IS_ASYNC else steps.run
+common = steps.given("enqueue_timeout")
+if APP.get("has_final_hook"):
+    common["on_final_failure"] = lambda arguments, _: steps.report("final", arguments["order"].name)
 tasks = {
-    name: worker.task(queue=name, **steps.task_options(own), **steps.given("enqueue_timeout"))(function)
-    for name, own in APP["tasks"].items()
+    name: worker.task(queue=name, **steps.task_options(own), **common)(function) for name, own in APP["tasks"].items()
 }
 for each in APP.get("schedules", []):
     order = steps.order(each["name"], each["steps"])
@@ -41,10 +43,10 @@ def report_errors(job):
 def produce():
     loop = asyncio.new_event_loop()
 
-    def call(owner, method, *arguments):
+    def call(owner, method, *arguments, **options):
         if IS_ASYNC:
-            return loop.run_until_complete(getattr(owner, f"a{method}")(*arguments))
-        return getattr(owner, method)(*arguments)
+            return loop.run_until_complete(getattr(owner, f"a{method}")(*arguments, **options))
+        return getattr(owner, method)(*arguments, **options)
 
     async def gather(count, task, order):
         return await asyncio.gather(*(task.aenqueue(order) for _ in range(int(count))))
@@ -67,6 +69,13 @@ def produce():
         await_result=lambda task, id, seconds: call(tasks[task].handle(id), "result", float(seconds)),
         enqueue=lambda task, *words: call(tasks[task], "enqueue", steps.order(*words)).id,
         prepare=lambda task, *words: call(tasks[task].using(prepared=600), "enqueue", steps.order(*words)).id,
+        debounce=lambda delay, task, *words: (
+            call(
+                tasks[task].using(key="k", rerun=True, replace=True, delay=float(delay)), "enqueue", steps.order(*words)
+            ).id
+        ),
+        cancel=lambda task, id: int(call(tasks[task].handle(id), "cancel")),
+        discard=lambda task, id: int(call(tasks[task].handle(id), "cancel", discard=True)),
         status=lambda task, id: call(tasks[task].handle(id), "status").state,
     )
 

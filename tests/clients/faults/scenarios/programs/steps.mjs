@@ -7,6 +7,7 @@ import { appendFileSync, existsSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 
+const { GiveUp, TryAgain } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mjs`);
 const directory = process.env.SCENARIO_DIR;
 const user = new AsyncLocalStorage();
 
@@ -16,6 +17,9 @@ export class Permanent extends Error {}
 export function report(word, name, detail = '-') {
   appendFileSync(`${directory}/events.log`, `${word} ${name} ${process.pid} ${detail}\n`);
 }
+
+/** The stack of a library's asynchronous error has no frame of the task. */
+const ofLibrary = (text) => Object.assign(new Transient(text), { stack: '' });
 
 const STEPS = {
   ok: () => {},
@@ -41,6 +45,10 @@ const STEPS = {
   spin: () => /^(a+)+b$/.test('a'.repeat(100)),
   fail: () => Promise.reject(new Transient('this may pass')),
   reject: () => Promise.reject(new Permanent('this will not pass')),
+  'try-again': (text) => Promise.reject(new TryAgain('', { delay: 3_600_000, cause: ofLibrary(text) })),
+  'give-up': (text) => Promise.reject(new GiveUp('no use', { cause: ofLibrary(text) })),
+  wrap: (text, name) =>
+    Promise.reject(new Permanent(`cannot insert ${'column, '.repeat(80)}${name}`, { cause: ofLibrary(text) })),
   crash: () => process.kill(process.pid, 'SIGKILL'),
   async spawn(seconds, name) {
     const child = spawn('sleep', [seconds]);

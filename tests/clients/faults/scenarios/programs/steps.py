@@ -136,6 +136,12 @@ def waits(name, steps, block):
                 raise Transient("this may pass")
             case "reject":
                 raise Permanent("this will not pass")
+            case "try-again":
+                raise disque.TryAgain(delay=3600) from Transient(value)
+            case "give-up":
+                raise disque.GiveUp("no use") from Transient(value)
+            case "wrap":
+                raise Permanent(f"cannot insert {'column, ' * 80}{name}") from Transient(value)
             case "crash":
                 os.kill(os.getpid(), signal.SIGKILL)
             case "spawn":

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use disque::tasks::{Disque, Failure, Job, JobId, Periodic, Task, Worker};
+use disque::tasks::{AddOptions, Disque, Failure, Job, Periodic, Task, Worker};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -57,6 +57,7 @@ impl App {
                 "lease" => task.lease(seconds(value)),
                 "max_attempts" => task.max_attempts(count as u32),
                 "time_limit" => task.time_limit(seconds(value)),
+                "ttl" => task.ttl(seconds(value)),
                 // A handler in Rust applies these itself.
                 "retry_on" | "give_up_on" => task,
                 _ => panic!("there is no option {option}"),
@@ -74,10 +75,8 @@ impl App {
     }
 
     async fn call(&self, disque: &Disque, line: &str) -> Outcome<String> {
-        let handle = |task, id: &str| -> Outcome<_> {
-            let id = JobId::parse(id.as_bytes()).map_err(|_| "this is no job ID")?;
-            Ok(self.task::<Value>(task).handle(disque, id))
-        };
+        let handle =
+            |task, id: &str| -> Outcome<_> { Ok(self.task::<Value>(task).handle(disque, id.parse()?)) };
         Ok(match Vec::from_iter(line.split(' '))[..] {
             ["ping"] => "pong".to_owned(),
             ["enqueue", task, name, steps] => {
@@ -87,6 +86,17 @@ impl App {
                 let check_after = Duration::from_secs(600);
                 self.task(task).prepare(disque, &self.order(name, steps), check_after).await?.id().to_string()
             }
+            ["debounce", delay, task, name, steps] => {
+                let options =
+                    AddOptions::new().key("k").rerun().replace().delay(Duration::from_secs(delay.parse()?));
+                self.task(task)
+                    .enqueue_with(disque, &self.order(name, steps), &options)
+                    .await?
+                    .id()
+                    .to_string()
+            }
+            ["cancel", task, id] => u8::from(handle(task, id)?.try_cancel().await?).to_string(),
+            ["discard", task, id] => u8::from(handle(task, id)?.discard().await?).to_string(),
             ["status", task, id] => handle(task, id)?.status().await?.state.to_string(),
             ["await_result", task, id, seconds] => {
                 let timeout = Duration::from_secs_f64(seconds.parse()?);
@@ -141,6 +151,7 @@ async fn run(order: Value, job: Job, options: Value) -> Result<(), Failure> {
     let name = text(&order["name"]);
     report("started", name, job.id());
     for step in text(&order["steps"]).split(',') {
+        fail_with_cause(name, step)?;
         if let Err(kind) = perform(name, step, &job).await {
             let is_final =
                 options["give_up_on"] == kind || options.get("retry_on").is_some_and(|only| only != kind);
@@ -149,6 +160,35 @@ async fn run(order: Value, job: Job, options: Value) -> Result<(), Failure> {
     }
     report("done", name, order["added"].as_str().unwrap_or("-"));
     Ok(())
+}
+
+fn fail_with_cause(name: &str, step: &str) -> Result<(), Failure> {
+    let (step, cause) = step.split_once(':').unwrap_or_default();
+    let wrap = |message: &str| {
+        Failure::from_error(&Wrapper(message.to_owned(), format!("Transient: {cause}").into()))
+    };
+    match step {
+        "try-again" => Err(wrap("busy").try_again_in(Duration::from_secs(3600))),
+        "give-up" => Err(wrap("no use").for_good()),
+        "wrap" => Err(wrap(&format!("Permanent: cannot insert {}{name}", "column, ".repeat(80)))),
+        _ => Ok(()),
+    }
+}
+
+/// An error with its cause.
+#[derive(Debug)]
+struct Wrapper(String, Box<dyn Error>);
+
+impl Display for Wrapper {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Error for Wrapper {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&*self.1)
+    }
 }
 
 async fn perform(name: &str, step: &str, job: &Job) -> Result<(), &'static str> {

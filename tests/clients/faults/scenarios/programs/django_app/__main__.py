@@ -11,5 +11,7 @@ steps.produce(
     enqueue_at_once=lambda count, task, *words: len(
         steps.in_threads(count, lambda: tasks[task].enqueue(steps.order(*words)))
     ),
+    cancel=lambda _task, id: int(default_task_backend.cancel(id)),
+    discard=lambda _task, id: int(default_task_backend.cancel(id, discard=True)),
     status=lambda _task, id: default_task_backend.status(id).state,
 )

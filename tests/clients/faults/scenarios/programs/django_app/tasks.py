@@ -31,3 +31,5 @@ signals.worker_started.connect(steps.on_start)
 def report_errors(task_result, **_):
     if task_result.status == TaskResultStatus.FAILED:
         steps.report("error", task_result.id, task_result.errors[-1].exception_class_path.rpartition(".")[2])
+        if APP.get("has_final_hook"):
+            steps.report("final", task_result.args[0]["name"])
