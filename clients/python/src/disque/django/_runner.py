@@ -30,7 +30,7 @@ from .._tasks._task_options import warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
 from ..client import Disque
-from ..errors import DisqueError
+from ..errors import AccessDenied, DisqueError
 from ..jobs import Job
 from . import _arguments, _records
 from ._concurrency import concurrency_of
@@ -224,7 +224,10 @@ class Runner(TaskRules):
 
     def _load(self, job: Job) -> TaskResult:
         attempt = self._attempt(job)
-        record = self._records.get(job.id) if job._turn > 1 else None
+        try:
+            record = self._records.get(job.id) if job._turn > 1 else None
+        except AccessDenied:  # The job's own counters then limit its attempts.
+            record = None
         try:
             fields = _records.fields_of(record or job.body)
             path = fields["task"]
