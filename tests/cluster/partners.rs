@@ -6,13 +6,12 @@ use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber};
 
-/// Adds a pipeline of plain jobs and tasks at a node, and returns the nodes that hold any of them.
+/// Adds a pipeline of jobs at a node, and returns the nodes that hold any of them.
 fn holders_of_pipeline(net: &mut Net, place: NodeNumber, depth: usize) -> Vec<NodeNumber> {
     net.nodes.iter_mut().for_each(|node| node.is_audited = false);
     let before = Vec::from_iter(net.nodes.iter().map(|node| node.engine.job_count()));
     for job in 0..depth {
-        let key = if job % 2 == 1 { format!(" DEDUP disque-resend:{}", net.now.0) } else { String::new() };
-        net.send_pipelined(place, &format!("ADDJOB q{job} x 0{key}"));
+        net.send_pipelined(place, &format!("ADDJOB q{job} x 0"));
     }
     net.run(Millis(3));
     (0..before.len()).filter(|node| net.nodes[*node].engine.job_count() > before[*node]).collect()

@@ -227,11 +227,11 @@ fn resent_tasks_are_not_doubled_in_a_large_cluster() {
 }
 
 #[test]
-fn a_sending_of_an_outbox_gets_more_replicas_only_beside_a_silent_member() {
+fn only_a_resend_beside_a_silent_member_gets_more_replicas() {
     let mut net = Net::cluster(6);
     let replicas = |net: &mut Net, key: &str| {
         let before = net.jobs();
-        reply(net, 1, &format!("ADDJOB q body 2000 WINDOW 1h DEDUP {key}"));
+        reply(net, 1, &format!("ADDJOB q body 2000 DEDUP {key}"));
         net.jobs() - before
     };
     assert_eq!(replicas(&mut net, "disque-resend:a WITHSTATE"), 3);
@@ -247,10 +247,10 @@ fn a_sending_of_an_outbox_gets_more_replicas_only_beside_a_silent_member() {
 #[test]
 fn a_first_sending_that_arrives_after_its_resend_adds_no_job() {
     let mut net = Net::cluster(8);
-    for key in 0..8 {
-        let add = format!("ADDJOB q body 2000 DEDUP disque-resend:{key} WINDOW 60");
+    for (key, window) in (0..16).zip(["1m", "1h"].into_iter().cycle()) {
+        let add = format!("ADDJOB q body 2000 DEDUP disque-resend:{key} WINDOW {window}");
         let resent = reply(&mut net, 1, &format!("{add} WITHSTATE"));
         assert!(resent.contains(&net.add_job(0, &add)));
     }
-    assert_eq!(heal_and_run_jobs(&mut net).len(), 8);
+    assert_eq!(heal_and_run_jobs(&mut net).len(), 16);
 }

@@ -11,7 +11,6 @@ use crate::engine::api::Replication;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::{Phase, Store};
 use crate::types::extras::{KEY, KEY_MARK_LEN};
 use crate::types::{JobImage, NodeSet};
@@ -25,9 +24,8 @@ pub(super) fn choose_first_holders(
     wanted: u32,
 ) -> NodeSet {
     if needs_capable_holders(&local.store, jobs[0]) {
-        let extras = local.store.jobs.extras_at(jobs[0]);
-        // A generated key is rarely looked up, so its job need not be where a lookup asks first.
-        if extras.get(KEY).is_some() && !is_resend_key(extras) {
+        // Two sendings of one key must meet at a node, so that it can refuse the second.
+        if local.store.jobs.extras_at(jobs[0]).get(KEY).is_some() {
             return across_zones(local, (holders, nodes), wanted, |local, nodes, wanted| {
                 choose_holders(local, jobs[0], nodes, wanted)
             });

@@ -19,7 +19,7 @@ use crate::engine::replication::{Replicator, tentative};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{JobId, JobImage, KeyMark, NodeIndex, NodeSet, UnixMillis};
 
 /// Refuses the replica of a tentative job if another job has its key. Returns whether it did.
 #[inline]
@@ -47,15 +47,9 @@ pub(crate) fn refuse_if_key_is_taken(
     true
 }
 
-/// Whether the first sending of a resent job may still become a job, although the members that have `answered` know none.
-///
-/// It may be on its way to one of them, unless the key has the long window of an outbox, which marks every sending as a resend.
-/// Or a silent member may have a tentative job, which does not outlive that member's process.
-pub(super) fn may_have_rival(local: &Local, window: Option<Millis>, answered: NodeSet) -> bool {
-    const OUTBOX_WINDOW: Millis = Millis(3_600_000);
-    if window < Some(OUTBOX_WINDOW) {
-        return true;
-    }
+/// Whether a member other than those that have `answered` a search may have a tentative job with the key. Such a job does not
+/// outlive its node's process.
+pub(super) fn may_hide_tentative_job(local: &Local, answered: NodeSet) -> bool {
     let members = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
     !members.without(local.nodes.ended_processes(local.store.now)).without(answered).is_empty()
 }

@@ -266,11 +266,7 @@ impl Searches {
         let may_withdraw = addition.may_be_withdrawn();
         let mut options = WaitOptions { pipeline_of: *client, asks_all: false };
         let may_have_rival = addition.is_resend()
-            && conflicts::may_have_rival(
-                local,
-                addition.unique.window,
-                search.asked.without(search.timed_out),
-            );
+            && conflicts::may_hide_tentative_job(local, search.asked.without(search.timed_out));
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
         if is_replacement {
             // Until the commit the old job stays as it is.
