@@ -221,3 +221,25 @@ fn repair_follows_its_receiver_and_yields_to_producers() {
     assert!(idle < Millis(4000 / 100), "{idle:?}");
     assert!((Millis(4000 / 50)..Millis(4000 / 20)).contains(&busy), "{busy:?}");
 }
+
+#[test]
+fn small_jobs_do_not_pile_up_for_a_receiver_that_stalls_during_repair() {
+    let mut net = Net::cluster(3);
+    net.nodes.iter_mut().for_each(|node| node.is_audited = false);
+    net.nodes[0].settings.maxmemory = 16 << 20;
+    net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+    net.kill(2);
+    net.run(Millis(20_000));
+    (0..2000).for_each(|job| _ = net.add_job(0, &format!("ADDJOB q {job:03000} 0")));
+    net.run(Millis(5000));
+    let third = net.restart(2);
+    net.nodes[third].is_audited = false;
+    let held = |net: &Net| net.nodes[third].engine.job_count();
+    net.run_until(Millis(60_000), |net| held(net) > 0).expect("repair begins");
+    net.stall(third);
+    let before = held(&net);
+    net.run(Millis(1000));
+    net.thaw(third);
+    assert!((held(&net) - before) * 3000 < 1 << 20, "{before} {}", held(&net));
+    net.run_until(Millis(20_000), |net| held(net) == 2000).expect("repair goes on");
+}

@@ -10,8 +10,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::images::payload_len;
 use super::pace::{self, Pace};
+use super::placement::replica_bytes;
 use super::responsibility::is_first_of;
 use super::{Replicator, replica_sender};
 use crate::engine::api::Effects;
@@ -32,8 +32,8 @@ const MIN_REMAINING_TTL: Millis = Millis(1000);
 const BUSY_PAUSE: Millis = Millis(10);
 /// The most scheduled jobs that one step checks.
 const CHECKS_PER_STEP: usize = 2000;
-/// From this size on, a job counts against the transfer window. A batch of smaller jobs is below two megabytes.
-const LARGE_BODY: usize = 4096;
+/// Small jobs count against the transfer window together, in runs of this many bytes.
+const RUN_BYTES: u64 = 32 << 10;
 /// Replicas that are not confirmed in this time were refused or lost, and leave the transfer window.
 const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 
@@ -46,8 +46,8 @@ pub(crate) struct Repairs {
     /// The last job of the last batch, and that of the batch before. A link keeps the order, so such a job's confirmation
     /// stands for its whole batch.
     last_sent: [Option<JobId>; 2],
-    /// The large jobs whose replicas are in transit.
-    unconfirmed: Vec<UnconfirmedJob>,
+    /// The jobs whose replicas are in transit.
+    unconfirmed: Vec<UnconfirmedRun>,
     /// The total size of those replicas.
     unconfirmed_bytes: u64,
 }
@@ -59,9 +59,9 @@ struct Attempt {
     index: JobIndex,
 }
 
-/// A large job whose replicas were sent at `at`.
+/// Consecutive jobs whose replicas were sent. `id` and `at` are those of the last one.
 #[derive(Debug)]
-struct UnconfirmedJob {
+struct UnconfirmedRun {
     id: JobId,
     bytes: u64,
     at: UnixMillis,
@@ -90,16 +90,14 @@ impl Repairs {
         self.unconfirmed_bytes > local.store.memory.transfer_window() / 2
     }
 
-    /// Records that a job was sent, and counts the replicas of a large one against the transfer window.
+    /// Records that a job was sent, and counts its replicas against the transfer window.
     fn note_sent(&mut self, store: &Store, index: JobIndex) {
         let job = &store.jobs[index];
         self.last_sent[0] = Some(job.id);
-        let len = payload_len(store, index);
-        if len >= LARGE_BODY {
-            let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
-            self.unconfirmed.push(UnconfirmedJob { id: job.id, bytes, at: store.now });
-            self.unconfirmed_bytes += bytes;
-        }
+        let bytes = replica_bytes(store, index) * u64::from(job.holders().len().saturating_sub(1));
+        let earlier = self.unconfirmed.pop_if(|run| run.bytes < RUN_BYTES).map_or(0, |run| run.bytes);
+        self.unconfirmed.push(UnconfirmedRun { id: job.id, bytes: earlier + bytes, at: store.now });
+        self.unconfirmed_bytes += bytes;
     }
 
     fn schedule(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
