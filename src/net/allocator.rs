@@ -25,7 +25,7 @@ const INCREMENTAL_THRESHOLD: u64 = 2 * TRIM_THRESHOLD;
 const FEW_GAPS: usize = 1500;
 /// glibc may map larger blocks outside its heap, and smaller ones rarely contain a whole page.
 const MAX_BLOCK_BYTES: usize = 120 << 10;
-const MIN_BLOCK_BYTES: usize = 4608;
+const MIN_BLOCK_BYTES: usize = 4224;
 /// The time spent on blocks per iteration of the loop, and the pause between two slices. Near `maxmemory` a slice is longer, so
 /// that pages are returned faster than clients can fill others.
 const SLICE: Duration = Duration::from_micros(500);
@@ -50,8 +50,10 @@ pub(crate) struct MemoryTrimmer {
 /// An incremental release of free memory, block by block.
 #[derive(Debug)]
 struct IncrementalRelease {
-    /// The size of the next block. It shrinks by an eighth whenever no gap can hold it.
+    /// The size of the next block. It shrinks a little whenever no gap can hold it, so that a block nearly fills its gap.
     block_bytes: usize,
+    /// The address at which the gaps end, and the top of the heap begins. It is found by the first block that grows the heap.
+    top: usize,
     /// How many blocks were smaller than the first. That is about the number of gaps.
     gaps: usize,
     /// The time of all slices so far.
@@ -131,6 +133,7 @@ impl IncrementalRelease {
     fn new() -> IncrementalRelease {
         IncrementalRelease {
             block_bytes: MAX_BLOCK_BYTES,
+            top: usize::MAX,
             gaps: 0,
             spent: Duration::ZERO,
             blocks: Vec::new(),
@@ -154,13 +157,15 @@ impl IncrementalRelease {
     }
 
     fn take_block(&mut self) {
-        let heap_end = system::heap_end();
-        let mut block = Vec::with_capacity(self.block_bytes);
+        let end = self.top.min(system::heap_end());
+        let mut block: Vec<u8> = Vec::with_capacity(self.block_bytes);
+        if block.as_ptr().addr() + self.block_bytes > end {
+            self.top = self.top.min(block.as_ptr().addr());
+            self.block_bytes -= self.block_bytes / 128;
+            return;
+        }
         system::release_pages_of(&mut block);
         self.gaps += usize::from(self.block_bytes < MAX_BLOCK_BYTES);
-        if block.as_ptr().addr() + self.block_bytes > heap_end {
-            self.block_bytes -= self.block_bytes / 8;
-        }
         self.blocks.push(block);
     }
 }
