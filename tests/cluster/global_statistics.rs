@@ -66,7 +66,9 @@ fn each_delayed_job_is_counted_once_until_it_is_due_or_deleted() {
     let ids = [(0, 5), (1, 60), (2, 60)]
         .map(|(place, delay)| net.add_job(place, &format!("ADDJOB q b 0 DELAY {delay}")));
     let delayed = |net: &mut Net| {
-        net.call(0, "QSTAT q GLOBAL").split_once("$7 delayed ").map(|(_, rest)| rest.to_owned())
+        net.call(0, "QSTAT q GLOBAL")
+            .split_once("$7 delayed ")
+            .map(|(_, rest)| rest.replace(" $8 retrying :0", ""))
     };
     assert_eq!(delayed(&mut net).as_deref(), Some(":3"));
     net.run(Millis(6000));
@@ -75,4 +77,24 @@ fn each_delayed_job_is_counted_once_until_it_is_due_or_deleted() {
     net.call(1, &format!("ACKJOB {}", ids[2]));
     net.run(Millis(100));
     assert_eq!(delayed(&mut net).as_deref(), Some(":0"));
+}
+
+#[test]
+fn each_retrying_job_is_counted_once_until_it_is_due_or_deleted() {
+    let mut net = Net::cluster(3);
+    let ids = [(0, 5), (1, 600), (2, 600)].map(|(place, delay)| {
+        net.add_job(0, "ADDJOB q b 0");
+        let id = net.fetch(place, "FROM q").id;
+        net.call(place, &format!("NACK {id} DELAY {delay}"));
+        id
+    });
+    let expect_after = |net: &mut Net, millis, count| {
+        net.run(Millis(millis));
+        let reply = net.call(0, "QSTAT q GLOBAL");
+        assert!(reply.ends_with(&format!("delayed :0 $8 retrying :{count}")), "{reply}");
+    };
+    expect_after(&mut net, 2000, 3);
+    expect_after(&mut net, 4000, 2);
+    net.call(0, &format!("DELJOB {} {}", ids[1], ids[2]));
+    expect_after(&mut net, 1000, 0);
 }

@@ -207,7 +207,8 @@ pub(super) fn global(found: &GlobalFigures) -> Value {
     // Where the statistics come from. Unlike a queue's age in QSTAT, their age is in milliseconds.
     let source =
         [("nodes", count(found.nodes)), ("silent", count(found.silent)), ("age", count(found.age.0))];
-    let delayed = |queue: &QueueFigures| [("delayed", count(queue.delayed))];
+    let delayed =
+        |queue: &QueueFigures| [("delayed", count(queue.delayed)), ("retrying", count(queue.retrying))];
     match found.about {
         GlobalAbout::Len => {
             let len = found.queues.first().map_or(0, |queue| queue.len);

@@ -17,7 +17,7 @@ impl Store {
         self.outcomes.audit()?;
         self.audit_leftovers()?;
         self.audit_dependencies()?;
-        self.statistics.delayed.audit(&self.jobs)?;
+        self.statistics.audit_counts(&self.jobs)?;
         self.wheel.audit(&self.jobs)?;
         self.memory.segments.audit(self.spilled_bodies())?;
         self.tenants.audit(&self.jobs, &self.queues, &self.outcomes)?;

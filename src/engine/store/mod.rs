@@ -131,6 +131,7 @@ pub(crate) struct Statistics {
     pub(crate) last_new_job_at: crate::types::UnixMillis,
     pub(crate) timing: Timing,
     pub(crate) delayed: delayed::DelayedCounts,
+    pub(crate) retrying: delayed::DelayedCounts,
     /// When this node last dead-lettered a job of each schedule.
     pub(crate) schedule_deaths: std::collections::BTreeMap<Box<[u8]>, UnixMillis>,
 }

@@ -163,8 +163,8 @@ fn page_of_queues(store: &Store, first: u64) -> Answer {
     let (slots, next) = queue_slots(store, first);
     let queues = slots.filter_map(|slot| store.queues.slot(slot)).map(|(id, queue)| {
         let (jobs_in, jobs_out) = queue.throughput();
-        // `page_of_tallies` has already counted the delayed jobs.
-        QueueFigures { jobs_in, jobs_out, delayed: 0, ..global::statistics_of(store, id, queue) }
+        // `page_of_tallies` has already counted the delayed and the retrying jobs.
+        QueueFigures { jobs_in, jobs_out, delayed: 0, retrying: 0, ..global::statistics_of(store, id, queue) }
     });
     Answer { page: Page::Queues(queues.collect()), next: next.map(|slot| PageRequest::Queues { slot }) }
 }

@@ -231,6 +231,7 @@ pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueF
         paused_in: u64::from(pause.input),
         paused_out: u64::from(pause.output),
         delayed: u64::from(store.statistics.delayed.of(id)),
+        retrying: u64::from(store.statistics.retrying.of(id)),
         ended: queue.ended(),
         holdups: queue.holdups(),
         ..QueueFigures::default()

@@ -160,8 +160,8 @@ impl Store {
         self.outcomes.topic_successors.remove(&job.id);
         if job.is_in_flight() {
             self.end_flight(index, job.queue);
-        } else if job.phase == Phase::Delayed {
-            self.statistics.delayed.remove(job.queue);
+        } else if let Some(counts) = self.statistics.counts_of(job.phase) {
+            counts.remove(job.queue);
         }
         if job.queue != QueueId::NONE {
             self.queues.release(job.queue);
@@ -190,7 +190,7 @@ impl Store {
         self.tenants.forget_jobs();
         self.memory.leftovers.clear();
         self.statistics.timing.forget_leases();
-        self.statistics.delayed = Default::default();
+        (self.statistics.delayed, self.statistics.retrying) = Default::default();
     }
 
     /// Ends the wait of a parked job that is ending or leaving this node, and unblocks the group members behind it.

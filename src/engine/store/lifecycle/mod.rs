@@ -191,10 +191,11 @@ impl Store {
         let (before, name) = (std::mem::replace(&mut job.phase, phase), job.queue);
         self.jobs.in_phase[before as usize] -= 1;
         self.jobs.in_phase[phase as usize] += 1;
-        match (before == Phase::Delayed, phase == Phase::Delayed) {
-            (false, true) => self.statistics.delayed.add(name),
-            (true, false) => self.statistics.delayed.remove(name),
-            _ => {}
+        if let Some(counts) = self.statistics.counts_of(before) {
+            counts.remove(name);
+        }
+        if let Some(counts) = self.statistics.counts_of(phase) {
+            counts.add(name);
         }
         match (before == Phase::Leased, phase == Phase::Leased) {
             (false, true) => self.queues.begin_in_flight(name),
