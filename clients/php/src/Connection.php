@@ -154,25 +154,23 @@ final class Connection
     }
 
     /**
-     * Calls `$visit` once with each healthy node, and returns the results of the calls that succeed.
+     * Calls `$visit` once with each healthy node, and ignores the calls that fail.
      *
      * @param Closure(Socket): mixed $visit
-     * @return list<mixed>
      */
-    public function atEachNode(Closure $visit): array
+    public function atEachNode(Closure $visit): void
     {
-        [$results, $timeout] = [[], $this->settings->probeTimeout];
+        $timeout = $this->settings->probeTimeout;
         foreach ($this->nodes->all() as [$address, $endpoint]) {
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, new Deadline($timeout));
                 if ($this->probe($socket, $address->credentials, new Deadline($timeout))) {
-                    $results[] = $visit($socket);
+                    $visit($socket);
                 }
             } catch (Refused | Unavailable) {
                 continue;
             }
         }
-        return $results;
     }
 
     /**

@@ -76,8 +76,8 @@ final class DisqueJob extends Job implements JobContract
             return;
         }
         $seconds = $this->secondsUntil($delay);
-        // For a user who may not count retrying jobs, the copy stays a delayed one, so that `size` includes it.
-        $asFailure = $this->exception && $seconds > 0 && $this->jobs->statistics($this->queue)->mayCountRetries();
+        // Unless the server counts retrying jobs, the copy stays a delayed one, so that `size` includes it.
+        $asFailure = $this->exception && $seconds > 0 && $this->jobs->statistics($this->queue)->countsRetries();
         $this->jobs->release($this->delivery, $this->delivery->body, $seconds, $this->exception, $asFailure);
     }
 
