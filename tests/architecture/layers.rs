@@ -85,7 +85,7 @@ fn the_methods_of_an_owner_are_in_its_layer() {
         ("Local", "local/"),
         ("Replicator", "replication/"),
         ("Delivery", "delivery/"),
-        ("Searches", "admission/"),
+        ("KeyLookups", "admission/"),
     ];
     for (file, line) in lines() {
         for (owner, layer) in owners {

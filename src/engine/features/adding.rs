@@ -2,14 +2,14 @@
 //! (`joining.rs`) or for the verification of its token (`fencing.rs`).
 //!
 //! *Admission* checks a new job against the limits and its queue's policy. THEN adds a job while it acknowledges
-//! another, and may present the worker's fencing token. A *unique* job has a key, which `Searches` first looks up on
+//! another, and may present the worker's fencing token. A *unique* job has a key, which `KeyLookups` first looks up on
 //! the other nodes.
 
 use super::FeatureSet;
 use super::job_commands::Context;
 use crate::engine::admission::add;
 use crate::engine::admission::owned::OwnedAdd;
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::request::nested::AddRequest;
 use crate::engine::api::{ClientId, Effects, OnceAdded, Refusal};
 use crate::engine::local::Local;
@@ -22,7 +22,7 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         client: ClientId,
         request: AddRequest<'_>,
         out: &mut Effects,
@@ -48,7 +48,7 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         origin: OnceAdded,
         result: Result<JobId, Refusal>,
         out: &mut Effects,
@@ -73,7 +73,7 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         out: &mut Effects,
     ) {
         for (client, request) in self.forwards.take_verified() {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::fencing::{self, Options, WorkerCommand};
 use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedThen;
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::request::{Attempt, Failure, WorkerRequest};
 use crate::engine::api::{ClientId, Effects, Reply};
@@ -51,7 +51,7 @@ pub(super) enum Caller {
 pub(crate) struct Context<'a> {
     pub(crate) local: &'a mut Local,
     pub(crate) replicator: &'a mut Replicator,
-    pub(crate) searches: &'a mut Searches,
+    pub(crate) searches: &'a mut KeyLookups,
     pub(crate) out: &'a mut Effects,
 }
 

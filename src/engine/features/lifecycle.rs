@@ -4,7 +4,7 @@
 use super::FeatureSet;
 use super::bulk::moving::Moves;
 use super::bulk::purge_guard::{Guard, Purge};
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::{ClientId, Effects};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -129,7 +129,7 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         out: &mut Effects,
     ) {
         self.purges.continue_purging(local, replicator, out);

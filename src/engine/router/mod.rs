@@ -11,7 +11,7 @@ mod memory_check;
 use crate::bus::NodesConf;
 use crate::engine::Seed;
 use crate::engine::admission::add;
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::input::{Control, Input};
 use crate::engine::api::request::nested::AddRequest;
 use crate::engine::api::request::{QConf, Query, QueueRequest};
@@ -39,7 +39,7 @@ pub struct Engine {
     /// Serves waiting workers, and routes jobs between nodes.
     pub(super) delivery: Delivery,
     /// The running lookups of deduplication keys.
-    pub(super) searches: Searches,
+    pub(super) searches: KeyLookups,
     pub(super) features: FeatureSet,
 }
 
@@ -58,7 +58,7 @@ impl Engine {
             local: Local::new(rt, nodes, table_seed, now),
             replicator: Replicator::default(),
             delivery: Delivery::default(),
-            searches: Searches::default(),
+            searches: KeyLookups::default(),
             features: FeatureSet::default(),
         };
         engine.deliver_events(&mut Effects::new());

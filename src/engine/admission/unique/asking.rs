@@ -8,7 +8,7 @@
 
 use rand::Rng as _;
 
-use super::{Known, SearchStage, Searches, conflicts, find_key, is_id_used, show};
+use super::{KeyLookups, Known, SearchStage, conflicts, find_key, is_id_used, show};
 use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::{Effects, Outgoing};
@@ -30,7 +30,7 @@ pub(super) const YIELD_DELAY: Millis = Millis(20);
 /// The placeholder in ASKKEY for a job that will get a random ID.
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
-impl Searches {
+impl KeyLookups {
     /// Sends ASKKEY to the next nodes. If all nodes have answered, continues with the key as free.
     pub(super) fn ask_next_nodes(
         &mut self,

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{KeyOperation, SearchStage, Searches, Waiter};
+use super::{KeyLookups, KeyOperation, SearchStage, Waiter};
 use crate::engine::admission::admit;
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
@@ -25,7 +25,7 @@ pub(super) struct Backlog {
     pub(super) poll_at: Option<UnixMillis>,
 }
 
-impl Searches {
+impl KeyLookups {
     /// Makes the first request of a search wait if its job cannot be created yet. Returns whether it did.
     #[inline]
     pub(super) fn wait_for_capacity(

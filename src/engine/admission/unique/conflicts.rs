@@ -8,7 +8,7 @@
 //! So a job that a package resends meanwhile gets a replica on every reachable member.
 
 use super::asking::YIELD_DELAY;
-use super::{Known, SearchStage, Searches, find_key};
+use super::{KeyLookups, Known, SearchStage, find_key};
 use crate::bus::internal::Message;
 use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::{Effects, Outgoing, Refusal};
@@ -62,7 +62,7 @@ pub(super) fn refused_job(store: &Store, key: KeyMark, request_id: u64) -> Optio
     })
 }
 
-impl Searches {
+impl KeyLookups {
     /// Handles the refusal of a job's replica by `sender`, where `other` has the key.
     pub(super) fn key_is_taken(
         &mut self,

@@ -205,7 +205,7 @@ impl Search {
 
 /// All key searches that this node is running.
 #[derive(Debug, Default)]
-pub(crate) struct Searches {
+pub(crate) struct KeyLookups {
     by_key: BTreeMap<KeyMark, Search>,
     deadlines: BTreeSet<(UnixMillis, KeyMark)>,
     /// The keys whose searches `start_ready_searches` will start.
@@ -228,7 +228,7 @@ pub struct KeyTotals {
     pub found: u64,
 }
 
-impl Searches {
+impl KeyLookups {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.backlog.poll_at).min()
     }
@@ -310,7 +310,7 @@ impl Known {
     }
 }
 
-impl Searches {
+impl KeyLookups {
     /// Returns the counters of deduplication since startup.
     pub(crate) fn key_totals(&self) -> KeyTotals {
         self.totals

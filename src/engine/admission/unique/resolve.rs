@@ -11,7 +11,7 @@
 //! still reserves the key.
 
 use super::{
-    AddRequest, KeyOperation, Known, Search, SearchStage, Searches, Waiter, conflicts, find_key, repeats,
+    AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, conflicts, find_key, repeats,
     show,
 };
 use crate::bus::KeyStage;
@@ -32,7 +32,7 @@ use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{PREPARED, REPEATABLE, REPLACES};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
 
-impl Searches {
+impl KeyLookups {
     /// Whether `known` resolves the first waiting request. If not, the search continues as if the key were
     /// free.
     pub(super) fn resolves(&mut self, key: KeyMark, known: Known) -> bool {

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use super::read::{Page, Reader, RetainedReads, RetainedRows};
 use crate::engine::admission::capacity;
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::request::Restriction;
 use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
@@ -189,7 +189,7 @@ impl Replays {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         readings: &mut RetainedReads,
         client: ClientId,
         (queue, what, restriction): (&[u8], ReplayJobs<'_>, Option<Box<Restriction>>),
@@ -246,7 +246,7 @@ impl Replays {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         readings: &mut RetainedReads,
         out: &mut Effects,
     ) {
@@ -280,7 +280,7 @@ impl Replays {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         page: Page,
         out: &mut Effects,
     ) {
@@ -311,7 +311,7 @@ impl Replays {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         request: u64,
         result: Result<JobId, Refusal>,
         out: &mut Effects,

@@ -1,7 +1,7 @@
 //! The CRON command: sets, shows, pauses, resumes and deletes schedules, or runs one immediately.
 
 use super::{COPIES_TIME, Schedules};
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::admission::{add, admit};
 use crate::engine::api::reply::ScheduleDetails;
 use crate::engine::api::schedule::CronRequest;
@@ -28,7 +28,7 @@ impl Schedules {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         client: ClientId,
         request: &CronRequest<'_>,
         out: &mut Effects,
@@ -126,7 +126,7 @@ impl Schedules {
 fn run_schedule_now(
     local: &mut Local,
     replicator: &mut Replicator,
-    searches: &mut Searches,
+    searches: &mut KeyLookups,
     client: ClientId,
     name: &[u8],
     out: &mut Effects,

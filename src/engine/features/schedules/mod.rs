@@ -14,7 +14,7 @@ pub(crate) mod health;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::engine::admission::unique::Searches;
+use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::schedule::definition::{Missed, Schedule};
 use crate::engine::api::schedule::timing::Timing;
@@ -160,7 +160,7 @@ impl Schedules {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         out: &mut Effects,
     ) {
         const SCHEDULES_PER_ADVANCE: usize = 100;
@@ -184,7 +184,7 @@ impl Schedules {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         name: &[u8],
         out: &mut Effects,
     ) {
@@ -225,7 +225,7 @@ impl Schedules {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        searches: &mut Searches,
+        searches: &mut KeyLookups,
         name: &[u8],
         time: UnixMillis,
         out: &mut Effects,
