@@ -63,7 +63,8 @@ spec:
         - name: wait-for-dns
           image: {{ include "disque.image" $ | quote }}
           imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          command: [sleep, {{ quote . }}]
+          # Process 1 ignores SIGTERM unless it has a handler, which would delay the pod's deletion.
+          command: [sh, -c, "trap 'exit 1' TERM; sleep {{ . }} & wait"]
           resources:
             {{- toYaml $.Values.resources | nindent 12 }}
           securityContext:
