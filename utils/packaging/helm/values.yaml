@@ -4,6 +4,7 @@ replicas: 3
 
 global:
   # Goes before image.repository if that is a bare name, such as the default. It may include a path.
+  # To keep a preloaded image although a parent chart sets this, write its full name: docker.io/library/disque.
   imageRegistry: ""
 
 image:

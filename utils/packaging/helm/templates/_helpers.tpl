@@ -94,8 +94,9 @@ failureThreshold: 6
 
 {{/* A repository with a slash says where it is, and must stay there when a parent chart sets the registry for its other images. */}}
 {{- define "disque.image" -}}
-{{- if and (.Values.global).imageRegistry (not (contains "/" .Values.image.repository)) -}}
-{{ trimSuffix "/" .Values.global.imageRegistry }}/
+{{- $registry := (.Values.global).imageRegistry -}}
+{{- if and $registry (kindIs "string" $registry) (not (contains "/" .Values.image.repository)) -}}
+{{ trimSuffix "/" $registry }}/
 {{- end -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
