@@ -6,10 +6,11 @@ metadata:
   name: {{ include "disque.name" . }}
   {{- include "disque.metadata" . | nindent 2 }}
 spec:
-  {{- if dig "minAvailable" "" $budget | toString }}
+  {{- /* Unlike null and "", 0 is a value. */}}
+  {{- if regexMatch "^[0-9]" (toString $budget.minAvailable) }}
   minAvailable: {{ $budget.minAvailable }}
   {{- else }}
-  maxUnavailable: {{ dig "maxUnavailable" 1 $budget }}
+  maxUnavailable: {{ regexMatch "^[0-9]" (toString $budget.maxUnavailable) | ternary $budget.maxUnavailable 1 }}
   {{- end }}
   selector:
     matchLabels: {{ include "disque.selector" . }}
