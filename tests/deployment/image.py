@@ -196,12 +196,13 @@ def the_pods_form_a_cluster_and_serve_http(cluster):
 
 def a_pod_returns_after_scaling_down_and_up(cluster):
     cluster.scale(4)
-    for jobs, is_removed in enumerate([False, True], 1):
+    for jobs, is_removed in [(2, False), (4, True)]:
         cluster.wait_until_well()
         node = disque(cluster.pods[3], "CLUSTER", "MYID")
         disque(cluster.pods[3], "ADDJOB", "mail", "hello", 5000)
         podman("exec", "disque-3", "disque", "--cluster", "drain")
         assert not cluster.probe(cluster.pods[3], "readinessProbe")
+        disque(cluster.pods[3], "ADDJOB", "mail", "after the drain", 5000)
         cluster.scale(3)
         if is_removed:
             podman("exec", "disque-0", "disque", "--cluster", "remove", node)

@@ -1,5 +1,5 @@
 # Use 1, or at least 3: with 2, producers get NOREPL whenever a pod restarts.
-# Before you lower it, remove the last pods from the cluster: see docs/operations/kubernetes.md.
+# Before you lower it, drain the last pod: see docs/operations/kubernetes.md.
 replicas: 3
 
 global:
