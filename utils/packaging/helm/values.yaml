@@ -3,8 +3,7 @@
 replicas: 3
 
 global:
-  # Goes before image.repository if that is a bare name, such as the default. It may include a path.
-  # To keep a preloaded image although a parent chart sets this, write its full name: docker.io/library/disque.
+  # Goes before image.repository, unless that names a registry. In a subchart, it also needs image.useParentRegistry.
   imageRegistry: ""
 
 image:
@@ -14,6 +13,8 @@ image:
   pullPolicy: IfNotPresent
   # The names of Secrets for the registry.
   pullSecrets: []
+  # Whether a parent chart's global.imageRegistry applies to this image.
+  useParentRegistry: false
 
 # maxmemory is two thirds of the memory limit, and leaves at least 64Mi. The memory request defaults to the limit.
 resources:

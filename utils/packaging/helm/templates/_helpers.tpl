@@ -92,10 +92,12 @@ periodSeconds: 10
 failureThreshold: 6
 {{- end }}
 
-{{/* A repository with a slash says where it is, and must stay there when a parent chart sets the registry for its other images. */}}
+{{/* As in Docker, a repository names its registry if its first part has a dot or a colon, or is localhost. */}}
 {{- define "disque.image" -}}
 {{- $registry := (.Values.global).imageRegistry -}}
-{{- if and $registry (kindIs "string" $registry) (not (contains "/" .Values.image.repository)) -}}
+{{- /* A parent chart may have set the registry for its other images, which must not move this one at an upgrade. */ -}}
+{{- $isMeant := or .Chart.IsRoot .Values.image.useParentRegistry -}}
+{{- if and $isMeant $registry (kindIs "string" $registry) (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" .Values.image.repository)) -}}
 {{ trimSuffix "/" $registry }}/
 {{- end -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
