@@ -38,7 +38,7 @@ pub struct Values {
 }
 
 /// Options without which others are refused, or the command would block.
-const COMPANIONS: [&[&str]; 4] = [&["TIMEOUT"], &["DEDUP"], &["GROUP"], &["QUEUE", "BODY"]];
+const COMPANIONS: [&[&str]; 5] = [&["TIMEOUT"], &["DEDUP"], &["GROUP"], &["QUEUE", "BODY"], &["TOKEN"]];
 
 /// The values of an argument. `;` separates words, `#` stands for a new name within the tenant, and `$` for a job's ID.
 fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool) -> Vec<String> {
