@@ -3,6 +3,7 @@ import type { EnqueueOptions } from './index.js';
 /** A `Pool` of node-postgres. */
 export interface OutboxPool {
   readonly totalCount: number;
+  connect(): Promise<unknown>;
   query(text: string, values: unknown[]): Promise<unknown>;
   on(event: 'error', listener: (error: Error) => void): unknown;
   off(event: 'error', listener: (error: Error) => void): unknown;

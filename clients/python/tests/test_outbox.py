@@ -173,6 +173,26 @@ class Sending(OutboxTest):
         self.assertRaises(TimeoutError, self.outbox.flush)
         self.assertEqual(self.count(), 1)
 
+    def test_waiting_for_a_busy_pool_leaves_time_to_send(self):
+        self.commit(self.ship, 1)
+        lags = self.slow_down(0)
+        event.listen(self.engine, "checkout", lambda *_: lags.append(5))
+        self.outbox.flush()
+        self.assertEqual(self.client(self.node).length("ship"), 1)
+
+    def test_waiting_for_a_busy_pool_leaves_time_to_send_with_asyncio(self):
+        async def main():
+            engine, lags = create_async_engine(f"sqlite+aiosqlite:///{self.path}"), self.slow_down(0)
+            event.listen(engine.sync_engine, "checkout", lambda *_: lags.append(5))
+            try:
+                await Outbox(aio.Worker(self.node.address), engine, MetaData()).aflush()
+            finally:
+                await engine.dispose()
+
+        self.commit(self.ship, 1)
+        asyncio.run(main())
+        self.assertEqual(self.client(self.node).length("ship"), 1)
+
     def test_failing_queues_do_not_take_turns_in_blocking_another(self):
         for queue in ("paused-1", "paused-2"):
             self.client(self.node).command("PAUSE", queue, "in")
@@ -184,7 +204,7 @@ class Sending(OutboxTest):
         self.assertEqual(self.count(), 400)
 
     def slow_down(self, seconds):
-        """Make each row that the sender asks for seem to take so long."""
+        """Make each row that the sender asks for seem to take so long. Return the list of all lags."""
         lags = []
         self.enter(mock.patch("disque._outbox._sender.time", monotonic=lambda: time.monotonic() + sum(lags)))
 
@@ -193,3 +213,5 @@ class Sending(OutboxTest):
             if " AS now" in statement:
                 *_, limit, _offset = parameters
                 lags.append(seconds * limit)
+
+        return lags

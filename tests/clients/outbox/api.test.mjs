@@ -123,17 +123,16 @@ test('a delay counts from the call, not from the start of the transaction', () =
     assert.equal((await client.query('SELECT FROM disque_outbox WHERE created > now()')).rowCount, 1);
   }));
 
-/** Returns an outbox for which reading each row seems to take `ms`. */
-function slowOutbox(t, ms) {
+/** Returns an outbox for which reading each row seems to take `ms`, and getting a connection `poolWait`. */
+function slowOutbox(t, ms, poolWait = 0) {
   const now = performance.now.bind(performance);
   let lag = 0;
   t.mock.method(performance, 'now', () => now() + lag);
-  const query = async (...args) => {
-    const result = await pool.query(...args);
-    lag += ms * result.rows.filter((row) => row.job).length;
-    return result;
-  };
-  return new Outbox(worker, { totalCount: 1, query });
+  const slow = new Pool(connection);
+  t.after(() => slow.end());
+  slow.on('acquire', () => (lag += poolWait));
+  slow.on('connect', (client) => client.connection.on('dataRow', ({ fields }) => (lag += fields.length > 1 ? ms : 0)));
+  return new Outbox(worker, slow);
 }
 
 async function fill(queue, count) {
@@ -152,6 +151,20 @@ test('a sender starts no send when its time is up', async (t) => {
   await fill('late', 1);
   await assert.rejects(slowOutbox(t, 5000).flush(), /took more than/);
   assert.equal((await rows()).length, 1);
+});
+
+test('waiting for a busy pool leaves time to send', async (t) => {
+  await fill('busy', 1);
+  await slowOutbox(t, 0, 5000).flush();
+  assert.equal(await worker.disque.length('busy'), 1);
+});
+
+test('a sender survives the loss of the connection that it is using', async () => {
+  await fill('interrupted', 1);
+  pool.once('acquire', (client) => client.connection.once('dataRow', () => client.connection.stream.destroy()));
+  await assert.rejects(outbox.flush());
+  await outbox.flush();
+  assert.equal(await worker.disque.length('interrupted'), 1);
 });
 
 test('failing queues do not take turns in blocking another', async (t) => {

@@ -22,6 +22,7 @@ class Outbox {
   static schema = SCHEMA;
 
   #worker;
+  #pool;
   #table;
   /** @type {Map<string, number>} */
   #silentUntil = new Map();
@@ -38,6 +39,7 @@ class Outbox {
     if (!(Number.isFinite(poll) && poll > 0))
       throw new TypeError(`poll must be a positive number of milliseconds, not ${poll}`);
     this.#worker = worker;
+    this.#pool = pool;
     this.#table = OutboxTable.inPool(pool);
     worker[SERVICES].push(() => this.#start(pool, poll));
   }
@@ -63,7 +65,7 @@ class Outbox {
     const capture = CAPTURE.current;
     if (!capture && client != null)
       throw new TypeError('flush takes a client only within capture, since it would send uncommitted rows');
-    if (!capture) return new Sender(this.#table, this.#worker.disque, this.#warn).flush();
+    if (!capture) return new Sender(this.#pool, this.#worker.disque, this.#warn).flush();
     const table = client == null ? this.#table : OutboxTable.inTransaction(client);
     // Rows move one at a time, because an eager capture runs their tasks, which may throw, enqueue or flush.
     for (let row; (row = await table.first());) {
@@ -81,7 +83,7 @@ class Outbox {
    */
   #start(pool, interval) {
     const stopping = new AbortController();
-    const sender = new Sender(this.#table, this.#worker.disque, this.#warn, stopping.signal);
+    const sender = new Sender(pool, this.#worker.disque, this.#warn, stopping.signal);
     /** @param {NodeJS.ErrnoException} error */
     const onError = (error) => this.#warn('the table cannot be used', error.message || String(error.code), error);
     // Without a listener, the loss of the sender's idle connection would end the process.

@@ -12,11 +12,13 @@ const { withCall } = require('../options.js');
 const { isOutage, wasAdmitted } = require('../replies.js');
 const { withDefaults } = require('../tasks/options.js');
 const { decodeJob } = require('./format.js');
+const { OutboxTable } = require('./table.js');
 
 /**
  * @typedef {import('./table.js').Row} Row
  * @typedef {import('./format.js').StoredJob} StoredJob
  * @typedef {object} Round What a sender does while it has the lock.
+ * @property {string} [owner] Set once the lock is taken.
  * @property {number} sendsUntil
  * @property {string[]} sent
  * @property {{ id: string, error: string, postpone: boolean }[]} failures
@@ -32,6 +34,7 @@ const SKIP_TIME = 2000;
 const WINDOW = 3_600_000;
 
 class Sender {
+  #pool;
   #table;
   #disque;
   #warn;
@@ -41,13 +44,14 @@ class Sender {
   #limit = BATCH_ROWS;
 
   /**
-   * @param {import('./table.js').OutboxTable} table
+   * @param {import('../outbox.d.ts').OutboxPool} pool
    * @param {import('../client.js').Disque} disque
    * @param {(subject: string, text: string, cause: unknown) => void} warn
    * @param {AbortSignal} [stopping]
    */
-  constructor(table, disque, warn, stopping) {
-    this.#table = table;
+  constructor(pool, disque, warn, stopping) {
+    this.#pool = pool;
+    this.#table = OutboxTable.inPool(pool);
     this.#disque = disque;
     this.#warn = warn;
     this.#stopping = stopping;
@@ -55,23 +59,34 @@ class Sender {
 
   async flush() {
     this.#resumeQueues();
-    while (!this.#stopping?.aborted && (await this.#table.probe([...this.#skippedUntil.keys()]))) {
-      const owner = randomUUID();
+    while (!this.#stopping?.aborted) {
       /** @type {Round} */
-      const round = { sendsUntil: performance.now() + SEND_TIME, sent: [], failures: [], failedQueues: new Set() };
-      if (!(await this.#table.lock(owner))) return;
+      const round = { sendsUntil: 0, sent: [], failures: [], failedQueues: new Set() };
       try {
         if (!(await this.#sendBatch(round))) return;
       } finally {
-        await this.#table.delete(round.sent, owner);
+        if (round.owner) await this.#table.delete(round.sent, round.owner);
       }
     }
+  }
+
+  /** These statements share a connection, because waiting for a busy pool would use up the round's time. @param {Round} round */
+  #lockAndRead(round) {
+    return OutboxTable.withConnection(this.#pool, async (table) => {
+      const [skipped, owner] = [[...this.#skippedUntil.keys()], randomUUID()];
+      if (!(await table.probe(skipped))) return [];
+      round.sendsUntil = performance.now() + SEND_TIME;
+      if (!(await table.lock(owner))) return [];
+      round.owner = owner;
+      return table.read(skipped, this.#limit);
+    });
   }
 
   /** Resolves to whether more rows may be due. @param {Round} round */
   async #sendBatch(round) {
     const limit = this.#limit;
-    const rows = await this.#table.read([...this.#skippedUntil.keys()], limit);
+    const rows = await this.#lockAndRead(round);
+    if (rows.length === 0) return false;
     // Rows may be so large that reading a whole batch leaves no time to send any.
     const isLate = performance.now() >= round.sendsUntil;
     this.#limit = isLate ? 1 : Math.min(BATCH_ROWS, 2 * limit);

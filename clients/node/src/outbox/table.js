@@ -43,6 +43,29 @@ class OutboxTable {
     return new OutboxTable(sqlOf(pool));
   }
 
+  /**
+   * Like `inPool`, but all statements of `use` run on one connection.
+   *
+   * @template T
+   * @param {any} pool
+   * @param {(table: OutboxTable) => Promise<T>} use
+   */
+  static async withConnection(pool, use) {
+    const client = await pool.connect();
+    // A lost connection rejects the query, and also emits an error that would end the process.
+    const ignore = () => {};
+    client.on('error', ignore);
+    let isBroken = true;
+    try {
+      const result = await use(new OutboxTable(sqlOf(client)));
+      isBroken = false;
+      return result;
+    } finally {
+      client.release(isBroken);
+      client.off('error', ignore);
+    }
+  }
+
   /** @param {any} client A client of node-postgres, or an adapter. */
   static inTransaction(client) {
     if (isPool(client)) throw new TypeError('the outbox needs the client of a transaction, not a pool');

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from typing import Any
@@ -21,11 +21,12 @@ STOP_SECONDS = 3.0
 
 class BlockingDriver:
     def __init__(self, producer: Producer, engine: Any, session: Any = None) -> None:
-        """Each statement takes a connection of its own from `engine`, unless there is a `session`."""
+        """Each `query` takes a connection of its own from `engine`, unless there is a `session`."""
         self.client = producer.blocking()
         self.add_task = producer.add
         self.run = self.client._run
         self.stopping = threading.Event()
+        self._engine = engine
         self._begin = engine.begin if session is None else lambda: nullcontext(session)
 
     def query(self, statement: Executable) -> Call[Any]:
@@ -34,6 +35,15 @@ class BlockingDriver:
     def _execute(self, statement: Executable) -> Any:
         with self._begin() as connection:
             return _rows(connection.execute(statement))
+
+    def execute_chain(self, statements: Iterable[Executable]) -> Any:
+        """Execute and commit each statement on one connection, until one returns no rows. Return the last rows."""
+        with self._engine.connect() as connection:
+            for statement in statements:
+                with connection.begin():
+                    if not (rows := _rows(connection.execute(statement))):
+                        break
+        return rows
 
     def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         with ThreadPoolExecutor(THREADS, "disque-outbox") as threads:
@@ -59,6 +69,7 @@ class AsyncDriver:
         self.add_task = producer.aadd
         self.run = self.client._run
         self.stopping = asyncio.Event()
+        self._engine = engine
         self._begin = engine.begin if session is None else lambda: nullcontext(session)
 
     def query(self, statement: Executable) -> Call[Any]:
@@ -67,6 +78,14 @@ class AsyncDriver:
     async def _execute(self, statement: Executable) -> Any:
         async with self._begin() as connection:
             return _rows(await connection.execute(statement))
+
+    async def execute_chain(self, statements: Iterable[Executable]) -> Any:
+        async with self._engine.connect() as connection:
+            for statement in statements:
+                async with connection.begin():
+                    if not (rows := _rows(await connection.execute(statement))):
+                        break
+        return rows
 
     async def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         await asyncio.gather(*map(self.run, calls))

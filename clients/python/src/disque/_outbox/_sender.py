@@ -6,10 +6,12 @@ import re
 import secrets
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
+
+from sqlalchemy import Executable
 
 from .._client import _resending
 from .._connection import _reach
@@ -46,7 +48,9 @@ class _Row(NamedTuple):
 class _Round:
     """What a sender does while it has the lock."""
 
-    sends_until: float
+    #: Set once the lock is taken.
+    owner: str = ""
+    sends_until: float = 0.0
     sent: list[int] = field(default_factory=list)
     #: The IDs of failed rows, by the error and by whether they are postponed.
     failed: dict[tuple[str, bool], list[int]] = field(default_factory=lambda: defaultdict(list))
@@ -83,22 +87,31 @@ class Sender:
         self._resume_queues()
         has_more = True
         while has_more and not self._driver.stopping.is_set():
-            if not (yield from self._driver.query(self._table.probe(self._skipped_until))):
-                return
-            owner, round = secrets.token_urlsafe(12), _Round(time.monotonic() + SEND_SECONDS)
-            if not (yield from self._driver.query(self._table.lock(owner))):
-                return
-            unlock = partial(self._table.delete, round.sent, owner)
+            round = _Round()
             try:
                 has_more = yield from self._send_batch(round)
             except Exception:  # A cancelled sender must not wait for the database, so it lets the lock expire.
-                yield from self._driver.query(unlock())
+                yield from self._unlock(round)
                 raise
-            yield from self._driver.query(unlock())
+            yield from self._unlock(round)
+
+    def _lock_and_read(self, round: _Round) -> Iterator[Executable]:
+        """These statements share a connection, because waiting for a busy pool would use up the round's time."""
+        yield self._table.probe(self._skipped_until)
+        round.sends_until = time.monotonic() + SEND_SECONDS
+        yield self._table.lock(owner := secrets.token_urlsafe(12))
+        round.owner = owner
+        yield self._table.read(self._skipped_until, self._limit)
+
+    def _unlock(self, round: _Round) -> Call[None]:
+        if round.owner:
+            yield from self._driver.query(self._table.delete(round.sent, round.owner))
 
     def _send_batch(self, round: _Round) -> Call[bool]:
         """Return whether more rows may be due."""
-        records = yield from self._driver.query(self._table.read(self._skipped_until, limit := self._limit))
+        limit = self._limit
+        if not (records := (yield "call", partial(self._driver.execute_chain, self._lock_and_read(round)))):
+            return False
         # Rows may be so large that reading a whole batch leaves no time to send any.
         is_late = time.monotonic() >= round.sends_until
         self._limit = 1 if is_late else min(BATCH_ROWS, 2 * limit)
