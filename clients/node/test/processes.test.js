@@ -87,6 +87,7 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
       'module.exports = later.then(declare);',
       'exports.worker = later.then(declare); exports.later = later;',
       'exports.worker = declare(); exports.never = new Promise(() => {});',
+      'exports.worker = new Promise((resolve) => setTimeout(resolve, 500).unref()).then(declare);',
     ]) {
       const { child, log, ended } = start(code);
       const result = (await disque.task('q').enqueue()).result(PATIENT);
@@ -96,7 +97,6 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     }
     for (const [code, message] of [
       ['exports.worker = later.then(() => Promise.reject(new Error("no database")));', /no database/],
-      ['exports.worker = new Promise(() => {});', /could settle the promise that app.cjs exports as worker/],
       [
         'exports.db = new Promise((_, reject) => setTimeout(reject, 9000)); exports.worker = later.then(declare);',
         /still waiting for the promise that app.cjs exports as db\. .* app.cjs:NAME/,

@@ -26,7 +26,8 @@ class LoadError extends Error {}
 const isWorker = (value) => typeof value?.[SERVE]?.protocol === 'number';
 
 /**
- * Waits for a step of loading, and logs it while it takes long. Fails if nothing is left that could settle it.
+ * Waits for a step of loading, and logs it while it takes long. An idle event loop is no reason to give up, because an
+ * unreferenced timer or socket may still settle the promise.
  *
  * @template T
  * @param {Promise<T>} promise
@@ -40,16 +41,7 @@ function awaitLoading(promise, describe) {
     timer = setTimeout(remind, (delay = Math.min(2 * delay, 100 * SLOW_LOAD))).unref();
   };
   let timer = setTimeout(remind, delay).unref();
-  // The channel to the supervisor alone must not keep the event loop alive.
-  process.channel?.unref();
-  return new Promise((resolve, reject) => {
-    const onIdle = () => reject(new LoadError(`nothing is left that could settle ${describe()}`));
-    process.once('beforeExit', onIdle);
-    promise.finally(() => process.off('beforeExit', onIdle)).then(resolve, reject);
-  }).finally(() => {
-    clearTimeout(timer);
-    process.channel?.ref();
-  });
+  return promise.finally(() => clearTimeout(timer));
 }
 
 /**
