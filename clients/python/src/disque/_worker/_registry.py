@@ -139,9 +139,24 @@ class Functions(Generic[F]):
     ) -> Any:
         """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
 
-        `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result
-        is kept for an hour. An exception dead-letters it at once if its type is in `give_up_on`, or if `retry_on` is
-        given and lacks it. `concurrency`: how many of its jobs each worker process runs at once.
+        Durations are seconds or a `timedelta`. These options apply to the task as a whole:
+
+        - `time_limit`: how long one attempt may run; by default, the worker's limit.
+        - `concurrency`: how many of its jobs each worker process runs at once.
+        - `retry_on`, `give_up_on`: an exception dead-letters the job at once if its type is in `give_up_on`, or if
+          `retry_on` is given and lacks it.
+
+        `Task.using` can change these for one job. A queue's policy replaces their defaults:
+
+        - `max_attempts`: attempts before the job is dead-lettered (5); 0 is unlimited.
+        - `backoff`: the delay between attempts, or the first and the longest, as in `(1, 60)`.
+        - `lease`: how long the job of a dead worker waits for another (60). With 0, it runs at most once.
+        - `ttl`: when an unfinished job expires (30 days).
+        - `keep`: how long the status and result are stored (an hour).
+
+        It can also change `enqueue_timeout`, which limits `enqueue`, `status` and `cancel` (5), and the other options
+        of `Disque.add`, such as `delay`, `at`, `priority`, `group`, `key`, `window`, `replace`, `rerun`, `attributes`,
+        `max_len`, `replicate` and `sync`.
 
         `on_final_failure(arguments, error)` is called after this worker has dead-lettered a job, with a dict of the
         task's arguments. It is not called if the server dead-letters the job, as after a lost machine.
