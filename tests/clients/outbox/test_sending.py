@@ -115,6 +115,14 @@ def test_delay_counts_from_the_call_and_ttl_from_the_sending(shop, queue):
     assert shop.take(f"{queue}1", 1) + shop.take(f"{queue}3", 1) == ["1", "3"]
 
 
+def test_an_overdue_row_with_replace_leaves_time_to_be_replaced(shop, queue):
+    cases = [{"delay": 60, "replace": True}, {"delay": 60}, {"replace": True}]
+    shop.order(*(call(number, f"{queue}{number}", key="k", **options) for number, options in enumerate(cases)))
+    shop.sql("UPDATE disque_outbox SET created = '2000-01-01 00:00:00'")
+    shop.flush()
+    assert [shop.jobs(f"{queue}{number}")[0]["delay"] for number in range(3)] == [1, 0, 0]
+
+
 @pytest.mark.parametrize(("options", "repeats"), [({}, 0), ({"key": "k", "window": 600}, 0), ({"key": "k"}, 1)])
 def test_a_row_that_outlives_its_job_repeats_it_only_with_a_key_and_no_window(shop, queue, options, repeats):
     shop.order(call("a", queue, **options))

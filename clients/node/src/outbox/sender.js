@@ -32,6 +32,8 @@ const SEND_TIME = 4000;
 const SKIP_TIME = 2000;
 /** The time for which a generated key finds the job of a row that was sent but not deleted. */
 const WINDOW = 3_600_000;
+/** The part of its delay that a late row with `replace` keeps. Without it, it would run before the next can replace it. */
+const REPLACE_TIME = 1000;
 
 class Sender {
   #pool;
@@ -147,7 +149,8 @@ class Sender {
       const deadline = Deadline.ofTask(DEFAULT_TIMEOUT);
       const policy = await this.#disque[POLICIES].of(row.queue, deadline);
       const withState = options.key == null;
-      const delay = options.delay && Math.max(0, Math.ceil(createdAt + options.delay - performance.now()));
+      const least = options.replace ? Math.min(options.delay, REPLACE_TIME) : 0;
+      const delay = options.delay && Math.max(least, Math.ceil(createdAt + options.delay - performance.now()));
       const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
       const memberIds = members && [...(options.after ?? []), ...members];
       const adding = withCall(withDefaults(stated, policy, memberIds, options.delay), {

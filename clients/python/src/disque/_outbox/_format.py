@@ -14,6 +14,8 @@ from .._defaults import Default, Fallback
 from .._tasks import _task_options
 
 VERSION = 1
+#: Seconds of its delay that a late row with `replace` keeps. Without them it would run before the next can replace it.
+REPLACE_SECONDS = 1.0
 
 
 class StoredJob(NamedTuple):
@@ -25,6 +27,8 @@ class StoredJob(NamedTuple):
     def add_options(self, age: float = 0.0) -> dict[str, Any]:
         """Return the options with the defaults of tasks, for a row that was inserted `age` seconds ago."""
         options = cast(JobOptions, {**_task_options.DEFAULTS, **self.options})
+        if options.get("replace") and (delay := options.get("delay")):
+            age = min(age, seconds(delay) - REPLACE_SECONDS)
         return _task_options.for_add(options, options, max(0, age))
 
 
