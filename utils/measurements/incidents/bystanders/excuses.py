@@ -45,5 +45,5 @@ NOT_REPAIRED = Excuse(
 ADD_WAITS = Excuse(
     Transaction,
     "reference/commands/transactions.md",
-    "Other clients are served while a command of the transaction waits",
+    "a new job that waits for its replicas",
 )
