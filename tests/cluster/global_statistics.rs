@@ -95,6 +95,7 @@ fn each_retrying_job_is_counted_once_until_it_is_due_or_deleted() {
     };
     expect_after(&mut net, 2000, 3);
     expect_after(&mut net, 4000, 2);
-    net.call(0, &format!("DELJOB {} {}", ids[1], ids[2]));
+    net.call(1, &format!("DELJOB {}", ids[1]));
+    net.call(1, &format!("ACKJOB {}", ids[2]));
     expect_after(&mut net, 1000, 0);
 }
