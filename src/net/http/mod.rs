@@ -148,7 +148,7 @@ struct App {
     failure_cache: cluster::Cache<failures::Failures>,
     step_caches: steps::Caches,
     history: RefCell<history::History>,
-    searches: searches::KeyLookups,
+    searches: searches::Searches,
     dashboard_scans: Semaphore,
     metrics_scans: Semaphore,
 }
@@ -226,7 +226,7 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
         failure_cache: cluster::Cache::default(),
         step_caches: steps::Caches::default(),
         history: RefCell::default(),
-        searches: searches::KeyLookups::default(),
+        searches: searches::Searches::default(),
         dashboard_scans: Semaphore::new(DASHBOARD_SCANS),
         metrics_scans: Semaphore::new(METRICS_SCANS),
     });

@@ -20,9 +20,9 @@ const SEARCHES_PER_USER: usize = 2;
 
 /// A semaphore for each user who is searching.
 #[derive(Default)]
-pub(super) struct KeyLookups(RefCell<BTreeMap<Vec<u8>, Weak<Semaphore>>>);
+pub(super) struct Searches(RefCell<BTreeMap<Vec<u8>, Weak<Semaphore>>>);
 
-impl KeyLookups {
+impl Searches {
     /// Waits until the caller may start another search, which lasts until the permit is dropped.
     pub(super) async fn begin(&self, caller: &Caller) -> OwnedSemaphorePermit {
         self.semaphore_of(caller.user.name()).acquire_owned().await.expect("no code closes these semaphores")
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn a_users_searches_wait_only_for_each_other() {
-        let searches = KeyLookups::default();
+        let searches = Searches::default();
         let begin = |user: &[u8]| searches.semaphore_of(user).try_acquire_owned().ok();
         let running = [begin(b"shop"), begin(b"shop"), begin(b"shop"), begin(b"mail")];
         assert_eq!(running.each_ref().map(Option::is_some), [true, true, false, true]);
