@@ -128,7 +128,7 @@ impl Monitoring<'_> {
     pub fn bootstrap_obstacle(self) -> Option<String> {
         if self.is_not_joined() {
             let reason = "this node has not joined the cluster that expects a member at its address; \
-                          add it with disque --cluster add";
+                          add it with disque --cluster add, or send it CLUSTER READY if it is to stay alone";
             return Some(reason.to_owned());
         }
         let of_seeds =

@@ -263,6 +263,29 @@ fn an_empty_node_at_the_address_of_a_member_is_ready_for_at_most_five_seconds() 
 }
 
 #[test]
+fn only_a_node_that_started_without_an_aof_stays_not_joined_over_a_restart() {
+    for had_aof in [false, true] {
+        let mut net = cluster_with_jobs(3);
+        net.kill(0);
+        let mut lone = net.start(ip(1), net.nodes[0].settings.clone(), NodesConf::alone(id(9), 7711));
+        if had_aof {
+            net.stop(lone);
+            lone = net.restart_from_file(lone);
+        }
+        net.run(Millis(5100));
+        assert!(net.nodes[lone].engine.monitoring().is_bootstrapping());
+        [1, 2, lone].into_iter().for_each(|place| net.stop(place));
+        // The second restart finds what the first has stored.
+        for _ in 0..2 {
+            lone = net.restart_from_file(lone);
+            net.run(Millis(1000));
+            assert_eq!(net.nodes[lone].engine.monitoring().is_bootstrapping(), !had_aof);
+            net.stop(lone);
+        }
+    }
+}
+
+#[test]
 fn a_result_stays_while_one_former_holder_keeps_its_data() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q x 0 KEEP 1h");

@@ -40,7 +40,7 @@ impl Cluster {
         let mut myself = self.own_line(settings);
         // Until a peer connects, this node does not know its own IP address. Keep the one from the previous run.
         myself.ip = myself.ip.or(self.seeds.former().map(|address| address.ip));
-        myself.flags.set(NodeFlags::BOOTSTRAPPING, self.is_bootstrapping);
+        myself.flags.set(NodeFlags::BOOTSTRAPPING, self.stores_bootstrapping());
         myself.flags.set(NodeFlags::STANDALONE, self.expectation.stays_alone);
         let mut nodes = vec![myself];
         for node in self.table.members().iter() {

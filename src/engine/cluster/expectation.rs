@@ -7,7 +7,8 @@
 //! node was forgotten or has answered elsewhere.
 //!
 //! A node that is not joined is marked as bootstrapping. `nodes.conf` therefore carries the state over a restart, and the
-//! node waits for its replicas when it joins.
+//! node waits for its replicas when it joins. A node that has started with its own AOF does not store the mark: it has
+//! lost no directory, and may be an unrelated server that has the address only for a while.
 
 use std::net::SocketAddr;
 
@@ -25,6 +26,8 @@ pub(super) struct Expectation {
     is_new: bool,
     /// Whether an operator has ended the condition. `nodes.conf` stores that, because the pings go on.
     pub(super) stays_alone: bool,
+    /// Whether this node has started with an AOF, and without the mark.
+    has_own_aof: bool,
     /// The last node that has pinged this new one without meeting it.
     by: Option<SocketAddr>,
 }
@@ -32,7 +35,7 @@ pub(super) struct Expectation {
 impl Expectation {
     pub(super) fn new(is_new: bool, own_flags: NodeFlags) -> Expectation {
         let stays_alone = is_new && own_flags.has(NodeFlags::STANDALONE);
-        Expectation { is_new: is_new && !stays_alone, stays_alone, by: None }
+        Expectation { is_new: is_new && !stays_alone, stays_alone, has_own_aof: false, by: None }
     }
 }
 
@@ -40,6 +43,16 @@ impl Cluster {
     /// Whether this node is alone, although a cluster expects a member at its address.
     pub(in crate::engine) fn is_not_joined(&self) -> bool {
         self.expectation.is_new && self.is_bootstrapping && self.is_alone()
+    }
+
+    /// Records whether this node has found an AOF at its start.
+    pub(in crate::engine) fn note_aof(&mut self, has_aof: bool) {
+        self.expectation.has_own_aof = has_aof && !self.is_bootstrapping;
+    }
+
+    /// Whether `nodes.conf` marks this node as bootstrapping.
+    pub(super) fn stores_bootstrapping(&self) -> bool {
+        self.is_bootstrapping && !(self.expectation.has_own_aof && self.is_not_joined())
     }
 
     /// Returns the client address of a member of that cluster, unless this node has restarted since it was pinged.

@@ -87,7 +87,8 @@ impl Bootstrap {
     }
 
     /// Records whether the node has found an AOF at its start.
-    pub(crate) fn set_has_aof(&mut self, local: &Local, has_aof: bool) {
+    pub(crate) fn set_has_aof(&mut self, local: &mut Local, has_aof: bool) {
+        local.nodes.note_aof(has_aof);
         if let Bootstrap::Pending { .. } = self {
             let has_jobs = local.store.jobs.len() > 0 && !local.nodes.is_bootstrapping();
             *self = if has_jobs { Bootstrap::Done } else { Bootstrap::Pending { has_aof } };

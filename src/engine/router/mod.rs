@@ -203,7 +203,7 @@ impl Engine {
     /// Returns how many jobs were queued.
     pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         let queued = self.local.finish_restore(now, requeueing);
-        self.replicator.bootstrap.set_has_aof(&self.local, true);
+        self.replicator.bootstrap.set_has_aof(&mut self.local, true);
         // Restart the joining phase, because loading has taken time.
         self.features.joining.node_started(&mut self.local);
         // Nobody is connected yet, so there are no effects.
@@ -213,7 +213,7 @@ impl Engine {
 
     /// Records that the restore which has just finished found no files, so that this node may have lost its jobs.
     pub(crate) fn note_missing_aof(&mut self) {
-        self.replicator.bootstrap.set_has_aof(&self.local, false);
+        self.replicator.bootstrap.set_has_aof(&mut self.local, false);
     }
 
     /// Whether the driver should call [`Engine::note_written`] when it can.
