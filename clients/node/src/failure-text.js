@@ -14,7 +14,6 @@ const MAX_LINE = 500;
 const MIN_WRAPPER = 256;
 /** The server groups failures by the start of their message, so a cause that comes later is repeated after it. */
 const MAX_WORDS_BEFORE_CAUSE = 12;
-const BUILT_IN_NAME = /^(Aggregate|Eval|Range|Reference|Syntax|Type|URI)?Error$/;
 /** How many causes, and how many members of an `AggregateError`, are described. */
 const MAX_NESTED = 4;
 
@@ -87,24 +86,13 @@ function headline(error, depth = 0) {
     if (errors.length > MAX_NESTED) members.push(`${errors.length - MAX_NESTED} more`);
     message = `${message} [${members.join('; ')}]`.trim();
   }
-  const name = isError ? classOf(error) : typeof error?.name === 'string' ? error.name : 'Error';
+  // Stored `ERROR` filters rely on this name, also for a subclass that has only inherited it.
+  const name = isError || typeof error?.name === 'string' ? error.name : 'Error';
   return oneLine(`${name}: ${message}`);
 }
 
 /** @param {string} text */
 const oneLine = (text) => text.replaceAll('\n', ' ').slice(0, MAX_LINE);
-
-/**
- * Returns the name of an error, or that of its class if the class has only inherited a name. A plain `GiveUp` stays an
- * `Error`, which programs look for, and so does a class whose name a minifier has shortened.
- *
- * @param {Error} error
- */
-function classOf(error) {
-  const { name, constructor: type } = error;
-  const isInherited = BUILT_IN_NAME.test(name) && !Object.hasOwn(error, 'name');
-  return isInherited && type !== GiveUp && type?.name?.length > 2 ? type.name : name;
-}
 
 /**
  * Returns the errors of an `AggregateError`, and none for any other. The name recognizes one of another realm, as in Jest.

@@ -73,20 +73,22 @@ test('the first line names the root cause, unless the message does', async (t) =
   );
 });
 
-test('the first line has the class of an error, and the reason and the cause of a retry', async (t) => {
+test('the first line has the name of an error, and the reason and the cause of a retry', async (t) => {
   class CardDeclined extends Error {}
   class Named extends Error {
     name = 'Chosen';
   }
+  class NoAddress extends GiveUp {}
   const cause = new CardDeclined('no');
   const cases = [
-    [cause, 'CardDeclined: no'],
+    [cause, 'Error: no'],
+    [new NoAddress('no'), 'Error: no'],
     [new Named('no'), 'Chosen: no'],
     [new (class extends RangeError {})('no'), 'RangeError: no'],
     [new DOMException('no', 'TimeoutError'), 'TimeoutError: no'],
     [new TryAgain('busy'), 'busy'],
-    [new TryAgain('busy', { cause }), 'busy (caused by CardDeclined: no)'],
-    [new GiveUp('', { cause }), 'Error: (caused by CardDeclined: no)'],
+    [new TryAgain('busy', { cause }), 'busy (caused by Error: no)'],
+    [new GiveUp('', { cause }), 'Error: (caused by Error: no)'],
     [new Error("no 'to'", { cause: new TypeError("'to'") }), "Error: no 'to' (caused by TypeError: 'to')"],
   ];
   const statuses = await failures(

@@ -11,8 +11,12 @@ const { GiveUp, TryAgain } = await import(`${process.env.DISQUE_NODE_PACKAGE}/sr
 const directory = process.env.SCENARIO_DIR;
 const user = new AsyncLocalStorage();
 
-export class Transient extends Error {}
-export class Permanent extends Error {}
+export class Transient extends Error {
+  name = 'Transient';
+}
+export class Permanent extends Error {
+  name = 'Permanent';
+}
 
 export function report(word, name, detail = '-') {
   appendFileSync(`${directory}/events.log`, `${word} ${name} ${process.pid} ${detail}\n`);
