@@ -129,6 +129,8 @@ test('a value whose content JSON drops is refused only if the schema rejects it'
     [z.object({ code: z.number() }), Object.assign(new Error('no'), { code: 7 }), { code: 7 }],
     [z.object({ at: z.string(), any: z.any() }), { at: AT, any: headers }, { at: AT.toJSON(), any: {} }],
     [record, new Headers(), {}],
+    [record, Object.assign(new Error('no'), { code: 7 }), { code: 7 }],
+    [z.json(), { error: Object.assign(new Error('no'), { code: 7 }) }, { error: { code: 7 } }],
     [record, Uint8Array.of(7), { 0: 7 }],
     [record, Object.assign(new (class Row {})(), { id: 1 }), { id: 1 }],
   ];

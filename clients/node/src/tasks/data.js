@@ -13,7 +13,7 @@ const { isPlain } = require('../json.js');
  * @property {string} kind
  * @property {string} [loss] Set if its content is dropped too.
  * @property {object} [invalid] The value, if it is an invalid time.
- * @property {object} [opaque] The value, if it has content that its JSON lacks.
+ * @property {object} [opaque] The value, if it has content although its JSON is `{}`.
  */
 
 /** @param {Path} path */
@@ -46,7 +46,7 @@ function findChanges(value, path = [], changes = []) {
     let loss;
     if (!hasOwnJson && hasHiddenContent(value))
       loss = `is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`;
-    changes.push({ path: [...path], kind, loss, opaque: loss && !isWholeInJson(value) ? value : undefined });
+    changes.push({ path: [...path], kind, loss, opaque: loss && isOpaque(value) ? value : undefined });
     if (hasOwnJson) findInvalidTimesInJson(value, path, changes);
     if (hasOwnJson || loss) return changes;
   }
@@ -93,12 +93,14 @@ function hasHiddenContent(value) {
   return Symbol.toStringTag in value || members.some(({ get }) => get);
 }
 
-/** Whether it is a typed array, whose JSON has its numbers by index, or an empty collection. @param {any} value */
-const isWholeInJson = (value) =>
-  types.isTypedArray(value) ||
-  (typeof value.entries === 'function' &&
+/** Whether JSON keeps nothing of a value with hidden content. An empty collection has nothing to lose. @param {any} value */
+const isOpaque = (value) =>
+  Object.keys(value).length === 0 &&
+  !(
+    typeof value.entries === 'function' &&
     typeof value[Symbol.iterator] === 'function' &&
-    value[Symbol.iterator]().next().done);
+    value[Symbol.iterator]().next().done
+  );
 
 /** @param {Change} change */
 function refuseLoss({ path, loss }) {
