@@ -90,11 +90,11 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   /** Where the job is now. It does not wait for the job. */
   status(options?: CallOptions): Promise<TaskStatus>;
   /**
-   * Ends the job, and resolves to whether it is now cancelled. It is not if it had already succeeded, failed or expired,
-   * or if no node remembers it.
+   * Ends the job, and resolves to a boolean: whether it is now cancelled. It is not if it had already succeeded, failed
+   * or expired, or if no node remembers it.
    */
-  cancel<Done extends boolean | void = boolean>(options?: CancelOptions): Promise<Done>;
-  // The type parameter and this overload are for callers and test doubles that are written for `Promise<void>`.
+  cancel(options?: CancelOptions): Promise<any>; // eslint-disable-line @typescript-eslint/no-explicit-any
+  // Callers may be written for `Promise<void>`, and only `any` is both. Mocking libraries take the last overload.
   cancel(options?: CancelOptions): Promise<void>;
 }
 

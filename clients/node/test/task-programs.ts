@@ -185,3 +185,11 @@ export async function cancelling(real: import('../src/index.js').JobHandle): Pro
   if (isCancelled && !(await real.cancel())) await later();
   return real.cancel();
 }
+
+export function cancellingWithoutResult(handle: import('../src/index.js').JobHandle): Promise<void | void[]>[] {
+  const cancel = () => handle.cancel();
+  const wrapper: typeof handle = { ...handle, cancel: (options) => handle.cancel(options) };
+  const one: Promise<void>[] = [cancel(), wrapper.cancel().catch(() => {}), handle.cancel().finally(() => {})];
+  const all: Promise<void[]> = Promise.all([handle].map((each) => each.cancel()));
+  return [...one, all];
+}
