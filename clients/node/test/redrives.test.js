@@ -59,6 +59,19 @@ describe('a handle', { concurrency: true, timeout: 120_000 }, () => {
     assert.deepEqual(asked, [...new Set(asked)]);
   });
 
+  test('waits only once for a silent node when it cancels a forgotten job', async (t) => {
+    const { task, disque, fail, redrive } = await setUp(t);
+    const { id } = await task.enqueue(null, { keep: 0 });
+    await fail('bug').then(redrive);
+    const cluster = disque[CLUSTER];
+    await eventually(async () => (await cluster.discover()).length === 3, 'the client knows all nodes');
+    const sendTo = t.mock.method(cluster, 'sendTo', () => new Promise(() => {}));
+    const forgotten = disque.task('q').handle(`D-00000000-${'A'.repeat(24)}-ffff`);
+    assert.equal(await forgotten.cancel(), false);
+    assert.equal(sendTo.mock.callCount(), 2, 'each of the other nodes is asked once');
+    await eventually(() => disque.task('q').handle(id).cancel(), 'a redriven job is still found');
+  });
+
   test('looks for no redrive of a dead letter that was acknowledged', async (t) => {
     const { task, disque, fail } = await setUp(t);
     const { id } = await task.enqueue();

@@ -19,6 +19,7 @@ const MAX_HISTORY = 5;
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
  * @typedef {Record<string, any>} Shown The reply to SHOW.
+ * @typedef {Set<import('../connection.js').Address>} SilentNodes They have not answered a lookup, so later ones skip them.
  */
 
 /** As for `Disque.wait`. */
@@ -175,10 +176,12 @@ class TaskHandle {
   async #cancelLatest(deadline) {
     const { id } = this;
     if (await this.#sendCancel(id, deadline)) return { id, reason: 'cancelled' };
-    const { shown } = await showIfPermitted(this.#disque[CLUSTER], id, deadline);
+    /** @type {SilentNodes} */
+    const silent = new Set();
+    const { shown } = await showIfPermitted(this.#disque[CLUSTER], id, deadline, silent);
     // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.
     if (shown && shown.state !== 'acked' && shown.ended !== 'dead') return { id, reason: shown.ended ?? 'cancelled' };
-    const latest = await this.#latest(id, deadline);
+    const latest = await this.#latest(id, deadline, silent);
     if (!latest.isUnfinished) return latest;
     await this.#sendCancel(latest.id, deadline);
     return { id: latest.id, reason: 'cancelled' };
@@ -237,12 +240,13 @@ class TaskHandle {
   /**
    * @param {string} id
    * @param {Deadline} deadline
+   * @param {SilentNodes} [silent]
    */
-  #latest(id, deadline) {
+  #latest(id, deadline, silent) {
     let [foundAt, isOver] = [performance.now(), false];
     return latestJob(id, async (each) => {
       if (isOver) return null;
-      const { shown, hasAllAnswers } = await showIfPermitted(this.#disque[CLUSTER], each, deadline);
+      const { shown, hasAllAnswers } = await showIfPermitted(this.#disque[CLUSTER], each, deadline, silent);
       if (shown) foundAt = performance.now();
       // A redrive ends a dead letter as `moved`, so nothing follows one that was acknowledged or removed.
       const isLast = Boolean(shown?.ended) && !['dead', 'moved'].includes(shown?.ended);
@@ -307,20 +311,22 @@ function openStatus(shown) {
  * @param {string} id
  * @param {Deadline} deadline
  * @param {(shown: Shown) => boolean} [isConclusive]
+ * @param {SilentNodes} [silent]
  * @returns {Promise<{ shown: Shown | null, hasAllAnswers: boolean }>}
  */
-async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !isPlaceholder(shown)) {
+async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !isPlaceholder(shown), silent) {
   const words = ['SHOW', id, 'WORKER', 'HISTORY'];
   const { reply, node } = await cluster.exchange(() => words, { repeatable: true, deadline });
   let shown = fields(reply);
   const others = cluster.nodes(node).filter((other) => other !== node);
-  let missing = others.length;
+  const missing = new Set(others);
   const isOver = () => shown !== null && isConclusive(shown);
   if (!isOver()) {
     const asked = new Promise((resolve) => {
       const answers = others.map(async (other) => {
+        if (silent?.has(other)) return;
         const answer = fields(await cluster.sendTo(other, words));
-        missing--;
+        missing.delete(other);
         if (answer && !isOver()) shown = answer;
         if (isOver()) resolve(undefined);
       });
@@ -328,8 +334,9 @@ async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !is
     });
     await atMost(asked, OTHER_NODES, deadline.signal);
     deadline.signal?.throwIfAborted();
+    if (!isOver()) for (const other of missing) silent?.add(other);
   }
-  return { shown, hasAllAnswers: missing === 0 };
+  return { shown, hasAllAnswers: missing.size === 0 };
 }
 
 /**
@@ -338,10 +345,11 @@ async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !is
  * @param {import('../cluster.js').Cluster} cluster
  * @param {string} id
  * @param {Deadline} deadline
+ * @param {SilentNodes} [silent]
  */
-async function showIfPermitted(cluster, id, deadline) {
+async function showIfPermitted(cluster, id, deadline, silent) {
   try {
-    return await showAnywhere(cluster, id, deadline);
+    return await showAnywhere(cluster, id, deadline, undefined, silent);
   } catch (error) {
     if (error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code)) return { shown: null, hasAllAnswers: true };
     throw error;
