@@ -74,6 +74,17 @@ class Threads(ServerTest):
         self.assertEqual(self.calls.get(timeout=PATIENCE), ("nack", (id,), {"delay": 60, "token": 1}))
         eventually(lambda: self.disque.show(id)["additional-deliveries"], "it is snoozed")
 
+    def test_a_subclass_of_the_worker_may_keep_its_own_services(self):
+        class WithServices(self.package.Worker):
+            def __init__(self, **options):
+                super().__init__(**options)
+                self._services = {"mailer": object()}
+
+        id = self.disque.add("q", "x", keep=60)
+        with mock.patch.object(self.package, "Worker", WithServices):
+            self.start(self.package.Disque, lambda job: None)
+        self.assertEqual(self.disque.wait(id, timeout=PATIENCE)[0].reason, "acknowledged")
+
     def test_fetching_goes_through_fetch(self):
         self.start(self.recording("fetch"), lambda job: None)
         self.assertEqual(self.calls.get(timeout=PATIENCE)[:2], ("fetch", ("q",)))

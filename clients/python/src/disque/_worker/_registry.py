@@ -77,7 +77,7 @@ class Functions(Generic[F]):
         self._start_hooks: list[Callable[[], object]] = []
         self._stop_hooks: list[Callable[[], object]] = []
         #: Each returns a context manager of the worker's kind, which is open between the start and the stop hooks.
-        self._services: list[Callable[[], Any]] = []
+        self._outbox_senders: list[Callable[[], Any]] = []
         #: The queues that take turns, each with the time of its last turn.
         self._turns: dict[str, float] = {}
         #: By the queues of typed tasks and of Django's.
