@@ -1,7 +1,5 @@
 """Workers go on while a queue, a node or the cluster is full."""
 
-import re
-
 import pytest
 from applications import PhpError, fields, url_of
 from processes import start_cluster, wait_until
@@ -14,11 +12,15 @@ STEPS = [str(number) for number in range(60)]
 
 def fill(nodes):
     """Adds jobs that no worker takes, and sets a limit at which a cluster refuses replicas, or a single node jobs."""
-    nodes[0].ask("ADDJOBS", "ballast", 0, "REPLICATE", len(nodes), "BODIES", *["x" * 4000] * 1000)
+    # These are added singly, because a large batch can be resent, and its duplicate takes memory for a while.
+    bodies = [f"{number:40000}" for number in range(100)]
+    for body in bodies:
+        nodes[0].ask("ADDJOB", "ballast", body, 0, "REPLICATE", len(nodes))
+    # The bodies alone exceed the threshold, so a node stays full whatever else it frees.
+    limit = int(sum(map(len, bodies)) / (0.76 if len(nodes) > 1 else 1))
     for node in nodes:
         node.ask("CONFIG", "SET", "spill-max-bytes", 1)
-        used = int(re.search(rb"used_memory:(\d+)", node.ask("INFO", "memory"))[1])
-        node.ask("CONFIG", "SET", "maxmemory", int(used / (0.85 if len(nodes) > 1 else 1)))
+        node.ask("CONFIG", "SET", "maxmemory", limit)
     with pytest.raises(ServerError, match="^OOM|^NOREPL"):
         nodes[0].ask("ADDJOB", "ballast", "x", 500)
 
