@@ -87,7 +87,7 @@ final class Connection
             return $socket->call($command, new Deadline($wait + self::REPLY_TIMEOUT));
         };
         try {
-            return $this->repeat($attempt, grace: 0);
+            return $this->repeat($attempt, isAbandoned: $this->isStopping);
         } catch (Unavailable $error) {
             return ($this->isStopping)() ? null : throw $error;
         }
@@ -114,13 +114,13 @@ final class Connection
      *
      * @param Closure(Socket, Deadline): mixed $attempt
      * @param float|null $timeout by default that of a dispatch. A worker waits longer, to end its job after a failover.
-     * @param float $grace the timeout if the worker is stopping
+     * @param (Closure(): bool)|null $isAbandoned whether to give up before the deadline
      */
-    public function repeat(Closure $attempt, ?float $timeout = null, float $grace = self::PRODUCER_DEADLINE): mixed
+    public function repeat(Closure $attempt, ?float $timeout = null, ?Closure $isAbandoned = null): mixed
     {
         $timeout ??= max($this->dispatchTimeout(), $this->isWorker ? self::WORKER_DEADLINE : 0);
-        [$deadline, $graceEnd] = [new Deadline($timeout), new Deadline($grace)];
-        $isOver = fn (): bool => $deadline->hasPassed() || ($graceEnd->hasPassed() && ($this->isStopping)());
+        $deadline = new Deadline($timeout);
+        $isOver = fn (): bool => $deadline->hasPassed() || ($isAbandoned && $isAbandoned());
         [$socket, $probeTimeout, $failures] = [$this->takeSocket(), $this->settings->probeTimeout, []];
         for ($round = 0; $round === 0 || !$isOver(); $round++) {
             if ($round > 1 && $deadline->secondsLeft() < 2 * self::RETRY_PAUSE) {

@@ -11,6 +11,7 @@ from urllib.parse import quote
 import pytest
 from applications import PhpError, fields, url_of
 from processes import CA, CERT, CERTIFICATES, KEY, PATIENCE, start_cluster, wait_until
+from proxy import Proxy
 from relay import Relay
 from servers import free_port
 
@@ -354,13 +355,21 @@ def test_sigterm_ends_a_workers_wait_for_the_cluster(app, cleanup):
     app.stop(worker)
 
 
-def test_sigterm_ends_a_workers_wait_to_acknowledge(app, node):
-    app.use(url_of(node), "deadline=600")
+def test_a_stopping_worker_waits_for_the_cluster_to_end_its_last_job(app, node, cleanup):
+    proxy = cleanup.enter_context(Proxy(node.port))
+    app.use(url_of(proxy))
     app.dispatch(["a"], "waits: true")
     worker = app.work()
     app.wait_for(1)
-    node.kill()
+    # The worker pauses for 0.2 s between its attempts, so these outlast a producer's deadline.
+    outage = iter(range(35))
+
+    def disconnect():
+        if next(outage, None) is not None:
+            proxy.before("ACKJOB", 1, disconnect)
+            raise OSError
+
+    proxy.before("ACKJOB", 1, disconnect)
     worker.terminate()
     app.open_gate()
-    worker.wait(PATIENCE)
-    assert "No disque node confirmed" in worker.log.read_text()
+    assert (worker.wait(PATIENCE), node.unfinished(app.queue)) == (0, [])
