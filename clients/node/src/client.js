@@ -395,7 +395,7 @@ class Disque {
     const capture = CAPTURE.current;
     if (!capture) return this.#onJobs(command, ids);
     let count = 0;
-    for (const id of ids.filter(capture.has)) count += Number(await capture.apply(command, id));
+    for (const id of ids.filter(capture.has)) count += Number(capture.apply(command, id));
     return count + (await this.#onJobs(command, ids.filter((id) => !capture.has(id))));
   }
 

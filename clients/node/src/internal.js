@@ -34,7 +34,7 @@ const REPORT = Symbol('report');
  * @property {(queue: string, bodies: string[], options: Record<string, any>) => Promise<string[]>} add
  * @property {(queue: string, id: string) => { id: string, queue: string }} handle
  * @property {(id: string) => boolean} has
- * @property {(command: 'ENQUEUE' | 'CANCEL', id: string) => Promise<boolean>} apply Resolves to whether the job has changed.
+ * @property {(command: 'ENQUEUE' | 'CANCEL', id: string) => boolean} apply Returns whether the command counts the job.
  * @property {object} owner
  */
 

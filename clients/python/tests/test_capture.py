@@ -70,11 +70,6 @@ class Application:
         self.actions["a"] = lambda: self.step.using(**options).successor("b")
         self.add("a", **options)
 
-    def commit(self, *handles):
-        producer, ids = self.step._producer, [handle.id for handle in handles]
-        is_async = isinstance(self.worker, aio.Worker)
-        return asyncio.run(producer.asyncio().enqueue(*ids)) if is_async else producer.blocking().enqueue(*ids)
-
     def outcomes(self):
         ids = [handle.id for handle in self.handles]
         return [(ids.index(handle.id), handle.status().state) for handle in self.handles]
@@ -141,25 +136,6 @@ SCENARIOS = {
         ],
         ran("axc"),
         [(0, OK), (1, OK), (2, CANCELLED), (3, OK)],
-    ),
-    "prepared jobs": (
-        lambda app, run: [app.commit(app.add("a", prepared=30)), app.add("b", prepared=30).cancel()],
-        ran("a"),
-        [(0, OK), (1, CANCELLED)],
-    ),
-    "a task commits an earlier job": (
-        lambda app, run: [
-            app.add("a", prepared=30),
-            app.actions.update(b=lambda: app.commit(app.handles[0])),
-            app.add("b"),
-        ],
-        ran("ba"),
-        [(0, OK), (1, OK)],
-    ),
-    "a prepared job holds no key": (
-        lambda app, run: [app.add("a", key="k", prepared=30), app.add("b", key="k"), app.handles[0].cancel()],
-        ran("b"),
-        [(0, CANCELLED), (1, OK)],
     ),
     "a failure releases the key": (
         lambda app, run: [app.raises(KeyError()), run(), app.add("b", key="k")],
@@ -229,14 +205,25 @@ class Scenarios(ServerTest):
 
 
 class Captures(ServerTest):
-    def test_a_prepared_task_runs_at_its_commit_and_other_jobs_reach_the_server(self):
+    def test_a_prepared_task_needs_no_server_and_other_jobs_reach_theirs(self):
         ran, client = [], disque.Disque(NOWHERE)
         task = disque.Worker(NOWHERE).task(queue="q", prepared=30)(lambda n: ran.append(n))
-        with capture(eager=True), TemporaryServer() as server, disque.Disque(server.address) as real:
-            committed, dropped, open = (task.enqueue(n) for n in range(3))
-            self.assertEqual([client.enqueue(committed.id) for _ in range(2)], [1, 0])
+        with capture() as tasks, TemporaryServer() as server, disque.Disque(server.address) as real:
+            committed, dropped = (task.enqueue(n) for n in range(2))
             self.assertEqual(real.cancel(dropped.id, real.add("q", "x")), 2)
-            self.assertEqual((client.enqueue(dropped.id), ran, open.status().state), (0, [0], "prepared"))
+            self.assertEqual(client.enqueue(committed.id, dropped.id), 1)
+            tasks.run()
+            self.assertEqual(ran, [0])
+
+    def test_a_prepared_task_runs_if_the_test_replaces_its_commit(self):
+        task = disque.Worker(NOWHERE).task(queue="q", prepared=30)(lambda n: n)
+        for eager in (False, True):
+            with self.subTest(eager=eager), capture(eager=eager) as tasks, mock.patch.object(disque.Disque, "enqueue"):
+                handle = task.enqueue(17)
+                disque.Disque(NOWHERE).enqueue(handle.id)
+                if not eager:
+                    tasks.run()
+                self.assertEqual(handle.result(), 17)
 
     def test_a_failed_task_is_not_cancelled_but_can_be_discarded(self):
         with capture() as tasks:

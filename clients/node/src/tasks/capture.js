@@ -33,14 +33,7 @@ const { unwrap } = require('./runner.js');
 const REASONS = { succeeded: 'acknowledged', failed: 'dead', cancelled: 'cancelled' };
 
 /** @param {Entry | undefined} entry */
-const isUnfinished = (entry) => ['prepared', 'waiting', 'running'].includes(entry?.status.state ?? '');
-
-/** Cancels a job that has not begun, and returns whether it has. @param {TaskStatus | undefined} status */
-function cancelUnstarted(status) {
-  if (status?.state !== 'prepared' && status?.state !== 'waiting') return false;
-  status.state = 'cancelled';
-  return true;
-}
+const isUnfinished = (entry) => entry?.status.state === 'waiting' || entry?.status.state === 'running';
 
 class Capture {
   #workers;
@@ -59,8 +52,7 @@ class Capture {
       add: (queue, bodies, adding) => this.#add(queue, bodies, adding),
       handle: (queue, id) => new CapturedHandle(queue, id, () => this.#entries.get(id)),
       has: (id) => this.#entries.has(id),
-      apply: async (command, id) =>
-        command === 'CANCEL' ? cancelUnstarted(this.#entries.get(id)?.status) : this.#commit(id),
+      apply: (command, id) => this.#apply(command, id),
       owner: this,
     };
   }
@@ -77,10 +69,8 @@ class Capture {
   }
 
   async run() {
-    // Iteration also reaches the jobs that these jobs enqueue. One that commits an earlier job causes another pass.
-    do {
-      for (const entry of this.#entries.values()) if (this.#isDue(entry)) await this.#run(entry);
-    } while ([...this.#entries.values()].some((entry) => this.#isDue(entry)));
+    // Iteration also reaches the jobs that these jobs enqueue. A callback is always newer than the members of its batch.
+    for (const entry of this.#entries.values()) if (this.#isDue(entry)) await this.#run(entry);
   }
 
   restore() {
@@ -97,9 +87,7 @@ class Capture {
    * @param {Options} options
    */
   async #add(queue, bodies, options) {
-    const state = options.prepared == null ? 'waiting' : 'prepared';
-    // A prepared job takes its key at the commit.
-    const { key, duplicate } = this.#takeKey(queue, state === 'prepared' ? {} : options);
+    const { key, duplicate } = this.#takeKey(queue, options);
     if (duplicate) return [duplicate.job.id];
     const reservedUntil = options.window ? Date.now() + Number(options.window) : 0;
     const entries = bodies.map((body) => {
@@ -114,7 +102,7 @@ class Capture {
         memberIds,
         key,
         reservedUntil,
-        status: { state, progress: null, attempt: 0, error: null },
+        status: { state: 'waiting', progress: null, attempt: 0, error: null },
       };
       this.#entries.set(id, entry);
       return entry;
@@ -123,15 +111,19 @@ class Capture {
     return entries.map(({ job }) => job.id);
   }
 
-  /** Resolves to whether a prepared job was queued. @param {string} id */
-  async #commit(id) {
-    const entry = this.#entries.get(id);
-    if (entry?.status.state !== 'prepared') return false;
-    const { key, duplicate } = this.#takeKey(entry.job.queue, entry.job.options);
-    entry.key = key;
-    entry.status.state = duplicate ? 'cancelled' : 'waiting';
-    if (this.#isEager) await this.#runEagerly([entry]);
-    return !duplicate;
+  /**
+   * Returns whether the command counts the job. A prepared task counts as committed from the start, since a test may
+   * replace the commit with a mock.
+   *
+   * @param {'ENQUEUE' | 'CANCEL'} command
+   * @param {string} id
+   */
+  #apply(command, id) {
+    const { job, status } = /** @type {Entry} */ (this.#entries.get(id));
+    if (command === 'ENQUEUE') return job.options.prepared != null && status.state !== 'cancelled';
+    if (status.state !== 'waiting') return false;
+    status.state = 'cancelled';
+    return true;
   }
 
   /**
@@ -143,18 +135,15 @@ class Capture {
    */
   #takeKey(queue, options) {
     if (options.key == null) return {};
-    const holders = [...this.#entries.values()].filter(
-      (entry) =>
-        entry.job.queue === queue && !entry.isReplaced && (isUnfinished(entry) || Date.now() < entry.reservedUntil),
-    );
-    const holderOf = (/** @type {string} */ key) => holders.findLast((entry) => entry.key === key);
+    const holderOf = (/** @type {string} */ key) =>
+      [...this.#entries.values()].findLast((entry) => entry.job.queue === queue && entry.key === key);
     const second = secondKey(options);
     const isSecondTaken = second !== undefined && isUnfinished(holderOf(String(second)));
     let duplicate;
     for (const { key: bytes, replace } of rerunKeys(options, isSecondTaken)) {
       const key = String(bytes);
       duplicate = holderOf(key);
-      if (!duplicate) return { key };
+      if (!duplicate || !(isUnfinished(duplicate) || Date.now() < duplicate.reservedUntil)) return { key };
       if (replace && duplicate.status.state === 'waiting') {
         duplicate.status.state = 'cancelled';
         duplicate.isReplaced = true;
@@ -261,7 +250,8 @@ class CapturedHandle {
       status.error = null;
       return true;
     }
-    return cancelUnstarted(status) || status?.state === 'cancelled';
+    if (status?.state === 'waiting') status.state = 'cancelled';
+    return status?.state === 'cancelled';
   }
 }
 

@@ -119,8 +119,6 @@ class Disque:
     async def enqueue(self, *ids: str) -> int:
         """Queues jobs now, whatever they wait for."""
         count, others = _captured.divert("ENQUEUE", ids)
-        if count and _captured.active and _captured.active._eager:
-            await _captured.active.arun()
         return count + await self._run(self._core.on_jobs("ENQUEUE", others))
 
     async def delete(self, *ids: str) -> int:

@@ -145,8 +145,6 @@ class Disque:
     def enqueue(self, *ids: str) -> int:
         """Queues jobs now, whatever they wait for."""
         count, others = _captured.divert("ENQUEUE", ids)
-        if count and _captured.active and _captured.active._eager:
-            _captured.active.run()
         return count + self._run(self._core.on_jobs("ENQUEUE", others))
 
     def delete(self, *ids: str) -> int:

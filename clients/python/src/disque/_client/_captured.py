@@ -9,21 +9,15 @@ from typing import Protocol
 class Recorder(Protocol):
     """What a client needs of `disque.testing.Capture`, which is in a higher layer."""
 
-    _eager: bool
-
     def _apply(self, command: str, id: str) -> bool | None:
-        """Return whether the command has changed the job, or `None` if the job is not captured."""
-
-    def run(self) -> None: ...
-
-    async def arun(self) -> None: ...
+        """Return whether the command counts the job, or `None` if the job is not captured."""
 
 
 active: Recorder | None = None
 
 
 def divert(command: str, ids: Sequence[str]) -> tuple[int, Sequence[str]]:
-    """Return how many captured jobs the command has changed, and the IDs that are left for the server."""
+    """Return how many captured jobs the command counts, and the IDs that are left for the server."""
     if not (recorder := active):
         return 0, ids
     changes = [(id, recorder._apply(command, id)) for id in ids]

@@ -28,6 +28,10 @@ T = TypeVar("T")
 _UNFINISHED = ("prepared", "waiting", "running")
 
 
+class UntilCommit(float):
+    """The option `prepared` of a job that the package itself commits."""
+
+
 class Hooked(Protocol):
     """A worker of either kind."""
 
@@ -166,10 +170,10 @@ class Capture:
             id, queue, body.encode() if isinstance(body, str) else body, attributes=options.get("attributes") or {}
         )
         given = {name: value for name, value in options.items() if not isinstance(value, Fallback | None)}
-        waiting = Snapshot("prepared" if "prepared" in given else "waiting", body=job.body)
+        # An application's own prepared task counts as committed, since its tests may replace the commit with a mock.
+        waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
-        # A prepared job takes its key at the commit.
-        if "key" in given and "prepared" not in given and (holder := self._take_key(entry)):
+        if "key" in given and (holder := self._take_key(entry)):
             # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
             entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
         self.enqueued.append(entry)
@@ -190,8 +194,6 @@ class Capture:
                 break
             if window := entry.options.get("window"):
                 entry._reserved_until = time.time() + seconds(window)
-            if holder:
-                holder._key = None
             entry._key = key
             return None
         return holder
@@ -217,29 +219,21 @@ class Capture:
             return None
         if command == "CANCEL":
             return entry._is_unfinished and self._cancel(id)
-        if entry._snapshot.state != "prepared":
-            return False
-        if "key" in entry.options and self._take_key(entry):
-            self._cancel(id)
-            return False
-        entry._snapshot = replace(entry._snapshot, state="waiting")
-        return True
+        return "prepared" in entry.options and entry._snapshot.state != "cancelled"
 
     def _commit(self, id: str) -> None:
-        if self._apply("ENQUEUE", id) and self._eager:
-            self.run()
+        if (entry := self._find(id)) and entry._snapshot.state == "prepared":
+            entry._snapshot = replace(entry._snapshot, state="waiting")
+            if self._eager:
+                self.run()
 
     def _waiting(self) -> Iterator[EnqueuedTask]:
-        # The list grows while tasks run. A task may also commit an earlier job, which takes another pass.
-        has_run = True
-        while has_run:
-            has_run = False
-            for entry in self.enqueued:
-                is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
-                # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
-                if is_due and not (self._is_starting or self._is_rerun_of_running_job(entry)):
-                    yield entry
-                    has_run |= not entry._is_unfinished
+        # The list grows while tasks run.
+        for entry in self.enqueued:
+            is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
+            # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
+            if is_due and not (self._is_starting or self._is_rerun_of_running_job(entry)):
+                yield entry
 
     def _is_rerun_of_running_job(self, entry: EnqueuedTask) -> bool:
         running = (each for each in self.enqueued if each.queue == entry.queue and each._snapshot.state == "running")

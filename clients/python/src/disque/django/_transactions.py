@@ -12,10 +12,11 @@ from typing import Any, Protocol
 from django.db import connections
 from django.tasks import TaskResult
 
+from .._tasks._capture import UntilCommit
 from ..errors import DisqueError
 
 #: Seconds after which the prepared job of a process that died in its transaction gets a status check.
-CHECK_AFTER = 3600.0
+CHECK_AFTER = UntilCommit(3600)
 
 
 class Outbox(Protocol):
