@@ -104,7 +104,7 @@ class TaskHandle(Generic[R_co]):
         with deadline(self._timeout):
             return _public(await client._run(_status.look(client._core, self.id)))
 
-    def cancel(self, *, discard: bool = False) -> bool:
+    def cancel(self, *, discard: bool = False) -> Any:
         """End the job, and return whether it is now cancelled. Running code learns of it from `job.cancellation`.
 
         Returns false if the job had already succeeded, failed or expired, or if no node remembers it. A failed job
@@ -112,13 +112,14 @@ class TaskHandle(Generic[R_co]):
 
         Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
         """
+        # The result is a `bool`. It is declared as `Any`, so that callers written for `None` still pass a type checker.
         if self._capture:
             return self._capture._cancel(self.id, discard=discard)
         client = self._producer.blocking()
         with deadline(self._timeout):
             return client._run(_cancelling.cancel(client._core, client.cancel, self.id, discard=discard))
 
-    async def acancel(self, *, discard: bool = False) -> bool:
+    async def acancel(self, *, discard: bool = False) -> Any:
         """Like `cancel`, for a coroutine."""
         if self._capture:
             return self.cancel(discard=discard)
