@@ -23,6 +23,7 @@ final class Jobs
     private readonly Connection $connection;
     /** @var array<string, Statistics> by queue */
     private array $statistics = [];
+    private bool $mayNack = false;
 
     /**
      * @param float $lease how long a worker may keep a job without extending its lease
@@ -108,7 +109,7 @@ final class Jobs
      */
     public function release(Delivery $job, string $body, float $delay, ?Throwable $error, bool $asFailure): ?string
     {
-        $isNacked = $asFailure && $error && $delay > 0;
+        $isNacked = $asFailure && $error && $delay > 0 && $this->mayNack();
         $options = $this->copyOptions($job, $delay, $error, $isNacked);
         $replacement = new ReplaceRequest($job, $body, $options);
         $id = $job->isAcknowledged
@@ -181,6 +182,16 @@ final class Jobs
         $options = ['MAXDELIVERIES', $maxDeliveries, 'RETRY', self::duration($this->lease)];
         $options = [...$options, 'TTL', self::duration($this->settings->ttl + max(0, $delay))];
         return $delay > 0 ? [...$options, 'DELAY', self::duration($delay)] : $options;
+    }
+
+    /** Whether the user has the permission, without which a copy would stay held. */
+    private function mayNack(): bool
+    {
+        try {
+            return $this->mayNack = $this->mayNack || $this->connection->call(['NACK']) === 0;
+        } catch (Refused) {
+            return false;
+        }
     }
 
     /**

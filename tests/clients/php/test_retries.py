@@ -73,7 +73,7 @@ def test_the_attempt_counts_although_the_worker_dies_before_it_records_the_failu
         worker.kill()
         raise OSError
 
-    proxy.before("NACK", 1, crash)
+    proxy.before("REASON", 1, crash)
     laravel.dispatch(["a"], "failures: 1, tries: 2, backoff: [1]")
     wait_until(worker.poll, "the worker is dead")
     assert node.ask("ENQUEUE", "IN", "default", "STATE", "delayed") == 1
@@ -86,3 +86,12 @@ def test_a_step_is_retried_if_it_throws_after_its_chain_has_replaced_it(laravel)
     with pytest.raises(PhpError, match="Error: no"):
         laravel.php("$step->fire()")
     assert laravel.php("$step->release(); return [Queue::pop()?->attempts(), Queue::size()]") == [2, 2]
+
+
+def test_a_worker_without_nack_retries_a_job(app, node):
+    node.ask("ACL", "SETUSER", "default", "-nack")
+    app.environment["RETRY_DELAY"] = "1000"
+    app.dispatch(["a"], "failures: 1, tries: 2, backoff: [1]" if app.queue == "default" else "fails: true")
+    worker = app.work()
+    wait_until(lambda: len(app.runs()) > 1 or "NOPERM" in worker.log.read_text(), "the job is retried or refused")
+    assert "NOPERM" not in worker.log.read_text()
