@@ -51,7 +51,7 @@ final class Jobs
     }
 
     /**
-     * Stores jobs that no worker gets before their commit. Returns null, and stores none, if the user may not commit.
+     * Stores jobs that no worker gets before their commit. Returns null, and stores none, without the permissions.
      *
      * @param non-empty-list<string> $bodies
      * @param non-empty-list<int> $delays one for each body
@@ -64,8 +64,12 @@ final class Jobs
         }
         $undelayed = $this->addOptions(0);
         $options = fn (int $index): array => $delays[$index] > 0 ? $this->addOptions($delays[$index]) : $undelayed;
-        $batch->prepare($bodies, $options);
-        return $batch;
+        try {
+            $batch->prepare($bodies, $options);
+            return $batch;
+        } catch (Refused $refusal) {
+            return $refusal->startsWith('NOPERM') ? null : throw $refusal;
+        }
     }
 
     /**

@@ -29,7 +29,9 @@ def take(node, count):
     return sorted(numbers)
 
 
-@pytest.mark.parametrize("rules", [pytest.param("~* +@all", marks=short), "~* +@produce", "%W~default +@all"])
+@pytest.mark.parametrize(
+    "rules", [pytest.param("~* +@all", marks=short), "~* +@produce", "%W~default +@all", "~* +@all -addjobs"]
+)
 def test_a_batch_on_sqlite_finishes_beside_an_idle_worker(laravel, node, rules):
     worker = laravel.work()
     node.ask("ACL", "SETUSER", "app", "on", ">right", "+@connection", *rules.split())
