@@ -15,7 +15,7 @@ use SensitiveParameter;
 final class Settings
 {
     /** The options that both frameworks have. */
-    public const OPTIONS = ['ttl', 'probe_timeout', 'tls_ca', 'tls_cert', 'tls_key', 'prefix', 'deadline'];
+    public const OPTIONS = ['ttl', 'probe_timeout', 'tls_ca', 'tls_cert', 'tls_key', 'queue_prefix', 'deadline'];
 
     private const TLS_FILES = ['tls_ca' => 'cafile', 'tls_cert' => 'local_cert', 'tls_key' => 'local_pk'];
     private const LONGEST_SECONDS = 2 ** 31 - 1;
@@ -49,9 +49,10 @@ final class Settings
         $this->ttl = $this->seconds('ttl', 30 * 86400, 1);
         $this->probeTimeout = $this->seconds('probe_timeout', 0.25, 0.001);
         $this->deadline = isset($this->options['deadline']) ? $this->seconds('deadline', 0, 0.1) : null;
-        $prefix = $this->options['prefix'] ?? '';
+        // The name `prefix` is taken: a Laravel connection may have kept it from SQS.
+        $prefix = $this->options['queue_prefix'] ?? '';
         if (!(is_string($prefix) || is_int($prefix)) || str_contains((string) $prefix, '*')) {
-            throw new InvalidArgumentException('The disque option prefix needs a text without *');
+            throw new InvalidArgumentException('The disque option queue_prefix needs a text without *');
         }
         $this->prefix = (string) $prefix;
         $this->tls = $this->tlsFiles();

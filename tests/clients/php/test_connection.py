@@ -61,8 +61,8 @@ def test_a_wrong_url_or_option_is_explained_without_the_password(laravel, node):
         "disque://user:123?sekret==": "Unknown disque option. The",
         f"disque://user:1?sekret=a,redis://b@{node.address}": "Unknown disque option. The",
         "disque://user:a?sekret=b": "a port from 1 to 65535",
-        f"{login}?prefix=a*": "prefix needs a text without *",
-        f"{login}?prefix[]=a": "prefix needs a text without *",
+        f"{login}?queue_prefix=a*": "prefix needs a text without *",
+        f"{login}?queue_prefix[]=a": "prefix needs a text without *",
         f"{login}?deadline=0": "deadline needs a number of seconds, at least 0.1",
         f"{login}?retry_after=0": "retry_after needs a number of seconds, at least 1",
         f"{login}?ttl=soon": "ttl needs a number of seconds",
@@ -290,7 +290,7 @@ def test_a_signal_handler_may_send_a_command_in_the_middle_of_another(laravel, n
 @short
 def test_a_prefix_keeps_applications_apart(app, node):
     app.dispatch(["other"])
-    app.use(url_of(node), "prefix=shop.")
+    app.use(url_of(node), "queue_prefix=shop.")
     app.dispatch(["own"])
     assert node.ask("QLEN", f"shop.{app.queue}") == 1
     worker = app.work()

@@ -177,9 +177,14 @@ def test_a_queue_may_be_an_enum_or_be_forwarded(laravel, node):
     assert node.ask("QLEN", "fast") == 2
 
 
+def test_the_prefix_of_a_former_sqs_connection_is_ignored(laravel, node):
+    laravel.php("config(['queue.connections.disque.prefix' => 'https://sqs.example/1']); Queue::push(new Job('a'))")
+    assert node.ask("QLEN", "default") == 1
+
+
 def test_a_prefix_is_applied_once_through_releases_and_queue_retry(laravel, node):
-    laravel.php("config(['queue.connections.disque.prefix' => 'shop.'])")
-    laravel.environment["DISQUE_URL"] += "?prefix=shop."
+    laravel.php("config(['queue.connections.disque.queue_prefix' => 'shop.'])")
+    laravel.environment["DISQUE_URL"] += "?queue_prefix=shop."
     laravel.php("Queue::bulk([new Job('a', failures: 9)]); Queue::pop()->release()")
     laravel.artisan("queue:work", "--once", "--tries=2")
     laravel.artisan("queue:retry", "all")
