@@ -3,7 +3,7 @@
 replicas: 3
 
 global:
-  # Goes before image.repository, unless that names a registry. In a subchart, it also needs image.useParentRegistry.
+  # With image.useGlobalRegistry, it goes before image.repository, unless that names a registry.
   imageRegistry: ""
 
 image:
@@ -13,8 +13,8 @@ image:
   pullPolicy: IfNotPresent
   # The names of Secrets for the registry.
   pullSecrets: []
-  # Whether a parent chart's global.imageRegistry applies to this image.
-  useParentRegistry: false
+  # Whether global.imageRegistry, which may come from a parent chart, applies to this image.
+  useGlobalRegistry: false
 
 # maxmemory is two thirds of the memory limit, and leaves at least 64Mi. The memory request defaults to the limit.
 resources:

@@ -95,9 +95,8 @@ failureThreshold: 6
 {{/* As in Docker, a repository names its registry if its first part has a dot or a colon, or is localhost. */}}
 {{- define "disque.image" -}}
 {{- $registry := (.Values.global).imageRegistry -}}
-{{- /* A parent chart may have set the registry for its other images, which must not move this one at an upgrade. */ -}}
-{{- $isMeant := or .Chart.IsRoot .Values.image.useParentRegistry -}}
-{{- if and $isMeant $registry (kindIs "string" $registry) (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" .Values.image.repository)) -}}
+{{- /* The registry may have been set for other charts, which must not move this image at an upgrade. */ -}}
+{{- if and .Values.image.useGlobalRegistry $registry (kindIs "string" $registry) (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" .Values.image.repository)) -}}
 {{ trimSuffix "/" $registry }}/
 {{- end -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
