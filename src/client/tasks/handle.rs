@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::callbacks::Member;
 use super::error::is_outage;
 use super::latest::{self, Latest, Standing};
+use super::status::SilentNodes;
 use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
@@ -135,10 +136,12 @@ impl<R> Handle<R> {
         let (mut job, deadline) = (self.clone(), Instant::now() + bounded(timeout));
         loop {
             let end = job.end_within(deadline.saturating_duration_since(Instant::now())).await?;
+            let follow =
+                |client: &mut Client, id: &JobId| latest::of_handle(client, id, &mut SilentNodes::default());
             let latest = match &end {
                 // An outage must not hide a failure that is already known.
-                End::Done { reason, .. } if reason == "dead" => job.call(latest::of_handle).await.ok(),
-                End::Unknown => Some(job.call(latest::of_handle).await?),
+                End::Done { reason, .. } if reason == "dead" => job.call(follow).await.ok(),
+                End::Unknown => Some(job.call(follow).await?),
                 End::Done { .. } | End::Open => None,
             };
             match latest {
@@ -222,7 +225,7 @@ impl<R: DeserializeOwned> Handle<R> {
 fn latest_status(client: &mut Client, id: &JobId) -> Result<Status, client::Error> {
     let shown = status::show(client, id)?;
     if may_be_redriven(shown.as_ref()) {
-        let latest = latest::of_handle(client, id)?.id;
+        let latest = latest::of_handle(client, id, &mut SilentNodes::default())?.id;
         if latest != *id {
             return latest_status(client, &latest);
         }
@@ -235,13 +238,14 @@ fn cancel_latest(client: &mut Client, id: &JobId) -> Result<Latest, client::Erro
     if client.cancel(&[*id])? > 0 {
         return Ok(Latest { id: *id, standing: Standing::Unfinished });
     }
+    let silent = &mut SilentNodes::default();
     // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.
-    let shown = latest::find_if_permitted(client, id)?.shown.filter(|shown| !status::is_in(shown, "acked"));
+    let shown = latest::find_if_permitted(client, id, silent)?.filter(|shown| !status::is_in(shown, "acked"));
     if !may_be_redriven(shown.as_ref()) {
         let reason = shown.and_then(|shown| shown.text("ended"));
         return Ok(Latest { id: *id, standing: reason.map_or(Standing::Unfinished, Standing::Ended) });
     }
-    let latest = latest::of_handle(client, id)?;
+    let latest = latest::of_handle(client, id, silent)?;
     if matches!(latest.standing, Standing::Unfinished) {
         client.cancel(&[latest.id])?;
     }

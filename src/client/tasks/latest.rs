@@ -2,15 +2,11 @@
 //!
 //! The IDs of a dead letter and of its redriven job derive from the job's ID, so they can be looked up.
 
-use std::time::{Duration, Instant};
-
-use super::status::{self, Found};
+use super::status::{self, SilentNodes};
 use crate::client::{Client, Error, Fields, JobId};
 
 /// The search stops after this many redrives in a row of which no node knows.
 const UNKNOWN_REDRIVES_MAX: usize = 3;
-/// While a node is silent, the search of a handle ends when it has found nothing for so long.
-const SEARCH_IN_VAIN: Duration = Duration::from_millis(1500);
 
 /// The latest job that redrives have made of a job, or that job itself.
 pub(super) struct Latest {
@@ -57,21 +53,17 @@ pub(super) fn follow(
     Ok(latest)
 }
 
-/// Like [`follow`], for a call with a deadline. Each lookup takes a second while a node is frozen.
-pub(super) fn of_handle(client: &mut Client, id: &JobId) -> Result<Latest, Error> {
-    let (mut found_at, mut is_over) = (Instant::now(), false);
+/// Like [`follow`], for a call with a deadline, which waits at most once for each node.
+pub(super) fn of_handle(client: &mut Client, id: &JobId, silent: &mut SilentNodes) -> Result<Latest, Error> {
+    let mut is_over = false;
     follow(*id, |id| {
         if is_over {
             return Ok(None);
         }
-        let Found { shown, has_all_answers } = find_if_permitted(client, id)?;
-        if shown.is_some() {
-            found_at = Instant::now();
-        }
+        let shown = find_if_permitted(client, id, silent)?;
         // A redrive ends a dead letter as `moved`, so nothing follows one that was acknowledged or removed.
         let reason = shown.as_ref().and_then(|shown| shown.text("ended"));
-        let is_last = reason.is_some_and(|reason| reason != "dead" && reason != "moved");
-        is_over = is_last || !has_all_answers && found_at.elapsed() > SEARCH_IN_VAIN;
+        is_over = reason.is_some_and(|reason| reason != "dead" && reason != "moved");
         Ok(shown)
     })
 }
@@ -81,11 +73,13 @@ pub(super) fn is_redriven(shown: &Fields) -> bool {
 }
 
 /// Finds a job on any node. One that this user may not read counts as unknown.
-pub(super) fn find_if_permitted(client: &mut Client, id: &JobId) -> Result<Found, Error> {
-    match status::find(client, id, |shown| !status::is_placeholder(shown)) {
-        Err(Error::Refused { code, .. }) if code == "NOPERM" || code == "ERR" => {
-            Ok(Found { shown: None, has_all_answers: true })
-        }
-        found => found,
+pub(super) fn find_if_permitted(
+    client: &mut Client,
+    id: &JobId,
+    silent: &mut SilentNodes,
+) -> Result<Option<Fields>, Error> {
+    match status::find_skipping(client, id, |shown| !status::is_placeholder(shown), silent) {
+        Err(Error::Refused { code, .. }) if code == "NOPERM" || code == "ERR" => Ok(None),
+        found => Ok(found?.shown),
     }
 }

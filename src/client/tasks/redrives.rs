@@ -3,6 +3,7 @@
 use super::Job;
 use super::callbacks::{Member, Reasons, is_success};
 use super::latest::{self, Latest, Standing, is_redriven};
+use super::status::SilentNodes;
 use crate::client::{Client, Error, Fields, JobId};
 
 /// Returns a callback's members, with the latest job of each redriven one, and adds their ends to `reasons`. Returns
@@ -56,5 +57,5 @@ fn latest_of(
 }
 
 fn show(client: &mut Client, id: &JobId) -> Result<Option<Fields>, Error> {
-    Ok(latest::find_if_permitted(client, id)?.shown)
+    latest::find_if_permitted(client, id, &mut SilentNodes::default())
 }

@@ -93,31 +93,50 @@ impl Found {
     }
 }
 
+/// The IDs of the nodes that have not answered a lookup. Later lookups of the same call skip them, since each would wait a
+/// second for a frozen node.
+#[derive(Default)]
+pub(super) struct SilentNodes(Vec<Option<String>>);
+
 /// Asks the usual node for a job, and then the others, until an answer is conclusive.
 pub(super) fn find(
     client: &mut Client,
     id: &JobId,
     is_conclusive: fn(&Fields) -> bool,
 ) -> Result<Found, Error> {
+    find_skipping(client, id, is_conclusive, &mut SilentNodes::default())
+}
+
+/// Like [`find`], but skips the `silent` nodes, and adds those that do not answer.
+pub(super) fn find_skipping(
+    client: &mut Client,
+    id: &JobId,
+    is_conclusive: fn(&Fields) -> bool,
+    silent: &mut SilentNodes,
+) -> Result<Found, Error> {
     let command = words(&[b"SHOW", &id.text(), b"WORKER", b"HISTORY"]);
-    let shown = Fields::from_reply(&client.run(&command, Resend::Safe, Duration::ZERO)?);
-    let mut found = Found { shown, has_all_answers: true };
+    let mut shown = Fields::from_reply(&client.run(&command, Resend::Safe, Duration::ZERO)?);
+    let mut is_refused = false;
     let own = client.current.as_ref().expect("it has just answered").peer();
     let timeouts = (client.config.connect_timeout, client.config.reply_timeout);
     (client.config.connect_timeout, client.config.reply_timeout) = (OTHER_NODE_TIMEOUT, OTHER_NODE_TIMEOUT);
     for node in client.config.topology.nodes_from(&own).iter().filter(|node| node.id != own.id) {
         // The nodes that have failed come last, and are only worth their timeout if no other one knows the job.
         let has_failed = client.config.topology.has_failed(&node.address);
-        if found.shown.as_ref().is_some_and(|shown| has_failed || is_conclusive(shown)) {
+        if shown.as_ref().is_some_and(|shown| has_failed || is_conclusive(shown)) {
             break;
         }
-        match client.run_at(node, &command) {
-            Ok(reply) => found.shown = Fields::from_reply(&reply).or(found.shown),
-            Err(_) => found.has_all_answers = false,
+        if !silent.0.contains(&node.id) {
+            match client.run_at(node, &command) {
+                Ok(reply) => shown = Fields::from_reply(&reply).or(shown),
+                // The node may still show another job, as to a user who cannot read dead letters.
+                Err(Error::Refused { .. }) => is_refused = true,
+                Err(_) => silent.0.push(node.id.clone()),
+            }
         }
     }
     (client.config.connect_timeout, client.config.reply_timeout) = timeouts;
-    Ok(found)
+    Ok(Found { shown, has_all_answers: !is_refused && silent.0.is_empty() })
 }
 
 /// Finds the node that knows best where a job stands.

@@ -1,15 +1,16 @@
 //! Typed tasks in Rust beside a node that freezes, or loses its peers.
 
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
-use disque::tasks::{AddOptions, Disque, Error, State};
+use disque::tasks::{AddOptions, Disque, Error, Job, State};
 use tokio::sync::Semaphore;
 
 use crate::client::basics::{client, config, pair};
 use crate::support::{PATIENCE, Server};
 use crate::tasks::producer::{SECOND, SEND, block_on, mail};
 use crate::tasks::worker::{Running, enqueue, send, worker};
-use crate::tools::{freeze, wait_until};
+use crate::tools::{freeze, info_number, wait_until};
 
 /// Returns how many nodes this one takes for working, including itself.
 fn reach(server: &Server) -> usize {
@@ -67,4 +68,19 @@ fn a_worker_leaves_a_frozen_node_before_its_reply_timeout() -> Result<(), Error>
     let later = block_on(SEND.enqueue_with(&producer, &mail("bob"), &AddOptions::new().replicate(1)))?;
     assert_eq!((block_on(in_flight.result())?, block_on(later.result())?), (5, 3));
     running.stop()
+}
+
+#[test]
+fn cancelling_a_forgotten_job_waits_only_once_for_a_frozen_node() -> Result<(), Error> {
+    let (one, two) = pair();
+    let disque = Disque::with_config(config(&[&one]).refresh(Duration::MAX));
+    let mut operator = two.connect();
+    let connections_before = info_number(&mut operator, "total_connections_received");
+    let frozen = freeze(&two);
+    assert!(!block_on(SEND.handle(&disque, Job::for_test(&disque).id()).try_cancel())?);
+    drop(frozen);
+    // Each wait leaves a connection in the node's backlog, which it accepts before this new one.
+    let connections = info_number(&mut two.connect(), "total_connections_received") - connections_before;
+    assert_eq!(connections, 2);
+    Ok(())
 }
