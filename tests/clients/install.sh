@@ -180,13 +180,13 @@ install_our_packages() {
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
-    debian_packages postgresql postgresql
     wait
 }
 
 install_extended() {
     own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
     python_sets sqlmodel
+    debian_packages postgresql postgresql
     provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0

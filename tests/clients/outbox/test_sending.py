@@ -11,7 +11,6 @@ import pytest
 from processes import wait_until
 from shop import DRIVERS, call, frozen
 
-SHORT = ("asyncio", "node")
 DAY = 86_400
 #: A row of version 1, which every later release must send. Do not change it.
 STORED = (
@@ -21,9 +20,7 @@ STORED = (
 )
 
 
-@pytest.fixture(
-    scope="module", params=[pytest.param(kind, marks=[pytest.mark.short] * (kind in SHORT)) for kind in DRIVERS]
-)
+@pytest.fixture(scope="module", params=DRIVERS)
 def shared_shop(request, open_shop, tmp_path_factory):
     with contextlib.ExitStack() as cleanup:
         yield open_shop(request.param, tmp_path_factory.mktemp("shop"), cleanup)

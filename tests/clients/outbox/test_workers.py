@@ -66,7 +66,6 @@ def await_progress(shop):
     wait_until(lambda: len(shop.lines("shipped")) > count + 10, "more jobs have run")
 
 
-@pytest.mark.short
 def test_the_node_api(database_server):
     program = os.path.join(os.path.dirname(__file__), "api.test.mjs")
     environment = ENVIRONMENT | {"DATABASE_URL": database_server.new_database()}

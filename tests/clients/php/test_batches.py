@@ -8,8 +8,6 @@ from applications import PhpError, fields, url_of
 from processes import start_cluster, wait_until
 from proxy import Proxy
 
-short = pytest.mark.short
-
 
 def jobs(count, delay="null"):
     return f"array_map(fn ($n) => (new Job((string) $n))->delay({delay}), range(1, {count}))"
@@ -29,9 +27,7 @@ def take(node, count):
     return sorted(numbers)
 
 
-@pytest.mark.parametrize(
-    "rules", [pytest.param("~* +@all", marks=short), "~* +@produce", "%W~default +@all", "~* +@all -addjobs"]
-)
+@pytest.mark.parametrize("rules", ["~* +@all", "~* +@produce", "%W~default +@all", "~* +@all -addjobs"])
 def test_a_batch_on_sqlite_finishes_beside_an_idle_worker(laravel, node, rules):
     worker = laravel.work()
     node.ask("ACL", "SETUSER", "app", "on", ">right", "+@connection", *rules.split())
@@ -42,7 +38,6 @@ def test_a_batch_on_sqlite_finishes_beside_an_idle_worker(laravel, node, rules):
     assert (laravel.failures(), laravel.php(f"return Bus::findBatch('{batch}')->finished()")) == ([], True)
 
 
-@short
 def test_a_refusal_in_the_middle_leaves_no_job(laravel, node, cleanup):
     proxy = cleanup.enter_context(Proxy(node.port))
     proxy.before('700\\";', 1, lambda: node.ask("PAUSE", "default", "in"))

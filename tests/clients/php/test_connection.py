@@ -15,7 +15,6 @@ from proxy import Proxy
 from relay import Relay
 from servers import free_port
 
-short = pytest.mark.short
 PUSH = "return Queue::pushRaw('x')"
 
 
@@ -43,7 +42,6 @@ def freeze(node):
     os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
 
 
-@short
 def test_a_wrong_url_or_option_is_explained_without_the_password(laravel, node):
     login = f"disque://:sekret@{node.address}"
     for url, text in {
@@ -74,7 +72,6 @@ def test_a_wrong_url_or_option_is_explained_without_the_password(laravel, node):
         assert error.startswith("InvalidArgumentException") and text in error and "sekret" not in error
 
 
-@short
 def test_the_urls_of_the_other_packages_work(laravel, node):
     closed = f"127.0.0.1:{free_port()}"
     for url in [
@@ -90,7 +87,6 @@ def test_the_urls_of_the_other_packages_work(laravel, node):
     assert (job["retry"], round(job["ttl"], -3)) == (7, 6000)
 
 
-@short
 def test_passwords(laravel, node):
     password = "p@ss:/w?rd,%"
     node.ask("CONFIG", "SET", "requirepass", password)
@@ -102,7 +98,6 @@ def test_passwords(laravel, node):
     assert error_of(laravel, url_of(node, login="nobody:wrong@")).startswith(r"Disque\Refused: WRONGPASS")
 
 
-@short
 def test_a_user_needs_only_the_permissions_that_the_guide_names(laravel, node):
     rules = ["+@produce", "+@connection", "+@consume", "+qstat", "+qpurge"]
     node.ask("ACL", "SETUSER", "app", "on", ">right", "~default", *rules)
@@ -117,7 +112,6 @@ def test_a_user_needs_only_the_permissions_that_the_guide_names(laravel, node):
         laravel.php("Queue::pushRaw('x', 'other')")
 
 
-@short
 def test_tls_with_a_client_certificate(laravel, cleanup):
     [node] = start_cluster(cleanup, 1, tls=True)
     laravel.use(f"{node.url}?tls_ca={CA}&tls_cert={CERT}&tls_key={KEY}")
@@ -139,7 +133,6 @@ def test_a_tls_failure_is_named(laravel, cleanup, options, cause):
     assert re.search(cause, error_of(laravel, url_of(node), **options))
 
 
-@short
 def test_a_full_node_refuses_jobs_and_still_delivers_them(laravel, node):
     laravel.dispatch(["a"])
     node.ask("CONFIG", "SET", "maxmemory", 1)
@@ -149,7 +142,6 @@ def test_a_full_node_refuses_jobs_and_still_delivers_them(laravel, node):
     laravel.wait_for(1, "a")
 
 
-@short
 def test_an_unreachable_cluster_is_reported_with_the_cause_at_each_node(laravel, node):
     closed = f"127.0.0.1:{free_port()}"
     laravel.use(f"disque://{closed},{node.address}")
@@ -162,7 +154,6 @@ def test_an_unreachable_cluster_is_reported_with_the_cause_at_each_node(laravel,
     laravel.php(PUSH)
 
 
-@short
 def test_a_server_without_sentinel_is_reported_as_too_old(laravel, cleanup):
     listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
 
@@ -175,7 +166,6 @@ def test_a_server_without_sentinel_is_reported_as_too_old(laravel, cleanup):
     assert error == r"Disque\Refused: ERR The server is not disque 0.8.0 or later"
 
 
-@short
 def test_a_job_whose_reply_is_lost_is_added_once(laravel, node):
     with Relay(node.port) as relay:
         relay.losses = 2
@@ -207,7 +197,6 @@ def test_a_job_without_replicas_is_reported_and_withdrawn(laravel, nodes):
     assert laravel.names() == ["b"] or "may have been added" in str(raised.value)
 
 
-@short
 def test_a_new_process_takes_the_first_node_that_is_neither_drained_nor_frozen(laravel, nodes):
     assert has_created(nodes[0], push(laravel, url_of(*nodes), probe_timeout=5))
     nodes[0].ask("CLUSTER", "LEAVING", "yes")
@@ -228,7 +217,6 @@ def test_a_worker_uses_the_last_node_although_it_names_no_master(laravel, nodes)
     laravel.wait_for(3)
 
 
-@short
 def test_a_node_may_close_its_connections(laravel, node):
     worker = laravel.work()
     laravel.dispatch(["a"])
@@ -248,7 +236,6 @@ def test_a_worker_reports_a_long_outage_and_works_again_after_it(laravel, node):
     laravel.finish(worker)
 
 
-@short
 def test_a_forked_child_opens_its_own_connection(laravel, node):
     ids = laravel.php("""
         Queue::pushRaw('x');
@@ -261,7 +248,6 @@ def test_a_forked_child_opens_its_own_connection(laravel, node):
     assert node.ask("QLEN", "child") == 200
 
 
-@short
 def test_a_signal_handler_may_send_a_command_in_the_middle_of_another(laravel, node):
     laravel.php("""
         Queue::pushRaw('x', 'loads the classes');
@@ -287,7 +273,6 @@ def test_a_signal_handler_may_send_a_command_in_the_middle_of_another(laravel, n
     assert (set(sizes), sorted(ids)) == ({0}, sorted(job.decode() for job in node.unfinished("default")))
 
 
-@short
 def test_a_prefix_keeps_applications_apart(app, node):
     app.dispatch(["other"])
     app.use(url_of(node), "queue_prefix=shop.")
@@ -325,7 +310,6 @@ def close_connections(cleanup):
     return f"disque://127.0.0.1:{listener.getsockname()[1]}", clients
 
 
-@short
 def test_a_short_deadline_leaves_no_time_for_a_pause(app, cleanup):
     url, clients = close_connections(cleanup)
     app.use(url, "deadline=0.39")
@@ -346,7 +330,6 @@ def test_the_failover_driver_uses_disque_again_after_an_outage(laravel, node):
     assert (laravel.names(), node.ask("QLEN", "default")) == (["a"], 1)
 
 
-@short
 def test_sigterm_ends_a_workers_wait_for_the_cluster(app, cleanup):
     url, clients = close_connections(cleanup)
     app.use(url, "deadline=600")

@@ -8,7 +8,6 @@ from processes import wait_until
 
 JOBS = [str(number) for number in range(600)]
 SIGNALS = {"stop": signal.SIGTERM, "kill": signal.SIGKILL, "freeze": signal.SIGSTOP}
-SHORT = {("laravel", "kill"), ("laravel", "freeze"), ("symfony", "drain")}
 
 
 def hit(node, fault):
@@ -28,14 +27,8 @@ def repair(node, fault):
         node.start()
 
 
-@pytest.mark.parametrize(
-    ("framework", "fault"),
-    [
-        pytest.param(framework, fault, marks=[pytest.mark.short] if (framework, fault) in SHORT else [])
-        for framework in ["laravel", "symfony"]
-        for fault in [*SIGNALS, "drain"]
-    ],
-)
+@pytest.mark.parametrize("fault", [*SIGNALS, "drain"])
+@pytest.mark.parametrize("framework", ["laravel", "symfony"])
 def test_no_confirmed_job_is_lost_and_no_waiting_job_fails(request, nodes, framework, fault):
     app = request.getfixturevalue(framework)
     app.use(url_of(*nodes))

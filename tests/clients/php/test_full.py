@@ -6,7 +6,6 @@ from processes import start_cluster, wait_until
 
 from resp import ServerError
 
-short = pytest.mark.short
 STEPS = [str(number) for number in range(60)]
 
 
@@ -25,7 +24,7 @@ def fill(nodes):
         nodes[0].ask("ADDJOB", "ballast", "x", 500)
 
 
-@pytest.mark.parametrize("count", [pytest.param(1, marks=short), 3])
+@pytest.mark.parametrize("count", [1, 3])
 def test_each_step_of_a_chain_runs_once(laravel, cleanup, count):
     nodes = start_cluster(cleanup, count)
     laravel.use(url_of(*nodes))
@@ -71,7 +70,6 @@ def test_a_chain_continues_after_its_step_has_lost_its_lease(laravel, node):
     assert (laravel.names(), node.unfinished("default")) == (["a", "b"], [])
 
 
-@short
 def test_delete_does_not_undo_a_release_into_a_full_queue(laravel, node):
     laravel.dispatch(["a", "b"])
     node.ask("QCONF", "SET", "default", "max-length", 1)
@@ -87,7 +85,6 @@ def test_a_job_that_keeps_failing_does_not_hold_up_a_full_queue(app, node):
     assert "healthy" in [run["name"] for run in app.wait_for(10)]
 
 
-@short
 @pytest.mark.parametrize("retries", [1, 5])
 def test_a_message_gets_exactly_its_retries_while_its_queue_accepts_no_job(symfony, node, retries):
     symfony.environment |= {"RETRIES": str(retries), "RETRY_DELAY": "0"}

@@ -10,14 +10,12 @@ from installations import ROOT
 PACKAGE = "vendor/disque/disque-client"
 
 
-@pytest.mark.short
 def test_the_package_from_git_is_a_copy_with_its_licence(laravel_path):
     assert not (laravel_path / PACKAGE).is_symlink()
     for folder in (".", "clients/php"):
         assert (laravel_path / PACKAGE / folder / "LICENSE").read_text() == (ROOT / "LICENSE").read_text()
 
 
-@pytest.mark.short
 def test_both_manifests_describe_the_same_package():
     inner = json.loads((ROOT / "clients/php/composer.json").read_text().replace('"src/"', '"clients/php/src/"'))
     # In a git repository, the tags give the versions.

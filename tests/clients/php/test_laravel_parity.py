@@ -9,7 +9,7 @@ from processes import PATIENCE, wait_until
 from servers import free_port
 
 
-@pytest.fixture(params=[pytest.param("disque", marks=pytest.mark.short), "redis"])
+@pytest.fixture(params=["disque", "redis"])
 def app(request, laravel, cleanup, tmp_path):
     if request.param == "redis":
         port = free_port()

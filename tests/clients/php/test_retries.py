@@ -7,7 +7,6 @@ from applications import PhpError, fields, url_of
 from processes import start_cluster, wait_until
 from proxy import Proxy
 
-short = pytest.mark.short
 SIZES = "return [Queue::size(), Queue::connection()->delayedSize()]"
 
 
@@ -23,7 +22,6 @@ def fail_for_an_hour(app, names):
     app.stop(worker)
 
 
-@short
 def test_a_retry_has_its_class_error_and_trace(app, node):
     fail_for_an_hour(app, ["a", "€" * 5000])
     plain, long = sorted(retrying(node), key=lambda job: len(job["body"]))
