@@ -70,7 +70,8 @@ class NoAttemptLeft extends GiveUp {}
 const describe = (error) => (error instanceof NoAttemptLeft ? error.message : failureText(error));
 
 /** @param {TryAgain} again */
-const describeRetry = (again) => (again.cause ? failureText(again, again.message) : again.message || undefined);
+const describeRetry = (again) =>
+  again.cause && !(again instanceof Snooze) ? failureText(again, again.message) : again.message || undefined;
 
 /** @param {any} error */
 const isShortage = (error) => error instanceof Refused && SHORTAGES.includes(error.code);

@@ -5,8 +5,8 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
 
-import { GiveUp, TryAgain, Worker } from '../src/index.js';
-import { freePort } from './servers.js';
+import { GiveUp, Snooze, TryAgain, Worker } from '../src/index.js';
+import { eventually, freePort } from './servers.js';
 import { single } from './setup.js';
 import { serve } from './workers.js';
 
@@ -99,6 +99,16 @@ test('the first line has the name of an error, and the reason and the cause of a
     statuses.map(({ error }) => error.split('\n')[0]),
     cases.map(([, line]) => line),
   );
+});
+
+test('a snooze keeps only its reason, whatever its cause', async (t) => {
+  const worker = new Worker((await single(t)).address);
+  const task = worker.task('q', throwing(new Snooze('later', { delay: 600_000, cause: new Error('no') })));
+  serve(t, worker);
+  const { id } = await task.enqueue(null);
+  const reason = async () => (await worker.disque.show(id))['last-error'];
+  await eventually(reason, 'the job is snoozed');
+  assert.equal(String(await reason()), 'later');
 });
 
 test('the server tells failures of fetch apart by their causes', async (t) => {

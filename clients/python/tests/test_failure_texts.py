@@ -172,6 +172,13 @@ class FirstLines(Failures):
         lines = self.lines_of(raising(disque.TryAgain("busy")), raising(disque.TryAgain("busy"), OSError("refused")))
         self.assertEqual(lines, ["busy", "busy (caused by OSError: refused)"])
 
+    def test_a_snooze_keeps_only_its_reason_whatever_its_cause(self):
+        task = self.worker.task(queue="q")(raising(disque.Snooze("later", delay=600), OSError("refused")))
+        self.start()
+        handle = task.enqueue()
+        eventually(lambda: self.disque.show(handle.id).get("last-error"), "the job is snoozed")
+        self.assertEqual(self.disque.show(handle.id)["last-error"], "later")
+
     @needs_groups
     def test_the_server_tells_groups_apart_by_their_members_but_not_by_their_number(self):
         groups = [in_task_group(OSError("down")), in_task_group(*[OSError("down")] * 2), in_task_group(KeyError("to"))]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import traceback
 
-from .._work import GiveUp, TryAgain
+from .._work import GiveUp, Snooze, TryAgain
 from ..cancellation import JobAborted
 from ..errors import ProcessDied
 from . import _exception_groups, _traces
@@ -33,8 +33,8 @@ def describe(error: BaseException, hung_at: str = "") -> str:
 
 
 def describe_retry(again: TryAgain) -> str | None:
-    """The reason that the task has given, with the cause and the stack trace if it has a cause."""
-    if again.__cause__ is None:
+    """The reason that the task has given, with the cause and the stack trace if it is a failure with a cause."""
+    if again.__cause__ is None or isinstance(again, Snooze):
         return one_line(str(again)) or None
     return _with_trace(one_line(_append_cause(str(again) or f"{type(again).__name__}:", again)), again)
 
