@@ -117,7 +117,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
         `TaskHandle.cancel` explains `discard` and what is returned.
         """
-        return self._handle(result_id).cancel(discard=discard)
+        return bool(self._handle(result_id).cancel(discard=discard))
 
     def worker(self, queues: Iterable[str] = (), **options: Any) -> Worker:
         """A worker for these queues, or for all of `QUEUES`. `options` are those of `disque.Worker`."""
