@@ -3,7 +3,6 @@
 import json
 import subprocess
 
-import pytest
 from applications import install, publish
 from installations import ROOT
 
