@@ -112,12 +112,12 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         """The state of the task's job, with its progress, which a `TaskResult` lacks."""
         return self._handle(result_id).status()
 
-    def cancel(self, result_id: str, *, discard: bool = False) -> bool:
+    def cancel(self, result_id: str, *, discard: bool = False) -> Any:
         """End the task as `FAILED`. If it is running, `disque.current_job().cancellation` tells it so.
 
         `TaskHandle.cancel` explains `discard` and what is returned.
         """
-        return bool(self._handle(result_id).cancel(discard=discard))
+        return self._handle(result_id).cancel(discard=discard)
 
     def worker(self, queues: Iterable[str] = (), **options: Any) -> Worker:
         """A worker for these queues, or for all of `QUEUES`. `options` are those of `disque.Worker`."""
