@@ -72,6 +72,20 @@ describe('a handle', { concurrency: true, timeout: 120_000 }, () => {
     await eventually(() => disque.task('q').handle(id).cancel(), 'a redriven job is still found');
   });
 
+  test('cancels a redriven job at another node, which refuses to show its dead letter', async (t) => {
+    const [holder, other] = await cluster(t, 2);
+    for (const { address } of [holder, other])
+      await client(t, address).command('ACL', 'SETUSER', 'web', 'on', '>secret', '~q', '+@all');
+    const disque = client(t, holder.address);
+    const id = await disque.add('q', 'null', { replicate: 1, keep: 60_000 });
+    const [job] = await disque.fetch('q', { timeout: 20_000 });
+    await job.nack({ dead: true });
+    await eventually(() => disque.redrive('q'), 'the dead letter is redriven');
+    const handle = client(t, `disque://web:secret@${other.address}`).task('q').handle(id);
+    assert.equal(await handle.cancel(), true);
+    await assert.rejects(handle.result(), { name: 'JobFailed', reason: 'cancelled' });
+  });
+
   test('looks for no redrive of a dead letter that was acknowledged', async (t) => {
     const { task, disque, fail } = await setUp(t);
     const { id } = await task.enqueue();

@@ -319,14 +319,16 @@ async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !is
   const { reply, node } = await cluster.exchange(() => words, { repeatable: true, deadline });
   let shown = fields(reply);
   const others = cluster.nodes(node).filter((other) => other !== node);
-  const missing = new Set(others);
+  let missing = others.length;
   const isOver = () => shown !== null && isConclusive(shown);
   if (!isOver()) {
+    // A node that refuses is not silent. It may still show another job, as to a user who cannot read dead letters.
+    const pending = new Set(others);
     const asked = new Promise((resolve) => {
       const answers = others.map(async (other) => {
         if (silent?.has(other)) return;
-        const answer = fields(await cluster.sendTo(other, words));
-        missing.delete(other);
+        const answer = fields(await cluster.sendTo(other, words).finally(() => pending.delete(other)));
+        missing--;
         if (answer && !isOver()) shown = answer;
         if (isOver()) resolve(undefined);
       });
@@ -334,9 +336,9 @@ async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !is
     });
     await atMost(asked, OTHER_NODES, deadline.signal);
     deadline.signal?.throwIfAborted();
-    if (!isOver()) for (const other of missing) silent?.add(other);
+    if (!isOver()) for (const other of pending) silent?.add(other);
   }
-  return { shown, hasAllAnswers: missing.size === 0 };
+  return { shown, hasAllAnswers: missing === 0 };
 }
 
 /**
