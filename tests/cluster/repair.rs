@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use disque::engine::Persistence;
-use disque::internals::Control;
+use disque::internals::{Control, Message};
 use disque::types::Millis;
 
+use crate::combined::support::each;
 use crate::net::{Net, NodeNumber};
 
 #[test]
@@ -44,6 +45,35 @@ fn a_copy_that_is_made_anew_waits_for_the_delay_too() {
     for place in 1..3 {
         assert!(net.take(place, "q").is_some(), "node {place}");
     }
+}
+
+#[test]
+fn a_new_owner_replaces_a_replica_whose_loss_the_former_owner_had_not_noticed() {
+    each([false, true], |is_reconnected| {
+        let mut net = Net::cluster(3);
+        let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+        let (holder, new_owner) = if net.show(1, &job, "state").is_some() { (1, 2) } else { (2, 1) };
+        net.kill(holder);
+        let emptied = net.restart(holder);
+        net.cut_link(0, emptied);
+        net.run(Millis(20_000));
+        assert!(net.show(new_owner, &job, "state").is_some(), "repair has made a replica");
+        if is_reconnected {
+            // The owner has asked the holder, but has no answer yet.
+            let is_asked = Rc::new(Cell::new(false));
+            let seen = Rc::clone(&is_asked);
+            net.lose = Some(Box::new(move |_, to, message| {
+                to == 0 && matches!(message, Message::LackJobs { .. }) && !seen.replace(true)
+            }));
+            net.heal();
+            net.run_until(Millis(10_000), |_| is_asked.get()).expect("the link returns");
+        }
+        assert!(net.call_within(new_owner, "GETJOB FROM q", Millis(5000)).contains(&job));
+        net.kill(0);
+        net.restart(0);
+        // After a second, the announcement of the lease would reveal the loss. Nothing would for a job that stays queued.
+        net.run_until(Millis(900), |net| net.holders(&job) >= 2).expect("the job has two replicas");
+    });
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub(crate) struct NodeReferences {
     check_at: Option<UnixMillis>,
     /// The nodes that may count on a replica which this node lacks, since the message that says so may have been lost.
     unanswered: NodeSet,
+    /// The nodes that have returned, and may not have said yet which of their replicas they have lost.
+    unchecked: NodeSet,
 }
 
 impl NodeReferences {
@@ -50,6 +52,16 @@ impl NodeReferences {
         is_owed
     }
 
+    /// Records that a pass is to ask `node` for its replicas.
+    pub(crate) fn note_unchecked(&mut self, node: NodeIndex) {
+        self.unchecked.insert(node);
+    }
+
+    /// Records that all such nodes have been asked, and have had time to answer.
+    pub(crate) fn note_all_checked(&mut self) {
+        self.unchecked = NodeSet::EMPTY;
+    }
+
     /// Marks `nodes` as referred to by a job.
     pub(crate) fn note(&mut self, nodes: NodeSet) {
         self.referred = self.referred.union(nodes);
@@ -68,6 +80,11 @@ impl NodeReferences {
 }
 
 impl Cluster {
+    /// Returns the members that may have lost replicas in a restart without this node knowing which.
+    pub(crate) fn unchecked_holders(&self) -> NodeSet {
+        self.members().without(self.reliable_owners()).union(self.references.unchecked)
+    }
+
     /// Frees the rows of the non-members that no job refers to. Call this when a pass has visited all jobs.
     pub(crate) fn release_unused_rows(&mut self, now: UnixMillis) {
         self.references.removing = NodeSet::EMPTY;

@@ -57,7 +57,12 @@ pub(super) fn ownership_of(local: &Local, index: JobIndex) -> Ownership {
 /// many as requested and all have confirmed.
 pub(super) fn report_of(local: &Local, index: JobIndex) -> JobReport {
     let job = &local.store.jobs[index];
-    let (holders, confirmed) = (job.holders(), job.replicas().confirmed().intersection(job.holders()));
+    let (holders, mut confirmed) = (job.holders(), job.replicas().confirmed().intersection(job.holders()));
+    // The receiver of a transfer relies on these confirmations. It may have checked a restarted holder before it had
+    // this job, and would then never learn that the replica is gone.
+    if job.is_transferred() {
+        confirmed = confirmed.without(local.nodes.unchecked_holders());
+    }
     // The usual case, in which the list is left empty.
     let is_regular = holders.len() == u32::from(job.replicate()) && holders == confirmed;
     let listed = confirmed.iter().chain(holders.without(confirmed).iter()).filter(|_| !is_regular);

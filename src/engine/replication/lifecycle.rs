@@ -21,7 +21,10 @@ impl Replicator {
     /// Passes a change of the cluster, or of this node, to the parts of replication that it concerns.
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
-            Lifecycle::NodeBack(node) => self.peer_is_back(&mut local.store, node),
+            Lifecycle::NodeBack(node) => {
+                local.nodes.references.note_unchecked(node);
+                self.peer_is_back(&mut local.store, node);
+            }
             Lifecycle::NodeAnswers(node) => {
                 self.batch_parts.repeat_withdrawals(local, node, out);
                 self.body_requests.send_postponed(local, node, out);
@@ -129,6 +132,9 @@ impl Replicator {
         let was_resyncing = self.resync.follows_node_change();
         self.continue_resync(local, out);
         self.shortage_scan.advance(local, was_resyncing);
+        if !self.shortage_scan.shortage(local).is_outdated {
+            local.nodes.references.note_all_checked();
+        }
         self.continue_repairs(local, out);
         self.bootstrap.advance(local, out);
         self.continue_verification(local, out);

@@ -122,13 +122,17 @@ impl Job {
         self.nacks() > 0
     }
 
+    /// Whether the record of a retryable job is that of a transfer, which issues a term with step 0.
+    pub(crate) fn is_transferred(&self) -> bool {
+        self.term() > 0 && self.step() == 0 && !self.is_at_most_once()
+    }
+
     /// Returns when a waiting job was transferred to another node's queue, if that node has announced nothing about it
     /// since.
     pub(crate) fn transferred_at(&self) -> Option<UnixMillis> {
-        // A transfer issues a term with step 0. `note_stage` has set the due time to one holder timeout after
-        // it.
-        let is_transferred = self.term() > 0 && self.step() == 0 && !self.is_at_most_once();
-        (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at() - self.holder_timeout())
+        // `note_stage` has set the due time to one holder timeout after the transfer.
+        (self.is_transferred() && self.stage() == Stage::Waiting)
+            .then(|| self.requeue_at() - self.holder_timeout())
     }
 
     /// Returns what an unfinished job is waiting for at its owner.
