@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use disque::bus::{NodeFlags, NodesConf};
 use disque::engine::{ClientId, EngineSettings, Persistence};
 use disque::internals::Control;
-use disque::types::Millis;
+use disque::types::{Millis, NodeId};
 
 use crate::budget::tries;
 use crate::clients::job_in;
@@ -76,6 +76,8 @@ struct Rollout {
     /// The removed nodes that are down, and those that have booted again.
     removed: Vec<NodeNumber>,
     returned: Vec<NodeNumber>,
+    /// Each node that was stalled while one of its members was removed, with that member.
+    missed_removals: Vec<(NodeId, NodeId)>,
     producers: Vec<(NodeNumber, ClientId)>,
     confirmed: BTreeSet<String>,
 }
@@ -86,8 +88,9 @@ impl Rollout {
         let nodes = Vec::from_iter(0..rng.pick(&[2, 3, 3, 3, 4, 5]));
         let net = cluster(nodes.len());
         let settings = net.nodes[0].settings.clone();
-        let (removed, returned, producers, confirmed) = Default::default();
-        let mut rollout = Rollout { net, rng, settings, nodes, removed, returned, producers, confirmed };
+        let (removed, returned, missed_removals, producers, confirmed) = Default::default();
+        let mut rollout =
+            Rollout { net, rng, settings, nodes, removed, returned, missed_removals, producers, confirmed };
         rollout.nodes.clone().into_iter().for_each(|place| rollout.configure(place));
         (0..30).for_each(|_| rollout.use_cluster());
         rollout.pass(Millis(500));
@@ -146,19 +149,29 @@ impl Rollout {
     }
 
     fn remove(&mut self, old: NodeNumber) {
-        let forget = format!("CLUSTER FORGET {}", self.net.nodes[old].engine.me());
+        let id = self.net.nodes[old].engine.me();
+        let forget = format!("CLUSTER FORGET {id}");
+        let stalled = self.nodes.iter().map(|place| &self.net.nodes[*place]).filter(|node| !node.up);
+        let unaware = stalled.filter(|node| node.disk.nodes.iter().any(|line| line.id == id));
+        self.missed_removals.extend(unaware.map(|node| (node.engine.me(), id)));
         self.nodes.iter().for_each(|place| _ = self.net.send(*place, &forget));
         self.removed.push(old);
     }
 
-    /// Removes the replaced node that the new one says it waits for. Returns false if there is none.
-    fn remove_as_advised(&mut self, slot: usize) -> bool {
+    /// Removes a replaced node that the gate says it waits for. Returns false if there is none.
+    fn remove_as_advised(&mut self, slot: usize, gate: Gate) -> bool {
         let me = |place: &NodeNumber| self.net.nodes[*place].engine.me();
         let reason =
             self.net.nodes[self.nodes[slot]].engine.monitoring().bootstrap_obstacle().unwrap_or_default();
+        // `wait` also stops for a member that any one node lists as unverified.
+        let files = String::from_iter(self.nodes.iter().map(|place| self.net.nodes[*place].disk.to_string()));
+        let is_awaited = |id: NodeId| {
+            reason.ends_with(&format!("--cluster remove {id}"))
+                || matches!(gate, Gate::Wait) && files.contains(&format!("unverified {id}"))
+        };
         let old = (0..self.net.nodes.len())
-            .find(|old| reason.ends_with(&format!("--cluster remove {}", me(old))))
-            .filter(|old| self.nodes.iter().chain(&self.removed).all(|place| me(place) != me(old)));
+            .filter(|old| is_awaited(me(old)))
+            .find(|old| self.nodes.iter().chain(&self.removed).all(|place| me(place) != me(old)));
         old.map(|old| self.remove(old)).is_some()
     }
 
@@ -264,6 +277,12 @@ impl Rollout {
 
     fn check_removals(&mut self) {
         self.end_trouble();
+        // "A member that missed it keeps the removed node for as long as that node answers" (docs/guarantees.md).
+        for (node, removed) in std::mem::take(&mut self.missed_removals) {
+            if let Some(place) = self.nodes.iter().find(|place| self.net.nodes[**place].engine.me() == node) {
+                self.net.send(*place, &format!("CLUSTER FORGET {removed}"));
+            }
+        }
         if !self.returned.is_empty() {
             self.net.run(Millis(5000));
         }
@@ -302,7 +321,7 @@ fn roll_out(seed: u64, troubles: &[Trouble]) {
             let mut goes_on = rollout.wait(slot, gate, STEP_LIMIT);
             // For a node that was stalled throughout, two replaced members were lost together. It rightly stops the
             // rollout until they are removed.
-            while !goes_on && has_stalled && rollout.remove_as_advised(slot) {
+            while !goes_on && has_stalled && rollout.remove_as_advised(slot, gate) {
                 goes_on = rollout.wait(slot, gate, STEP_LIMIT);
             }
             let obstacle = rollout.net.nodes[rollout.nodes[slot]].engine.monitoring().bootstrap_obstacle();
