@@ -65,8 +65,10 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 PYTHON_TESTS, NODE_TESTS = Path("clients/python/tests"), Path("clients/node/test")
 MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
-#: By release, the lines that depend on a corrected result or on chance, each with its file and its replacement. Unlike
-#: with an exception, the rest of the test must still pass.
+#: The test of the layers must list every module, also those that were added after its release.
+WITH_OUTBOX_MODULES = (PYTHON_TESTS / "test_layout.py", ' results testing"', ' results testing _outbox sqlalchemy"')
+#: By release, the lines that depend on a corrected result, on the package's layout or on chance, each with its file and
+#: its replacement. Unlike with an exception, the rest of the test must still pass.
 REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
     "0.6.0": [
         # These wait until a worker has polled a callback twice. The server now holds it, so they wait for a member.
@@ -115,6 +117,8 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
         ms === 310_000 ? setInterval(() => isBlocked() && callback(), 2000) : setTimeout(callback, ms, ...rest);""",
         ),
     ],
+    "0.8.0": [WITH_OUTBOX_MODULES],
+    "0.9.0": [WITH_OUTBOX_MODULES],
 }
 #: The releases whose private Python modules were all in one folder.
 WITH_FLAT_MODULES = ("0.2.0", "0.5.8", "0.6.0", "0.7.0")
