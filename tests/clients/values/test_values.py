@@ -10,6 +10,7 @@ of today's package. DISQUE_TESTS=short leaves out Rust and the releases.
 """
 
 import contextlib
+import functools
 import itertools
 import json
 import os
@@ -71,11 +72,12 @@ def grades_of_worker(worker):
         }
 
 
-@pytest.fixture(scope="module")
-def grades():
-    """The grades of the cases, by producer and worker."""
+@functools.cache
+def grades_of_language(language):
+    """The grades of the cases that the workers of a language run, by producer and worker."""
+    workers = [each for each in PACKAGES if each.language == language]
     with ThreadPoolExecutor(3) as threads:
-        return {pair: cases for table in threads.map(grades_of_worker, PACKAGES) for pair, cases in table.items()}
+        return {pair: cases for table in threads.map(grades_of_worker, workers) for pair, cases in table.items()}
 
 
 def required_rank(grades, pair, case):
@@ -87,7 +89,8 @@ def required_rank(grades, pair, case):
 
 
 @pytest.mark.parametrize(("producer", "worker"), [(a, b) for a, b in PAIRS if TODAY in (a.version, b.version)], ids=str)
-def test_values_arrive(grades, producer, worker):
+def test_values_arrive(producer, worker):
+    grades = grades_of_language(worker.language)
     pair, cases = (producer, worker), grades[producer, worker]
     worse = [case for case, grade in cases.items() if RANKS.get(grade, 0) < required_rank(grades, pair, case)]
     failed = [f"{case}: {cases[case]!r}" for case in worse if not is_conflict(*pair, case, cases[case])]
