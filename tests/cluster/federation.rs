@@ -93,6 +93,76 @@ fn an_at_most_once_job_leaves_its_source() {
     assert_eq!(net.states(&job), ["-", "active"]);
 }
 
+/// Fetches a job of `q` at a node, waiting for up to ten seconds.
+fn fetch(net: &mut Net, place: usize) -> Option<String> {
+    job_in(&net.call_within(place, "GETJOB TIMEOUT 10000 FROM q", Millis(11_000)))
+}
+
+/// Drains a node until the job is queued at `to`.
+fn drain_to(net: &mut Net, job: &str, from: usize, to: usize) {
+    net.call(to, "CLUSTER LEAVING no");
+    net.call(from, "CLUSTER LEAVING yes");
+    net.run_until(Millis(30_000), |net| net.states(job)[to] == "queued").expect("the job moves");
+}
+
+#[test]
+fn a_late_replica_and_a_repeated_term_do_not_revive_an_at_most_once_job() {
+    for end in ["ACKJOB", "FASTACK", "DELJOB", "CANCEL", "drain"] {
+        let mut net = Net::cluster(4);
+        [1, 3].into_iter().for_each(|place| _ = net.call(place, "CLUSTER LEAVING yes"));
+        net.run(Millis(1000));
+        let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
+        // The replica for node 2 is delayed, and the job reaches that node through node 1.
+        net.buffer(0, 2);
+        net.call(0, "CLUSTER LEAVING yes");
+        net.run(Millis(1000));
+        drain_to(&mut net, &job, 0, 1);
+        // The former owners hear only that node 2 has the second replica, so node 1 repeats the term.
+        let id = job.clone();
+        net.lose = Some(Box::new(move |from, to, message| {
+            let is_confirmation = matches!(message, Message::Notice { notice: Notice::GotJob, .. });
+            from == 2 && (to == 0 || to == 1 && !is_confirmation) && format!("{message:?}").contains(&id)
+        }));
+        drain_to(&mut net, &job, 1, 2);
+        if end == "drain" {
+            drain_to(&mut net, &job, 2, 3);
+            assert_eq!(net.take(3, "q").as_ref(), Some(&job));
+            net.call(2, "CLUSTER LEAVING no");
+        } else {
+            assert_eq!(net.take(2, "q").as_ref(), Some(&job));
+            net.call(2, &format!("{end} {job}"));
+        }
+        net.run(Millis(100));
+        net.heal();
+        assert_eq!(fetch(&mut net, 2), None, "{end}");
+        net.lose = None;
+        net.run(Millis(5000));
+        assert_eq!(net.states(&job)[..3], ["-"; 3], "{end}");
+    }
+}
+
+#[test]
+fn an_at_most_once_job_can_return_to_a_former_owner() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
+    for (from, to) in [(0, 1), (1, 0), (0, 1), (1, 0)] {
+        drain_to(&mut net, &job, from, to);
+        net.run(Millis(100));
+    }
+    assert_eq!(net.take(0, "q"), Some(job));
+}
+
+#[test]
+fn successive_at_most_once_jobs_of_one_key_reach_a_worker_elsewhere() {
+    let mut net = Net::cluster(2);
+    for _ in 0..3 {
+        let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0 DEDUP key");
+        assert_eq!(fetch(&mut net, 1).as_ref(), Some(&job));
+        net.call(1, &format!("ACKJOB {job}"));
+        net.run(Millis(100));
+    }
+}
+
 /// Found by the simulated cluster: what the source had said of it before arrived by an older connection, and took the job
 /// from the only queue that it was in.
 #[test]

@@ -288,7 +288,10 @@ impl Replicator {
         let mut stored = Vec::with_capacity(others.len() + 1);
         let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
         for job in std::iter::once(&first_body).chain(others) {
-            let is_new = local.store.jobs.find(&job.id).is_none() && !local.store.was_removed(&job.id);
+            let is_new = local.store.jobs.find(&job.id).is_none()
+                && !local.store.was_removed(&job.id)
+                && (job.id.is_at_least_once()
+                    || !replica_receiver::is_outdated(local, sender, &job.image(first)));
             if is_new && !is_purged {
                 self.keep_replica(local, sender, job.image(first), Some(name), holders);
                 stored.push(job.id);

@@ -82,6 +82,7 @@ impl Replicator {
             None if local.store.was_removed(&id) => {
                 return collect::answer_for_removed_job(local, sender, id, out);
             }
+            None if !id.is_at_least_once() && is_outdated(local, sender, &image) => return,
             // The image refers to the body of another job, which is not available here.
             None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
@@ -257,6 +258,17 @@ impl Replicator {
 #[inline]
 fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
     JobReport::from_bytes(image.extras.get(OWNERSHIP)?, store.now).filter(|report| report.job == image.id)
+}
+
+/// Whether the replica of an at-most-once job was sent before this node last became the job's owner.
+///
+/// The job has since ended or moved on, but the former owner may still repeat the term that it issued. With this
+/// replica, that term would queue the job a second time. The replicas of legacy nodes carry no term.
+#[inline(never)]
+pub(super) fn is_outdated(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool {
+    let term = report_in(&local.store, image).map_or(0, |report| report.record.version.term);
+    !local.nodes.without_ownership().contains(sender)
+        && local.store.tombstones.removed.contains_term((image.id, image.ctime), term, local.store.now)
 }
 
 /// Makes this node known as a holder to the owner and to Disque 1.0-rc1 holders. A job's creator sends all holders the

@@ -11,7 +11,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
 use crate::engine::api::{Refusal, Reply};
-use crate::types::{EndReason, JobId, Millis, UnixMillis};
+use crate::types::{Ctime, EndReason, JobId, Millis, UnixMillis};
 
 /// How long a generation takes new IDs.
 ///
@@ -25,6 +25,8 @@ const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);
 const CAPACITY: usize = 1 << 16;
 /// How many IDs are inserted into the table in one batch. Each costs a cache miss, and the misses of one loop overlap.
 const BATCH_SIZE: usize = 16;
+/// How many past terms of a job are remembered at once. Each term is a move between nodes, and most jobs have only one.
+const MAX_PAST_TERMS: u32 = 64;
 
 /// A bounded set of the IDs of removed jobs.
 #[derive(Debug)]
@@ -71,6 +73,22 @@ impl RecentlyRemoved {
 
     /// Remembers that a job is gone, and why. A reason replaces an earlier one.
     pub(crate) fn insert_with(&mut self, job: JobId, reason: Option<EndReason>, now: UnixMillis) {
+        self.insert_entry(fingerprint(&job) | u64::from(EndReason::code(reason)), now);
+    }
+
+    /// Remembers that the terms of a job before `term` are over. The job itself does not count as gone.
+    pub(crate) fn insert_terms_before(&mut self, job: (JobId, Ctime), term: u32, now: UnixMillis) {
+        for past in term.saturating_sub(MAX_PAST_TERMS)..term {
+            self.insert_entry(term_fingerprint(job, past), now);
+        }
+    }
+
+    /// Whether a term of a job is known to be over.
+    pub(crate) fn contains_term(&self, job: (JobId, Ctime), term: u32, now: UnixMillis) -> bool {
+        self.entries(term_fingerprint(job, term), now).next().is_some()
+    }
+
+    fn insert_entry(&mut self, entry: u64, now: UnixMillis) {
         if self.young.len() >= CAPACITY || now.since(self.since) >= self.lifetime {
             self.dropped_until = self.forgotten_until(now).max(self.since);
             self.unstage();
@@ -82,7 +100,7 @@ impl RecentlyRemoved {
             }
             self.since = now;
         }
-        self.staged.push(fingerprint(&job) | u64::from(EndReason::code(reason)));
+        self.staged.push(entry);
         // A small table is in the CPU cache anyway, so batching would gain nothing.
         if self.staged.len() >= BATCH_SIZE || self.young.len() < BATCH_SIZE * BATCH_SIZE {
             self.unstage();
@@ -103,10 +121,10 @@ impl RecentlyRemoved {
         }
     }
 
-    /// The entries of a job, the latest first.
+    /// The entries with a fingerprint, the latest first.
     #[inline]
-    fn entries(&self, job: &JobId, now: UnixMillis) -> impl Iterator<Item = u64> {
-        let (age, fingerprint) = (now.since(self.since), fingerprint(job));
+    fn entries(&self, fingerprint: u64, now: UnixMillis) -> impl Iterator<Item = u64> {
+        let age = now.since(self.since);
         let is_match = move |entry: &u64| entry & !REASON_MASK == fingerprint;
         let hash = self.hasher.hash_one(fingerprint);
         // Generations rotate only on insertion, so expired ones may still be here and must be skipped.
@@ -122,7 +140,7 @@ impl RecentlyRemoved {
 
     /// Whether a job is known to be gone.
     pub(crate) fn contains(&self, job: &JobId, now: UnixMillis) -> bool {
-        self.entries(job, now).next().is_some()
+        self.entries(fingerprint(job), now).next().is_some()
     }
 
     /// Returns the time after which every inserted ID is still remembered.
@@ -136,7 +154,8 @@ impl RecentlyRemoved {
 
     /// Returns why the job ended, if that is known.
     pub(crate) fn reason(&self, job: &JobId, now: UnixMillis) -> Option<EndReason> {
-        self.entries(job, now).find_map(|entry| EndReason::from_code((entry & REASON_MASK) as u8))
+        self.entries(fingerprint(job), now)
+            .find_map(|entry| EndReason::from_code((entry & REASON_MASK) as u8))
     }
 
     /// Frees the memory if all IDs have expired.
@@ -165,14 +184,22 @@ const _: () = assert!(EndReason::ALL.len() <= REASON_MASK as usize);
 /// Returns a 60-bit fingerprint of an ID. Shorter entries mean fewer cache misses. With 131,072 entries, one in eight
 /// trillion new jobs is mistaken for a removed one.
 fn fingerprint(job: &JobId) -> u64 {
-    let [first, second, third] = job.words();
+    fingerprint_of_words(job.words())
+}
+
+/// Returns the fingerprint of one term of a job. The creation time distinguishes jobs that get the same derived ID.
+fn term_fingerprint((id, ctime): (JobId, Ctime), term: u32) -> u64 {
+    fingerprint_of_words([fingerprint(&id), ctime.0, u64::from(term)])
+}
+
+fn fingerprint_of_words([first, second, third]: [u64; 3]) -> u64 {
     let mix = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mix(mix(second ^ first.rotate_left(32)).rotate_left(32) ^ third) & !REASON_MASK
 }
 
 /// The sets of tombstones for jobs whose records were removed.
 pub(crate) struct Tombstones {
-    /// Jobs whose records were removed.
+    /// Jobs whose records were removed, and the past terms of at-most-once jobs that were transferred to this node.
     pub(crate) removed: RecentlyRemoved,
     /// Jobs that an operator has ended while workers may have had them.
     pub(crate) cancelled: RecentlyRemoved,
