@@ -153,6 +153,26 @@ fn an_at_most_once_job_can_return_to_a_former_owner() {
 }
 
 #[test]
+fn an_at_most_once_job_that_loses_its_term_at_a_legacy_node_can_return_to_a_former_owner() {
+    for is_upgraded in [false, true] {
+        let mut net = Net::cluster(3);
+        net.turn_old(2, "0.2.0");
+        [1, 2].into_iter().for_each(|place| _ = net.call(place, "CLUSTER LEAVING yes"));
+        net.run(Millis(1000));
+        let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
+        for (from, to) in [(0, 1), (1, 0), (0, 1), (1, 2), (2, 0)] {
+            drain_to(&mut net, &job, from, to);
+            net.run(Millis(100));
+        }
+        if is_upgraded {
+            net.turn_old(2, "0.9.0");
+        }
+        drain_to(&mut net, &job, 0, 1);
+        assert_eq!(net.take(1, "q"), Some(job));
+    }
+}
+
+#[test]
 fn successive_at_most_once_jobs_of_one_key_reach_a_worker_elsewhere() {
     let mut net = Net::cluster(2);
     for _ in 0..3 {

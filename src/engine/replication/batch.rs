@@ -290,8 +290,7 @@ impl Replicator {
         for job in std::iter::once(&first_body).chain(others) {
             let is_new = local.store.jobs.find(&job.id).is_none()
                 && !local.store.was_removed(&job.id)
-                && (job.id.is_at_least_once()
-                    || !replica_receiver::is_outdated(local, sender, &job.image(first)));
+                && (job.id.is_at_least_once() || !replica_receiver::is_outdated(local, &job.image(first)));
             if is_new && !is_purged {
                 self.keep_replica(local, sender, job.image(first), Some(name), holders);
                 stored.push(job.id);

@@ -82,7 +82,7 @@ impl Replicator {
             None if local.store.was_removed(&id) => {
                 return collect::answer_for_removed_job(local, sender, id, out);
             }
-            None if !id.is_at_least_once() && is_outdated(local, sender, &image) => return,
+            None if !id.is_at_least_once() && is_outdated(local, &image) => return,
             // The image refers to the body of another job, which is not available here.
             None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
@@ -263,11 +263,12 @@ fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
 /// Whether the replica of an at-most-once job was sent before this node last became the job's owner.
 ///
 /// The job has since ended or moved on, but the former owner may still repeat the term that it issued. With this
-/// replica, that term would queue the job a second time. The replicas of legacy nodes carry no term.
+/// replica, that term would queue the job a second time. A job's terms start anew at a legacy node, so
+/// they are neither recorded nor compared while the cluster has one.
 #[inline(never)]
-pub(super) fn is_outdated(local: &Local, sender: NodeIndex, image: &JobImage<'_>) -> bool {
+pub(super) fn is_outdated(local: &Local, image: &JobImage<'_>) -> bool {
     let term = report_in(&local.store, image).map_or(0, |report| report.record.version.term);
-    !local.nodes.without_ownership().contains(sender)
+    local.nodes.without_ownership().is_empty()
         && local.store.tombstones.removed.contains_term((image.id, image.ctime), term, local.store.now)
 }
 

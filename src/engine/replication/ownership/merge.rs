@@ -184,8 +184,10 @@ impl Replicator {
         let id = job.id;
         if job.is_at_most_once() {
             // Replicas from earlier terms may still be under way (`replica_receiver::is_outdated`).
-            let (job, now) = ((id, job.ctime), local.store.now);
-            local.store.tombstones.removed.insert_terms_before(job, record.version.term, now);
+            if local.nodes.without_ownership().is_empty() {
+                let (job, now) = ((id, job.ctime), local.store.now);
+                local.store.tombstones.removed.insert_terms_before(job, record.version.term, now);
+            }
             // The sender drops its stub when it receives the first step of this term.
             local.store.jobs.remove_holders(index, NodeSet::only(sender));
             report_back(local, sender, index);
