@@ -1,7 +1,7 @@
 //! Jobs flow to their consumers (docs/internals/protocol/jobs.md).
 
 use disque::bus::{Counts, Notice};
-use disque::internals::Message;
+use disque::internals::{Control, Message};
 use disque::types::{JobId, Millis};
 
 use crate::clients::job_in;
@@ -107,8 +107,13 @@ fn drain_to(net: &mut Net, job: &str, from: usize, to: usize) {
 
 #[test]
 fn a_late_replica_and_a_repeated_term_do_not_revive_an_at_most_once_job() {
-    for end in ["ACKJOB", "FASTACK", "DELJOB", "CANCEL", "drain"] {
+    let ends = ["ACKJOB", "FASTACK", "DELJOB", "CANCEL", "drain"].map(|end| (end, 0));
+    // So many later transfers displace the job's past terms.
+    for (end, later_transfers) in ends.into_iter().chain([("ACKJOB", 2100)]) {
         let mut net = Net::cluster(4);
+        net.nodes[2].is_audited = later_transfers == 0;
+        net.nodes[2].settings.maxmemory = 1 << 20;
+        net.control(2, Control::Settings(net.nodes[2].settings.clone()));
         [1, 3].into_iter().for_each(|place| _ = net.call(place, "CLUSTER LEAVING yes"));
         net.run(Millis(1000));
         let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
@@ -132,9 +137,12 @@ fn a_late_replica_and_a_repeated_term_do_not_revive_an_at_most_once_job() {
             assert_eq!(net.take(2, "q").as_ref(), Some(&job));
             net.call(2, &format!("{end} {job}"));
         }
+        for _ in 0..later_transfers {
+            net.add_job(3, "ADDJOB other hello 0 REPLICATE 1 RETRY 0");
+        }
         net.run(Millis(100));
         net.heal();
-        assert_eq!(fetch(&mut net, 2), None, "{end}");
+        assert_eq!(fetch(&mut net, 2), None, "{end} {later_transfers}");
         net.lose = None;
         net.run(Millis(5000));
         assert_eq!(net.states(&job)[..3], ["-"; 3], "{end}");
@@ -170,6 +178,27 @@ fn an_at_most_once_job_that_loses_its_term_at_a_legacy_node_can_return_to_a_form
         drain_to(&mut net, &job, 0, 1);
         assert_eq!(net.take(1, "q"), Some(job));
     }
+}
+
+#[test]
+fn moves_of_at_most_once_jobs_leave_a_small_node_its_memory() {
+    const MAXMEMORY: u64 = 1 << 20;
+    let mut net = Net::cluster(2);
+    for place in 0..2 {
+        net.nodes[place].is_audited = false;
+        net.nodes[place].settings.maxmemory = MAXMEMORY;
+        net.control(place, Control::Settings(net.nodes[place].settings.clone()));
+    }
+    let jobs: Vec<_> = (0..400).map(|_| net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0")).collect();
+    let mut used = Vec::new();
+    for _ in 0..12 {
+        for (from, to) in [(0, 1), (1, 0)] {
+            drain_to(&mut net, &jobs[0], from, to);
+            net.run_until(Millis(30_000), |net| net.call(to, "QLEN q") == ":400").expect("all jobs move");
+        }
+        used.push(net.nodes[0].engine.memory_use().total());
+    }
+    assert!(used[11] < used[0] + MAXMEMORY / 16, "{used:?}");
 }
 
 #[test]

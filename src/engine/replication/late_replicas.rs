@@ -21,7 +21,14 @@ pub(crate) fn without_late_replicas<'a>(
     out: &mut Effects,
 ) -> Option<Message<'a>> {
     let store = &local.store;
-    if sent_at > store.tombstones.removed.forgotten_until(store.now) {
+    // The replica of an at-most-once job is also checked against the job's past terms.
+    let is_at_most_once = match &message {
+        Message::ReplJob { job, .. } | Message::SyncJob { job } => !job.id.is_at_least_once(),
+        Message::ReplJobs { first, .. } => !first.id.is_at_least_once(),
+        _ => false,
+    };
+    let may_be_outdated = is_at_most_once && sent_at <= store.tombstones.terms_forgotten_until(store.now);
+    if sent_at > store.tombstones.removed.forgotten_until(store.now) && !may_be_outdated {
         return Some(message);
     }
     match message {

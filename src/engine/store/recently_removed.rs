@@ -27,6 +27,8 @@ const CAPACITY: usize = 1 << 16;
 const BATCH_SIZE: usize = 16;
 /// How many past terms of a job are remembered at once. Each term is a move between nodes, and most jobs have only one.
 const MAX_PAST_TERMS: u32 = 64;
+/// A generation takes one past term for this many bytes of `maxmemory`, so that both use less than 4% of it.
+const MEMORY_PER_PAST_TERM: u64 = 1024;
 
 /// A bounded set of the IDs of removed jobs.
 #[derive(Debug)]
@@ -73,23 +75,12 @@ impl RecentlyRemoved {
 
     /// Remembers that a job is gone, and why. A reason replaces an earlier one.
     pub(crate) fn insert_with(&mut self, job: JobId, reason: Option<EndReason>, now: UnixMillis) {
-        self.insert_entry(fingerprint(&job) | u64::from(EndReason::code(reason)), now);
+        self.insert_entry(fingerprint(&job) | u64::from(EndReason::code(reason)), CAPACITY, now);
     }
 
-    /// Remembers that the terms of a job before `term` are over. The job itself does not count as gone.
-    pub(crate) fn insert_terms_before(&mut self, job: (JobId, Ctime), term: u32, now: UnixMillis) {
-        for past in term.saturating_sub(MAX_PAST_TERMS)..term {
-            self.insert_entry(term_fingerprint(job, past), now);
-        }
-    }
-
-    /// Whether a term of a job is known to be over.
-    pub(crate) fn contains_term(&self, job: (JobId, Ctime), term: u32, now: UnixMillis) -> bool {
-        self.entries(term_fingerprint(job, term), now).next().is_some()
-    }
-
-    fn insert_entry(&mut self, entry: u64, now: UnixMillis) {
-        if self.young.len() >= CAPACITY || now.since(self.since) >= self.lifetime {
+    /// Inserts an entry into a generation that takes `capacity` of them.
+    fn insert_entry(&mut self, entry: u64, capacity: usize, now: UnixMillis) {
+        if self.young.len() >= capacity || now.since(self.since) >= self.lifetime {
             self.dropped_until = self.forgotten_until(now).max(self.since);
             self.unstage();
             std::mem::swap(&mut self.young, &mut self.old);
@@ -199,27 +190,62 @@ fn fingerprint_of_words([first, second, third]: [u64; 3]) -> u64 {
 
 /// The sets of tombstones for jobs whose records were removed.
 pub(crate) struct Tombstones {
-    /// Jobs whose records were removed, and the past terms of at-most-once jobs that were transferred to this node.
+    /// Jobs whose records were removed.
     pub(crate) removed: RecentlyRemoved,
     /// Jobs that an operator has ended while workers may have had them.
     pub(crate) cancelled: RecentlyRemoved,
     /// Unfinished jobs of which this node has recently dropped a replica, or denied having one.
     pub(crate) disowned: RecentlyRemoved,
+    /// The past terms of at-most-once jobs that were transferred to this node.
+    past_terms: RecentlyRemoved,
 }
 
 impl Tombstones {
     pub(super) fn new(seed: u64) -> Tombstones {
-        let (removed, disowned) = (RecentlyRemoved::new(seed), RecentlyRemoved::new(seed));
-        Tombstones { removed, cancelled: RecentlyRemoved::for_workers(seed), disowned }
+        let [removed, disowned, past_terms] = [seed; 3].map(RecentlyRemoved::new);
+        Tombstones { removed, cancelled: RecentlyRemoved::for_workers(seed), disowned, past_terms }
     }
 
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.removed.bytes().wrapping_add(self.cancelled.bytes()).wrapping_add(self.disowned.bytes())
+        self.removed
+            .bytes()
+            .wrapping_add(self.cancelled.bytes())
+            .wrapping_add(self.disowned.bytes())
+            .wrapping_add(self.past_terms.bytes())
     }
 
     pub(super) fn each(&mut self, change: impl FnMut(&mut RecentlyRemoved)) {
-        [&mut self.removed, &mut self.cancelled, &mut self.disowned].into_iter().for_each(change);
+        [&mut self.removed, &mut self.cancelled, &mut self.disowned, &mut self.past_terms]
+            .into_iter()
+            .for_each(change);
+    }
+
+    /// Remembers that the terms of a job before `term` are over. The job itself does not count as gone.
+    pub(crate) fn insert_terms_before(
+        &mut self,
+        job: (JobId, Ctime),
+        term: u32,
+        maxmemory: u64,
+        now: UnixMillis,
+    ) {
+        let capacity = match maxmemory {
+            0 => CAPACITY,
+            _ => (maxmemory / MEMORY_PER_PAST_TERM).min(CAPACITY as u64) as usize,
+        };
+        for past in term.saturating_sub(MAX_PAST_TERMS)..term {
+            self.past_terms.insert_entry(term_fingerprint(job, past), capacity, now);
+        }
+    }
+
+    /// Whether a term of a job is known to be over.
+    pub(crate) fn contains_term(&self, job: (JobId, Ctime), term: u32, now: UnixMillis) -> bool {
+        self.past_terms.entries(term_fingerprint(job, term), now).next().is_some()
+    }
+
+    /// Returns the time after which every past term is still remembered.
+    pub(crate) fn terms_forgotten_until(&self, now: UnixMillis) -> UnixMillis {
+        self.past_terms.forgotten_until(now)
     }
 
     /// Handles the CANCELLED message: records that an operator has ended these jobs.
