@@ -202,6 +202,21 @@ fn moves_of_at_most_once_jobs_leave_a_small_node_its_memory() {
 }
 
 #[test]
+fn an_at_most_once_job_that_is_added_at_a_leaving_node_is_delivered_by_an_older_release() {
+    for release in ["0.1.0", "3518359", "0.2.0", "0.4.0"] {
+        for delay in [0, 2] {
+            let mut net = Net::cluster(2);
+            net.turn_old(1, release);
+            net.call(0, "CLUSTER LEAVING yes");
+            let job = net.add_job(0, &format!("ADDJOB q hello 0 REPLICATE 1 RETRY 0 DELAY {delay}"));
+            assert_eq!(fetch(&mut net, 1).as_ref(), Some(&job), "{release} {delay}");
+            assert_eq!(fetch(&mut net, 1), None, "{release} {delay}");
+            assert_eq!(net.states(&job), ["-", "active"], "{release} {delay}");
+        }
+    }
+}
+
+#[test]
 fn successive_at_most_once_jobs_of_one_key_reach_a_worker_elsewhere() {
     let mut net = Net::cluster(2);
     for _ in 0..3 {
