@@ -67,6 +67,18 @@ PYTHON_TESTS, NODE_TESTS = Path("clients/python/tests"), Path("clients/node/test
 MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
 #: The test of the layers must list every module, also those that were added after its release.
 WITH_OUTBOX_MODULES = (PYTHON_TESTS / "test_layout.py", ' results testing"', ' results testing _outbox sqlalchemy"')
+#: One wait can take two WAITJOB commands, because the server's timeout may end up to a millisecond before the client's.
+COUNTING_WAITS = (
+    PYTHON_TESTS / "test_callbacks.py",
+    """self.start()
+        eventually(lambda: callback.status().is_finished, "it has run")
+        self.assertEqual((commands(self.disque, "waitjob"), callback.result()), (1, 1))""",
+    """with mock.patch("disque._core.Core.wait", autospec=True, side_effect=disque._core.Core.wait) as wait:
+            self.start()
+            eventually(lambda: callback.status().is_finished, "it has run")
+        timeouts = [call.args[2] for call in wait.call_args_list if call.args[1]]
+        self.assertEqual((timeouts, callback.result()), ([0.05], 1))""",
+)
 #: By release, the lines that depend on a corrected result, on the package's layout or on chance, each with its file and
 #: its replacement. Unlike with an exception, the rest of the test must still pass.
 REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
@@ -117,8 +129,9 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
         ms === 310_000 ? setInterval(() => isBlocked() && callback(), 2000) : setTimeout(callback, ms, ...rest);""",
         ),
     ],
-    "0.8.0": [WITH_OUTBOX_MODULES],
-    "0.9.0": [WITH_OUTBOX_MODULES],
+    "0.7.0": [COUNTING_WAITS],
+    "0.8.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS],
+    "0.9.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS],
 }
 #: The releases whose private Python modules were all in one folder.
 WITH_FLAT_MODULES = ("0.2.0", "0.5.8", "0.6.0", "0.7.0")

@@ -169,9 +169,11 @@ class InACluster(WorkerTest):
 
     def test_forgotten_members_need_no_long_wait(self):
         callback = self.report.after(self.forgotten).enqueue()
-        self.start()
-        eventually(lambda: callback.status().is_finished, "it has run")
-        self.assertEqual((commands(self.disque, "waitjob"), callback.result()), (1, 1))
+        with mock.patch("disque._core.Core.wait", autospec=True, side_effect=disque._core.Core.wait) as wait:
+            self.start()
+            eventually(lambda: callback.status().is_finished, "it has run")
+        timeouts = [call.args[2] for call in wait.call_args_list if call.args[1]]
+        self.assertEqual((timeouts, callback.result()), ([0.05], 1))
 
     def test_a_callback_that_was_released_early_waits_for_a_member_on_another_node(self):
         self.enter(mock.patch("disque._client._status.UNKNOWN_AFTER", 0.05))
