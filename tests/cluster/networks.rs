@@ -26,6 +26,28 @@ fn hello_soon_shows_which_peers_a_node_has_lost() {
 }
 
 #[test]
+fn a_coordinator_that_is_pinged_often_notices_a_partition_no_later_for_that() {
+    let time_to_notice = |cut_at: u64| {
+        let mut net = Net::cluster(3);
+        // No worker takes these jobs, so their node keeps pinging the coordinators to which it has offered them.
+        for queue in 0..cut_at / 20 {
+            net.send(0, &format!("ADDJOB q{queue} x 0"));
+            net.run(Millis(20));
+        }
+        cut_both_ways(&mut net, 0, 2);
+        cut_both_ways(&mut net, 1, 2);
+        let has_noticed = |_: &u64| {
+            net.run(Millis(50));
+            net.hello(2, id(1)).priority == 5
+        };
+        (50..=2300).step_by(50).find(has_noticed).expect("HELLO shows the partition")
+    };
+    // The next ping is half a second away on average, and has a second to be answered.
+    let times = [3000, 3200, 3400, 3600, 3800].map(time_to_notice);
+    assert!(times.iter().sum::<u64>() / 5 <= 1750, "{times:?}");
+}
+
+#[test]
 fn a_removed_node_fails_its_waiting_adds_and_shows_that_it_has_no_peers() {
     let mut net = Net::cluster(3);
     (1..3).for_each(|place| net.forget(place, id(1)));

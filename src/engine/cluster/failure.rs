@@ -72,7 +72,7 @@ impl Cluster {
             let interval = if watched.contains(node) { interval } else { self.ping_interval() };
             let is_ping_due =
                 row.pong_received.is_none_or(|pong| step.now.since(pong) > Millis(timeout.0 / 2))
-                    || row.last_exchange().is_none_or(|at| step.now.since(at) >= interval)
+                    || row.ping_interval_start().is_none_or(|at| step.now.since(at) >= interval)
                     || self.lag.wants_ping(node);
             if is_ping_due {
                 self.ping(node, step);

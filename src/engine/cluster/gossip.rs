@@ -281,7 +281,7 @@ impl Cluster {
         let (now, address) = (step.now, Address::announced(header, from));
         self.table.update(node, |row| {
             row.needs_meet = false;
-            row.ping_received = Some(now);
+            row.note_ping(now);
             row.is_translated = row.answers() && address != row.address;
         });
         if let Some(address) = address {

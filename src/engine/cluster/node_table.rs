@@ -16,7 +16,10 @@ use super::lag::PeerLag;
 use super::presence::Absence;
 use crate::bus::{Features, Header, NodeFlags, NodeLine};
 use crate::engine::api::input::LinkId;
-use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis, limits};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
+
+/// Pings that are closer together are not regular heartbeats. They check on a coordinator, for example.
+const FREQUENT_PING_GAP: Millis = Millis(500);
 
 /// Where a node can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +116,8 @@ pub(super) struct Node {
     pub(super) answered_at: Option<Address>,
     /// When the node last sent PING or MEET on a link of its own, which shows that it treats this node as a member.
     pub(super) ping_received: Option<UnixMillis>,
+    /// Whether the node's last two pings were less than [`FREQUENT_PING_GAP`] apart.
+    pub(super) pings_often: bool,
     /// Whether the node answers at `address` but connects from a different one, as happens behind NAT.
     pub(super) is_translated: bool,
     /// Since when the node has been unreachable, if it is.
@@ -163,6 +168,7 @@ impl Node {
             probed_at: None,
             answered_at: address,
             ping_received: None,
+            pings_often: false,
             is_translated: false,
             away_since: None,
             leaving: false,
@@ -196,6 +202,18 @@ impl Node {
     /// again only after it has received its PONG.
     pub(super) fn last_exchange(&self) -> Option<UnixMillis> {
         self.pong_received.max(self.ping_received)
+    }
+
+    /// Records a PING or MEET on a link that the node opened.
+    pub(super) fn note_ping(&mut self, now: UnixMillis) {
+        self.pings_often = self.ping_received.is_some_and(|at| now.since(at) < FREQUENT_PING_GAP);
+        self.ping_received = Some(now);
+    }
+
+    /// Returns the time from which the interval until the next ping to the node counts. Frequent pings from the node do not
+    /// restart it. Otherwise the first ping after a partition would always wait for the whole interval.
+    pub(super) fn ping_interval_start(&self) -> Option<UnixMillis> {
+        if self.pings_often { self.pong_received } else { self.last_exchange() }
     }
 
     /// Whether the node's bus port differs from the default, which RC1 assumes.
