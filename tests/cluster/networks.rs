@@ -47,6 +47,46 @@ fn a_coordinator_that_is_pinged_often_notices_a_partition_no_later_for_that() {
     assert!(times.iter().sum::<u64>() / 5 <= 1750, "{times:?}");
 }
 
+/// Returns three nodes that have run for `age`, and a job that a worker has fetched at the last one.
+fn cluster_with_fetched_job(age: u64) -> (Net, String) {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(2, "ADDJOB q x 0");
+    net.call(2, "GETJOB FROM q");
+    net.run(Millis(age));
+    (net, job)
+}
+
+fn priorities_of_peers(net: &mut Net) -> [u8; 2] {
+    [1, 2].map(|peer| net.hello(2, id(peer)).priority)
+}
+
+#[test]
+fn hello_shows_a_partition_a_second_after_an_unanswered_acknowledgement() {
+    each([3000, 3300, 3600, 3900], |age| {
+        let (mut net, job) = cluster_with_fetched_job(age);
+        [(0, 2), (2, 0), (1, 2), (2, 1)].into_iter().for_each(|(from, to)| net.buffer(from, to));
+        net.send(2, &format!("ACKJOB {job}"));
+        net.run(Millis(900));
+        assert_eq!(priorities_of_peers(&mut net), [1, 1]);
+        net.run(Millis(250));
+        assert_eq!(priorities_of_peers(&mut net), [5, 5]);
+        net.heal();
+        net.run(Millis(200));
+        assert_eq!(priorities_of_peers(&mut net), [1, 1]);
+    });
+}
+
+#[test]
+fn an_acknowledgement_that_one_holder_ignores_leaves_the_other_healthy() {
+    let (mut net, job) = cluster_with_fetched_job(3000);
+    net.freeze(0);
+    net.send(2, &format!("ACKJOB {job}"));
+    for _ in 0..30 {
+        net.run(Millis(100));
+        assert_eq!(priorities_of_peers(&mut net)[1], 1);
+    }
+}
+
 #[test]
 fn a_removed_node_fails_its_waiting_adds_and_shows_that_it_has_no_peers() {
     let mut net = Net::cluster(3);

@@ -147,8 +147,9 @@ impl Cluster {
             let priority = if self.leaving { PRIORITY_BAD } else { PRIORITY_GOOD };
             return HelloNode { id: self.me(), ip: self.own_ip(settings), port: settings.port, priority };
         }
+        let is_unheard = self.lag.unheard.contains(node) || self.has_ignored_end(node);
         // Members that refuse this node still answer its pings, but are of no use to its clients.
-        hello_member(&self.table[node], self.is_refused() || self.lag.unheard.contains(node))
+        hello_member(&self.table[node], self.is_refused() || is_unheard)
     }
 }
 

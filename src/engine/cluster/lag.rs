@@ -115,6 +115,8 @@ pub(super) struct Lag {
     pub(super) all_support_silence: bool,
     /// The senders of messages since the last review.
     recent_senders: NodeSet,
+    /// When this node sent its first END since the last message from any member, and the recipients of such ENDs.
+    unanswered_ends: Option<(UnixMillis, NodeSet)>,
     /// The members that the next tick pings.
     to_ping: NodeSet,
     sent_report: SilenceReport,
@@ -143,6 +145,7 @@ impl Default for Lag {
             last_down_at: None,
             all_support_silence: false,
             recent_senders: NodeSet::EMPTY,
+            unanswered_ends: None,
             to_ping: NodeSet::EMPTY,
             sent_report: SilenceReport::default(),
             resumed_at: UnixMillis(0),
@@ -157,12 +160,14 @@ impl Lag {
     #[inline]
     pub(super) fn note_message(&mut self, sender: NodeIndex) {
         self.recent_senders.insert(sender);
+        self.unanswered_ends = None;
     }
 
     /// Records that this node resumes after a stall. The answers to its earlier requests may be waiting unread, so
     /// those requests count against no member.
     pub(super) fn note_resumption(&mut self, now: UnixMillis) {
         self.resumed_at = now;
+        self.unanswered_ends = None;
     }
 
     /// Whether this tick should ping a member ahead of its interval, provided that no ping to it is unanswered.
@@ -350,6 +355,23 @@ impl Cluster {
     /// Makes the next tick ping these members.
     pub(in crate::engine) fn ping_soon(&mut self, nodes: NodeSet) {
         self.lag.to_ping = self.lag.to_ping.union(nodes);
+    }
+
+    /// Records that `nodes` were sent an END that they must confirm.
+    #[inline]
+    pub(in crate::engine) fn note_end_sent(&mut self, nodes: NodeSet, now: UnixMillis) {
+        let (_, recipients) = self.lag.unanswered_ends.get_or_insert((now, nodes));
+        *recipients = recipients.union(nodes);
+    }
+
+    /// Whether a member was sent an END, and no member has sent a message for [`LAG_TIMEOUT`] since, as of the last tick.
+    ///
+    /// This node is probably cut off then, and each job that its workers finish runs again elsewhere. HELLO shows that
+    /// without waiting for the next ping. An earlier ping would also make adds fail sooner if all peers merely stall.
+    pub(super) fn has_ignored_end(&self, node: NodeIndex) -> bool {
+        self.lag
+            .unanswered_ends
+            .is_some_and(|(at, nodes)| nodes.contains(node) && at + LAG_TIMEOUT + TICK <= self.tick_at)
     }
 
     /// Returns the members that have answered a ping at or after `time`.

@@ -253,6 +253,7 @@ impl Replicator {
             peer.unconfirmed.push_back(UnconfirmedEnd { index, id });
             local.nodes.send(node, Outgoing::End { job: id, end }, out);
         }
+        local.nodes.note_end_sent(to, local.store.now);
         self.numbering.sent.push_back(SentEnd { job: index, id, to, at: local.store.now });
         self.numbering.settling.request(local, local.store.now + STORED_TIMEOUT);
         collect::collect_later(local, index);
