@@ -255,7 +255,7 @@ class Delivery {
     this.token = this.#job.token = job.token;
     this.node = job[STATE].node;
     this.#loss = undefined;
-    this.#lease.updateKeeper();
+    this.#lease.redelivered();
     return true;
   }
 

@@ -46,6 +46,8 @@ class Lease {
   #namesLength = false;
   #isFailing = false;
   #isStopped = false;
+  /** Whether a node has refused the token. Renewals then pause until the worker gets the job again. */
+  #isRefused = false;
   /** @type {string | undefined} The handler's latest report, which every renewal carries. */
   #progress;
   /** Options of WORKING that an older server has refused. @type {string[]} */
@@ -71,12 +73,15 @@ class Lease {
     this.#interval = interval;
     this.#renewIn(Math.min(FIRST_RENEWAL, interval));
     this.#keeper = keeper;
-    this.updateKeeper();
+    keeper?.keep(holder);
   }
 
-  /** Tells the keeper the holder's current token. */
-  updateKeeper() {
-    if (!this.#isStopped) this.#keeper?.keep(this.#holder);
+  /** Continues with the holder's new token, after the same worker has fetched the job again. */
+  redelivered() {
+    if (this.#isStopped) return;
+    this.#keeper?.keep(this.#holder);
+    if (this.#isRefused) this.#renewIn(0);
+    this.#isRefused = false;
   }
 
   /** Brings the next renewal forward, for a progress report. @param {string} text */
@@ -106,14 +111,18 @@ class Lease {
     if (!this.#stopping) this.#expireIn(ASSUMED_LEASE);
     this.#stopping ??= new AbortController();
     let wait = this.#interval;
-    const reported = this.#progress;
+    const [reported, { token }] = [this.#progress, this.#holder];
     try {
       await this.#renewAnywhere();
       this.#isFailing = false;
     } catch (error) {
       if (this.#isStopped) return;
       if (hasCode(error, 'CANCELLED', 'ACKED', 'NOJOB', 'STALE')) {
-        this.stop();
+        // The refusal may concern only the previous delivery.
+        if (this.#holder.token !== token) return this.#renewIn(0);
+        this.#isRefused = true;
+        this.#keeper?.stopRenewing(this.#holder);
+        clearTimeout(this.#expiry);
         return this.#holder.lose(hasCode(error, 'CANCELLED') ? 'cancelled' : 'lease-lost');
       }
       const isHarmless = hasCode(error, 'TOOLATE') && !isAtLeastOnce(this.#holder.id);

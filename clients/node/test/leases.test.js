@@ -130,6 +130,61 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     assert.deepEqual([reasons[0], mostAtOnce], ['lease-lost', 1]);
   });
 
+  test('renewals resume when a running job with a lost lease is delivered to its worker again', async (t) => {
+    const { address, disque } = await single(t);
+    const id = await disque.add('q', 'x', { retry: 600_000 });
+    await disque.add('other', 'x', { retry: 600_000 });
+    const [started, occupied, free, finish] = [latch(), latch(), latch(), latch()];
+    let runs = 0;
+    const handlers = { q: (job) => (runs++, started.resolve(job), finish), other: () => (occupied.resolve(), free) };
+    const { stop } = work(t, address, handlers, { ...OFTEN, concurrency: 2 });
+    const [job] = await Promise.all([started, occupied]);
+    // The worker has no free slot, so the second delivery goes to this client. A renewal may undo the ENQUEUE.
+    let second;
+    await eventually(async () => {
+      await disque.command('ENQUEUE', id);
+      [second] = await disque.fetch('q', { timeout: 0 });
+      return second;
+    }, 'the job is delivered elsewhere');
+    assert.equal(await aborted(job), 'lease-lost');
+    await second.nack({ delay: 0 });
+    free.resolve();
+    await eventually(() => job.token > second.token, 'the worker has the third delivery');
+    await extended(disque, id, 3);
+    finish.resolve();
+    await allDone(disque);
+    await stop();
+    assert.equal(runs, 1);
+  });
+
+  test('a renewal with the previous token does not end the lease of a second delivery', async (t) => {
+    const { server, disque } = await single(t);
+    const id = await disque.add('q', 'x', { retry: 600_000 });
+    const [started, renewing, redelivered, finish] = [latch(), latch(), latch(), latch()];
+    // The proxy holds renewals back until the worker has the second delivery.
+    const proxy = createServer((socket) => {
+      const upstream = connect(server.port, '127.0.0.1').on('error', () => {});
+      upstream.pipe(socket).on('error', () => {});
+      socket.on('close', () => upstream.destroy());
+      socket.on('data', async (bytes) => {
+        if (bytes.includes('WORKING')) await (renewing.resolve(), redelivered);
+        upstream.write(bytes);
+      });
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    t.after(() => proxy.close());
+    const handlers = { q: (job) => (started.resolve(job), finish) };
+    const { stop } = work(t, `127.0.0.1:${proxy.address().port}`, handlers, { ...OFTEN, concurrency: 2 });
+    const [job] = await Promise.all([started, renewing]);
+    await disque.command('ENQUEUE', id);
+    await eventually(() => job.token === 2, 'the worker has the second delivery');
+    redelivered.resolve();
+    await extended(disque, id, 3);
+    assert.equal(job.signal.aborted, false);
+    finish.resolve();
+    await stop();
+  });
+
   for (const [name, options] of Object.entries({
     plain: {},
     grouped: { group: 'g' },
