@@ -54,14 +54,18 @@ def require_move(run: NetworkRun, cause: Callable[[], None]) -> None:
     with run.outage(run.target), run.refusals_expected():
         began = time.monotonic()
         cause()
+        caused = time.monotonic()
         run.sleep(CUT_SECONDS)
         ended = time.monotonic()
         for producer in producers:
             producer.kill()
     run.ledger.refresh()
+    failed = [add for add in run.ledger.adds if add.error]
+    # The time to move counts from the first sign of the fault, because `cause` can take seconds on a busy machine.
+    fault_began = min([caused, *(add.began for add in failed)])
     for language, queue in QUEUES.items():
-        refusals = [add.began + add.seconds for add in run.ledger.adds if add.error and add.name.startswith(queue)]
-        if late := sum(at > began + MOVE_SECONDS for at in refusals):
+        refusals = [add.began + add.seconds for add in failed if add.name.startswith(queue)]
+        if late := sum(at > fault_began + MOVE_SECONDS for at in refusals):
             run.result.fail(Symptom.REFUSED, f"{late} adds in {language} failed after {MOVE_SECONDS} s")
         judge_pause(run, language, began, ended, f", and {len(refusals)} adds failed")
 
@@ -119,8 +123,9 @@ def broken_link(run: NetworkRun, variant: str) -> None:
     places = list(itertools.product(run.nodes, QUEUES.values()))
     run.require(lambda: not any(node.job_ids("QUEUE", queue) for node, queue in places), "the acknowledgements")
     unserved = run.add_jobs(owner, "unserved", 50, "RETRY", 3)
-    began = time.monotonic()
     run.network.cut(0, [1], REJECT if variant == "rejecting" else "drop")
+    # The pause counts from here, because the workers have no jobs while the link is being cut.
+    began = time.monotonic()
     # The link stays broken beyond `cluster-node-timeout`.
     run.wait(add_for_workers, run.choose(full=60, short=20), pause=0.2)
     run.ledger.refresh()
