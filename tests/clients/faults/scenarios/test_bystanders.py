@@ -2,6 +2,7 @@
 
 import re
 
+from distant_proxy import DistantProxy
 from processes import wait_until
 from stage import Stage, fields, scenario
 
@@ -9,9 +10,11 @@ from stage import Stage, fields, scenario
 @scenario()
 def test_idle_limited_task(stage: Stage) -> None:
     """A task with a concurrency of 1 and no jobs does not make the worker fetch the others one by one."""
-    stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=100)
+    stage.start({"video": {"concurrency": 1}, "mail": {}}, slots=100, server={"is_hidden": True})
     mails = [stage.enqueue("mail", "hold") for _ in range(100)]
-    stage.worker()
+    # A fetch of one job competes with a fetch of a batch. Without latency, thread scheduling would decide their shares.
+    proxy = stage.enter_context(DistantProxy(stage.nodes[0].port))
+    stage.worker(url=proxy.url)
     stage.wait("started", None, len(mails))
     fetches = int(re.findall(rb"cmdstat_getjob:calls=(\d+)", stage.nodes[0].ask("INFO", "commandstats"))[0])
     assert fetches < len(mails) / 2, f"{fetches} fetches"

@@ -1,42 +1,15 @@
 """A scenario for a burst of calls that spans a fault."""
 
-import contextlib
-import select
 import signal
-import socket
-import socketserver
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lossy_proxy import LossyProxy
+from distant_proxy import DistantProxy
 from processes import wait_until
 from stage import Stage, scenario
 from test_producers import enqueue_eventually
 
 BURST = 6000
-ROUND_TRIP = 0.1
-
-
-class DistantProxy(LossyProxy):
-    """Passes on the node's replies once per round trip, and nothing once it is silent."""
-
-    def __init__(self, port: int) -> None:
-        super().__init__(port)
-        self.RequestHandlerClass, self.is_silent = DistantConnection, False
-
-
-class DistantConnection(socketserver.BaseRequestHandler):
-    server: DistantProxy
-
-    def handle(self) -> None:
-        with contextlib.suppress(OSError), socket.create_connection(self.server.target) as node:
-            while True:
-                source = select.select([self.request, node], [], [])[0][0]
-                time.sleep(ROUND_TRIP if source is node else 0)
-                if not (data := source.recv(1 << 20)):
-                    return
-                if not self.server.is_silent:
-                    (self.request if source is node else node).sendall(data)
 
 
 @scenario("rust")
