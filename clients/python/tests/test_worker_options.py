@@ -1,9 +1,11 @@
 """The options that decide how a worker runs its tasks, and what it logs."""
 
 import threading
+from unittest import mock
 
 import disque
 from disque import asyncio as aio
+from disque._core import Core
 from servers import PATIENCE, eventually
 from support import statistic
 from workers import WorkerTest
@@ -71,14 +73,28 @@ class Threads(WorkerTest):
         self.assertRaises(ValueError, self.worker.task, concurrency=0)
 
     def test_free_slots_share_a_fetch_also_beside_a_task_with_a_concurrency(self):
-        release = threading.Event()
+        release, resume, fetch = threading.Event(), threading.Event(), Core.fetch
+        sent = []
+
+        # After the first job, this holds back the fetch that includes the limited task. It asks for one job at a time
+        # and competes with the batches, so thread scheduling would decide the number of fetches.
+        def fetch_batches_first(core, queues, *arguments):
+            while sent and "video" in queues and not resume.is_set():
+                yield "sleep", 0.01
+            sent.append(queues)
+            return (yield from fetch(core, queues, *arguments))
+
+        self.enter(mock.patch.object(Core, "fetch", fetch_batches_first))
         self.worker.threads = self.worker.tasks = 64
         self.worker.task(queue="video", concurrency=1)(lambda: None)
         handles = self.worker.task(queue="q")(lambda: release.wait()).enqueue_many([()] * 70)
         self.start()
         self.addCleanup(release.set)
+        self.addCleanup(resume.set)
+        eventually(lambda: self.disque.length("q") == 7, "all slots but one are taken")
+        resume.set()
         eventually(lambda: self.disque.length("q") == 6, "all slots are taken")
-        self.assertLess(statistic(self.disque, "commandstats", "cmdstat_getjob"), 48)
+        self.assertLess(statistic(self.disque, "commandstats", "cmdstat_getjob"), 16)
         release.set()
         self.assertEqual([each.result(PATIENCE) for each in handles], [True] * 70)
 
