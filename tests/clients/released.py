@@ -79,6 +79,28 @@ COUNTING_WAITS = (
         timeouts = [call.args[2] for call in wait.call_args_list if call.args[1]]
         self.assertEqual((timeouts, callback.result()), ([0.05], 1))""",
 )
+#: A fetch of one job competes with the batches, so thread scheduling would decide the number of fetches. As in today's
+#: test, that fetch is held back until the batches have taken the other slots.
+COUNTING_FETCHES = (
+    PYTHON_TESTS / "test_worker_options.py",
+    """enqueue_many([()] * 70)
+        self.start()
+        self.addCleanup(release.set)""",
+    """enqueue_many([()] * 70)
+        from unittest import mock
+        resume, fetch, sent = threading.Event(), disque._core.Core.fetch, []
+        def fetch_batches_first(core, queues, *arguments):
+            while sent and "video" in queues and not resume.is_set():
+                yield "sleep", 0.01
+            sent.append(queues)
+            return (yield from fetch(core, queues, *arguments))
+        self.enter(mock.patch("disque._core.Core.fetch", fetch_batches_first))
+        self.start()
+        self.addCleanup(release.set)
+        self.addCleanup(resume.set)
+        eventually(lambda: self.disque.length("q") == 7, "all slots but one are taken")
+        resume.set()""",
+)
 #: By release, the lines that depend on a corrected result, on the package's layout or on chance, each with its file and
 #: its replacement. Unlike with an exception, the rest of the test must still pass.
 REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
@@ -129,9 +151,9 @@ REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
         ms === 310_000 ? setInterval(() => isBlocked() && callback(), 2000) : setTimeout(callback, ms, ...rest);""",
         ),
     ],
-    "0.7.0": [COUNTING_WAITS],
-    "0.8.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS],
-    "0.9.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS],
+    "0.7.0": [COUNTING_WAITS, COUNTING_FETCHES],
+    "0.8.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS, COUNTING_FETCHES],
+    "0.9.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS, COUNTING_FETCHES],
 }
 #: The releases whose private Python modules were all in one folder.
 WITH_FLAT_MODULES = ("0.2.0", "0.5.8", "0.6.0", "0.7.0")
