@@ -71,11 +71,62 @@ fn a_backlog_that_was_offered_before_the_stall_keeps_flowing() {
 }
 
 #[test]
-fn only_the_first_poll_of_an_empty_queue_waits_for_a_stalled_coordinator() {
+fn a_poll_gets_the_job_of_a_node_that_stalls_briefly() {
+    let fetches = ["FROM q", "COUNT 5 FROM q", "FROM a b q c", "FROM PATTERN q*"];
+    // An earlier poll lets the worker's node know of the stall beforehand.
+    each(pairs(&fetches, &[false, true]), |(fetch, is_known)| {
+        with_each_node_first(3, |net, [stalled, worker, _]| {
+            let job = net.add_job(stalled, "ADDJOB q x 0");
+            net.run(Millis(200));
+            net.stall(stalled);
+            if is_known {
+                net.call(worker, "GETJOB NOHANG FROM d e f g h i");
+            }
+            let poll = net.send(worker, &format!("GETJOB NOHANG {fetch}"));
+            net.run(Millis(200));
+            net.thaw(stalled);
+            let answer = net.await_answer(worker, poll, Millis(50)).expect("an answer");
+            assert_eq!(job_in(&answer), Some(job));
+        });
+    });
+}
+
+#[test]
+fn a_poll_that_waits_for_a_stalled_coordinator_keeps_no_other_from_a_job() {
+    with_each_node_first(3, |net, [stalled, worker, producer]| {
+        let job = net.add_job(producer, "ADDJOB second x 0");
+        net.run(Millis(200));
+        net.stall(stalled);
+        net.call(worker, "GETJOB NOHANG FROM first");
+        net.send(worker, "GETJOB NOHANG FROM first");
+        net.run(Millis(5));
+        assert_eq!(
+            job_in(&net.call_within(worker, "GETJOB NOHANG FROM first second", Millis(120))),
+            Some(job)
+        );
+    });
+}
+
+#[test]
+fn polls_of_an_empty_queue_stop_waiting_for_a_coordinator_that_stays_frozen() {
     with_each_node_first(3, |net, [stalled, worker, _]| {
         net.stall(stalled);
-        for limit in [110, 2, 2] {
-            assert_eq!(net.call_within(worker, "GETJOB NOHANG FROM q", Millis(limit)), "*-1");
+        let until = net.now + Millis(1200);
+        while net.now < until {
+            assert_eq!(net.call_within(worker, "GETJOB NOHANG FROM q", Millis(250)), "*-1");
+            net.run(Millis(10));
         }
+        assert_eq!(net.call_within(worker, "GETJOB NOHANG FROM q", Millis(2)), "*-1");
+    });
+}
+
+#[test]
+fn a_poll_of_an_empty_queue_ends_with_the_stall() {
+    with_each_node_first(3, |net, [stalled, worker, _]| {
+        net.stall(stalled);
+        let poll = net.send(worker, "GETJOB NOHANG FROM q");
+        net.run(Millis(150));
+        net.thaw(stalled);
+        assert_eq!(net.await_answer(worker, poll, Millis(20)).as_deref(), Some("*-1"));
     });
 }

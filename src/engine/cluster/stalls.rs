@@ -220,6 +220,12 @@ impl Cluster {
         Some(row.ping_sent? + MIN_STALL + row.lag.distance() + row.lag.distance())
     }
 
+    /// Returns those of `nodes` that have left a ping unanswered for longer than their distance explains. A PONG waits for
+    /// no disk, so the process or the link of such a member has stalled.
+    pub(in crate::engine) fn with_late_ping(&self, nodes: NodeSet, now: UnixMillis) -> NodeSet {
+        nodes.filter(|node| self.ping_late_at(node).is_some_and(|at| at <= now))
+    }
+
     /// Pings those of `nodes` that have no unanswered ping.
     pub(in crate::engine) fn ping_unless_pinged(&mut self, nodes: NodeSet, step: &mut StepContext<'_>) {
         nodes

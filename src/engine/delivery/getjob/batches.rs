@@ -28,7 +28,7 @@ impl Waiters {
             return 0;
         }
         let blocks = |key: &WaiterKey| {
-            self.slots[key.slot as usize].waiter.as_ref().is_some_and(|waiter| waiter.unpolled.is_none())
+            self.slots[key.slot as usize].waiter.as_ref().is_some_and(|waiter| waiter.polls.is_none())
         };
         queue
             .line

@@ -6,7 +6,7 @@
 
 use super::batches;
 use super::claims::{LINE_ENTRY_BYTES, claim_for, reserve_lines};
-use super::waiters::{Continuation, Waiter};
+use super::waiters::{Continuation, Polls, Waiter};
 use crate::bus::MAX_JOBS;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
@@ -53,7 +53,9 @@ impl Delivery {
             Ok(reserved) => reserved,
             Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
         };
-        let unpolled = (wait == Wait::Moment).then(|| Box::new(queues.iter().rev().copied().collect()));
+        let polls = (wait == Wait::Moment).then(|| {
+            Box::new(Polls { pending: queues.iter().rev().copied().collect(), incomplete: Vec::new() })
+        });
         // A request may name a queue twice, but its client joins each line once.
         queues.sort_unstable();
         queues.dedup();
@@ -65,7 +67,7 @@ impl Delivery {
             with,
             batch_size,
             lease,
-            unpolled,
+            polls,
             continuation: None,
             reservation,
         };
@@ -95,7 +97,7 @@ impl Delivery {
             with,
             batch_size: 1,
             lease,
-            unpolled: None,
+            polls: None,
             continuation,
             reservation,
         };
@@ -135,7 +137,7 @@ impl Delivery {
 
     /// Registers a waiter, adds it to the lines of its queues, and starts looking for jobs on other nodes.
     pub(super) fn join_lines(&mut self, local: &mut Local, waiter: Waiter, out: &mut Effects) -> WaiterKey {
-        let (queues, deadline, is_poll) = (waiter.queues.clone(), waiter.deadline, waiter.unpolled.is_some());
+        let (queues, deadline, is_poll) = (waiter.queues.clone(), waiter.deadline, waiter.polls.is_some());
         let client = waiter.client;
         let key = self.waiters.insert(waiter);
         local.rt.blocked.insert_until(client, WaitsFor::Job(key.slot), deadline);
@@ -244,7 +246,7 @@ impl Delivery {
         local.store.release(std::mem::take(&mut waiter.reservation));
         for queue_id in &waiter.queues {
             let queue = local.store.queues.queue_mut(*queue_id).expect("a queue with waiting clients stays");
-            queue.line.leave(waiter.unpolled.is_some(), |key| self.waiters.is_live(key));
+            queue.line.leave(waiter.polls.is_some(), |key| self.waiters.is_live(key));
             // The client's request for a permit must be withdrawn, or another pattern worker must replace it in the line.
             let needs_review = !queue.is_empty() && (queue.line.is_watched() || queue.limiter().is_some());
             local.store.queues.watch_idle(*queue_id, local.store.now);
@@ -268,8 +270,15 @@ impl Delivery {
         }
     }
 
-    /// Handles the deadline of the waiter in `slot`.
+    /// Handles the timer of the waiter in `slot`. That is its deadline, unless it is a poll that waits for the end of a stall.
     pub(crate) fn time_out_waiter(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
+        let waiter = self.waiters.slots[slot as usize].waiter.as_ref().expect("the client waits");
+        if waiter.polls.is_some() && local.store.now < waiter.deadline {
+            let key = self.waiters.key_of(slot);
+            // Restore the timer, for the case that the next poll gets no answer.
+            self.waiters.wake_after(local, key, POLL_TIMEOUT);
+            return self.poll_next(local, key, out);
+        }
         // If the coordinator has not answered a request for a permit, the next clients do not wait for it.
         if let Some(wait) = self.waiters.permit_waits.iter().find(|wait| wait.key.slot == slot)
             && let Some(limiter) = local.store.queues.queue_mut(wait.queue_id).and_then(Queue::limiter_mut)

@@ -73,7 +73,7 @@ impl Delivery {
             with,
             batch_size: 1,
             lease,
-            unpolled: None,
+            polls: None,
             continuation: Some(Box::new(continuation)),
             reservation,
         };

@@ -12,7 +12,8 @@
 use crate::engine::api::ClientId;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::delivery::patterns::PatternWait;
-use crate::engine::runtime::QueueId;
+use crate::engine::local::Local;
+use crate::engine::runtime::{QueueId, WaitsFor};
 use crate::engine::store::Reservation;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Millis, UnixMillis};
@@ -29,13 +30,20 @@ pub(super) struct Waiter {
     /// [`MAX_JOBS`](crate::bus::MAX_JOBS).
     pub(super) batch_size: u8,
     pub(super) lease: Option<Millis>,
-    /// For a `NOHANG` client, the queues for which other nodes have not been polled yet, the next one last. `None` for any
-    /// other client.
-    #[allow(clippy::box_collection, reason = "8 bytes instead of 24 for every client that waits")]
-    pub(super) unpolled: Option<Box<Vec<QueueId>>>,
+    /// The remaining polls of a `NOHANG` client. `None` for any other client.
+    pub(super) polls: Option<Box<Polls>>,
     /// What the client does if this wait ends without a job. With `None`, it gets the reply that there is no job.
     pub(super) continuation: Option<Box<Continuation>>,
     pub(super) reservation: Reservation,
+}
+
+/// The queues for which a `NOHANG` client has yet to poll other nodes.
+#[derive(Debug)]
+pub(in crate::engine::delivery) struct Polls {
+    /// The next one is last.
+    pub(in crate::engine::delivery) pending: Vec<QueueId>,
+    /// The queues whose poll has left out a stalled node, in the order of the request.
+    pub(in crate::engine::delivery) incomplete: Vec<QueueId>,
 }
 
 /// How a request continues after a wait that has ended without a job.
@@ -101,13 +109,26 @@ impl Waiters {
         WaiterKey { slot, serial: entry.serial }
     }
 
-    /// Takes the next queue to poll for a `NOHANG` client. Returns `None` if none is left, or the client no longer waits.
-    pub(in crate::engine::delivery) fn next_poll(&mut self, key: WaiterKey) -> Option<QueueId> {
+    /// Returns the remaining polls of a `NOHANG` client, or `None` if it no longer waits.
+    pub(in crate::engine::delivery) fn polls_mut(&mut self, key: WaiterKey) -> Option<&mut Polls> {
         let slot = &mut self.slots[key.slot as usize];
         if slot.serial != key.serial {
             return None;
         }
-        slot.waiter.as_mut()?.unpolled.as_mut()?.pop()
+        slot.waiter.as_mut()?.polls.as_deref_mut()
+    }
+
+    /// Sets the timer of a blocked client for `delay` from now, or for its deadline if that is earlier.
+    pub(in crate::engine::delivery) fn wake_after(&self, local: &mut Local, key: WaiterKey, delay: Millis) {
+        let waiter = self.slots[key.slot as usize].waiter.as_ref().expect("the client waits");
+        let at = waiter.deadline.min(local.store.now + delay);
+        local.rt.blocked.insert_until(waiter.client, WaitsFor::Job(key.slot), at);
+        local.store.agenda.work_by(at);
+    }
+
+    /// Returns the key of the waiter in `slot`.
+    pub(super) fn key_of(&self, slot: u32) -> WaiterKey {
+        WaiterKey { slot, serial: self.slots[slot as usize].serial }
     }
 
     pub(super) fn remove(&mut self, slot: u32) -> Waiter {

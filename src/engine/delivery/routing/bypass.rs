@@ -12,6 +12,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::demand::Demand;
+use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::timeouts::MIN_STALL;
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
@@ -50,9 +51,27 @@ impl Delivery {
         }
         // The reports are sent again, now to their further recipients too.
         demand.reset_reports();
-        let polls = demand.polls.iter().filter(|key| self.waiters.is_live(**key)).count();
         assume_offers(local, queue_id);
-        (0..polls).for_each(|_| self.call_for_poll(local, me, queue_id, 1, out));
+        let demand = demand_of(local, queue_id);
+        let polls = Vec::from_iter(demand.polls.iter().copied().filter(|key| self.waiters.is_live(*key)));
+        polls.into_iter().for_each(|key| self.poll_around_coordinator(local, key, queue_id, 1, out));
+    }
+
+    /// Asks the responsive peers for up to `jobs` jobs for a `NOHANG` client. Notes the queue for another poll if a stalled
+    /// member may have jobs.
+    pub(super) fn poll_around_coordinator(
+        &mut self,
+        local: &mut Local,
+        key: WaiterKey,
+        queue_id: QueueId,
+        jobs: u32,
+        out: &mut Effects,
+    ) {
+        if let Some(polls) = self.waiters.polls_mut(key).filter(|_| overlooks_jobs(local)) {
+            polls.incomplete.push(queue_id);
+        }
+        assume_offers(local, queue_id);
+        self.call_for_poll(local, local.nodes.me(), queue_id, jobs, out);
     }
 
     /// Sends a report to the nodes that act on it in place of a stalled coordinator.
@@ -81,12 +100,18 @@ impl Delivery {
 
 /// Whether a member has left a ping unanswered for longer than its distance explains.
 pub(super) fn is_stalled(local: &Local, node: NodeIndex) -> bool {
-    local.nodes.ping_late_at(node).is_some_and(|at| at <= local.store.now)
+    !local.nodes.with_late_ping(NodeSet::only(node), local.store.now).is_empty()
+}
+
+/// Whether a bypass overlooks the jobs of a stalled member that may answer in a moment. One that lags is not waited for.
+pub(super) fn overlooks_jobs(local: &Local) -> bool {
+    let awaited = local.coordinators.peers().without(local.nodes.unawaited_peers());
+    !local.nodes.with_late_ping(awaited, local.store.now).is_empty()
 }
 
 /// Lists all responsive peers as suppliers in this node's directory, since only the coordinator knows which have jobs. The
 /// others answer the first CALL with MISSING, which removes them.
-pub(super) fn assume_offers(local: &mut Local, queue_id: QueueId) {
+fn assume_offers(local: &mut Local, queue_id: QueueId) {
     for node in responsive_peers(local).iter() {
         let (id, now) = (local.nodes.id(node), local.store.now);
         demand_of(local, queue_id).directory.offer(id, u32::MAX, now);
@@ -94,7 +119,8 @@ pub(super) fn assume_offers(local: &mut Local, queue_id: QueueId) {
 }
 
 fn responsive_peers(local: &Local) -> NodeSet {
-    local.coordinators.peers().filter(|node| !is_stalled(local, node))
+    let peers = local.coordinators.peers();
+    peers.without(local.nodes.with_late_ping(peers, local.store.now))
 }
 
 fn demand_of(local: &mut Local, queue_id: QueueId) -> &mut Demand {

@@ -3,6 +3,9 @@
 //! The client's node sends a poll (POLL, or POLLMANY for several jobs) to the queue's coordinator. The coordinator
 //! calls on a node that has offered jobs (`matching.rs`), or answers NOTHING. The client's node then polls for the
 //! client's next queue, and after the last one it replies that there is no job.
+//!
+//! A poll that bypasses a stalled coordinator (`bypass.rs`) finds only the other nodes' jobs. So the client then waits for
+//! the end of the stall, and polls for that queue again.
 
 use super::bypass;
 use crate::bus::internal::Message;
@@ -16,6 +19,8 @@ use crate::types::{Millis, NodeId, NodeIndex};
 
 /// The longest time for which a `NOHANG` client waits for the answers of other nodes.
 pub(crate) const POLL_TIMEOUT: Millis = Millis(250);
+/// How often a waiting `NOHANG` client checks whether a stall has ended.
+const STALL_CHECK_INTERVAL: Millis = Millis(10);
 
 impl Delivery {
     /// Polls for a client's next queue, or replies that there is no job if no queue is left. The queues are polled one
@@ -26,7 +31,14 @@ impl Delivery {
         key: WaiterKey,
         out: &mut Effects,
     ) {
-        while let Some(queue_id) = self.waiters.next_poll(key) {
+        while let Some(polls) = self.waiters.polls_mut(key) {
+            if polls.pending.is_empty() && !polls.incomplete.is_empty() {
+                if bypass::overlooks_jobs(local) {
+                    return self.waiters.wake_after(local, key, STALL_CHECK_INTERVAL);
+                }
+                polls.pending.extend(polls.incomplete.drain(..).rev());
+            }
+            let Some(queue_id) = polls.pending.pop() else { break };
             let now = local.store.now;
             let Some(coordinator) = local.coordinator(queue_id) else { continue };
             let queue = local.store.queues.queue_mut(queue_id).expect("a queue with waiting clients stays");
@@ -42,8 +54,7 @@ impl Delivery {
             let jobs = self.waiters.batch_size(key, queue);
             let member = local.nodes.find_member(&coordinator);
             if member.is_some_and(|node| bypass::is_stalled(local, node)) {
-                bypass::assume_offers(local, queue_id);
-                return self.call_for_poll(local, local.nodes.me(), queue_id, jobs, out);
+                return self.poll_around_coordinator(local, key, queue_id, jobs, out);
             }
             if self.send_poll(local, coordinator, queue_id, jobs, out) {
                 if member.is_some() {
