@@ -139,6 +139,41 @@ fn only_the_first_add_waits_for_a_stalled_peer_and_only_briefly() {
 }
 
 #[test]
+fn only_the_first_add_with_sync_waits_for_a_frozen_peer_and_only_briefly() {
+    let lines = ["ADDJOB q x 0 SYNC", "ADDJOBS q 0 SYNC BODIES a b c", "ADDJOB topic x 0 SYNC"];
+    each(pairs(&[3, 5], &lines), |(nodes, line)| {
+        let mut net = Net::cluster(nodes);
+        net.enable_aof(&Vec::from_iter(0..nodes));
+        net.call_ok(0, "QBIND topic q");
+        net.run(Millis(1000));
+        let calm = durations(&mut net, line)[0];
+        net.stall(2);
+        // The rounds last until the peer has been declared failed.
+        let mut delay = 0;
+        for _ in 0..40 {
+            delay += durations(&mut net, line).iter().map(|took| took.saturating_sub(calm)).sum::<u64>();
+            net.run(Millis(450));
+        }
+        assert!(delay <= 200, "{delay} ms");
+    });
+}
+
+#[test]
+fn an_add_with_sync_waits_for_the_slow_fsync_of_a_healthy_peer() {
+    let mut net = Net::cluster(3);
+    net.enable_aof(&[0, 1, 2]);
+    for _ in 0..10 {
+        net.let_disk_hang(2, true);
+        let producer = net.send(0, "ADDJOB q x 0 SYNC");
+        net.run(Millis(600));
+        assert_eq!(net.answer(0, producer), None);
+        net.let_disk_hang(2, false);
+        assert!(net.await_answer(0, producer, Millis(5)).is_some_and(|answer| answer.starts_with("+D-")));
+    }
+    assert_eq!(troubled(&net), []);
+}
+
+#[test]
 fn a_job_gets_its_third_replica_from_a_spare_node_while_a_peer_is_overdue() {
     let mut net = Net::cluster(4);
     net.stall(2);
@@ -150,7 +185,7 @@ fn a_job_gets_its_third_replica_from_a_spare_node_while_a_peer_is_overdue() {
 
 #[test]
 fn a_job_that_demands_three_replicas_waits_for_an_overdue_peer() {
-    each([("REPLICATE 3", 2), ("SYNC", 2), ("", 3)], |(option, minimum)| {
+    each([("REPLICATE 3", 2), ("REPLICATE 3 SYNC", 2), ("SYNC", 3), ("", 3)], |(option, minimum)| {
         let mut net = Net::cluster(3);
         net.enable_aof(&[0, 1, 2]);
         net.run(Millis(2000));

@@ -64,12 +64,27 @@ impl Confirmations {
     ///
     /// A holder may stall while it works through earlier jobs, after the others have confirmed all. No further confirmation
     /// shows that it is behind then, since the producers wait.
-    pub(super) fn find_overdue(&self, local: &mut Local, index: JobIndex, refused_by: NodeSet) {
+    ///
+    /// A job with SYNC may be waiting for a slow fsync. So its holders are pinged, and only one that leaves the ping
+    /// unanswered too is behind.
+    pub(super) fn find_overdue(
+        &self,
+        local: &mut Local,
+        index: JobIndex,
+        refused_by: NodeSet,
+        out: &mut Effects,
+    ) {
         let job = &local.store.jobs[index];
         let holders = job.holders().intersection(local.nodes.members());
         let silent = holders.without(job.replicas().confirmed());
-        if silent != holders && !job.waits_for_disks() {
-            let sent_at = job.ctime.millis() + time_to_send(job.body().len());
+        let sent_at = job.ctime.millis() + time_to_send(job.body().len());
+        if job.waits_for_disks() {
+            let unheard = silent.without(local.nodes.answered_since(job.ctime.millis()));
+            for node in local.nodes.with_late_ping(silent, local.store.now).iter() {
+                local.nodes.note_behind(node, self.0[usize::from(node.0)].0.max(sent_at));
+            }
+            local.in_cluster(out, |nodes, step| nodes.ping_unless_pinged(unheard, step));
+        } else if silent != holders {
             for node in silent.without(refused_by).iter() {
                 let (confirmed_at, created) = self.0[usize::from(node.0)];
                 if created < job.ctime && confirmed_at >= job.ctime.millis() {

@@ -216,7 +216,7 @@ impl Replicator {
         if is_tentative && wait.requester == Requester::Nobody {
             return self.retry_without_producer(local, index, out);
         }
-        self.confirmations.find_overdue(local, index, wait.refused_by);
+        self.confirmations.find_overdue(local, index, wait.refused_by, out);
         let is_hopeless = is_hopeless(local, index, wait);
         if !is_hopeless && let Some(until) = self.patient_until(local, index, wait) {
             return continue_at(local, index, wait, until);
@@ -378,22 +378,45 @@ fn ask_again(local: &mut Local, index: JobIndex, wait: ReplicaWait, out: &mut Ef
 #[inline]
 fn needed_replicas(local: &Local, index: JobIndex, wait: ReplicaWait, counted: NodeSet) -> u32 {
     let job = &local.store.jobs[index];
-    let min_replicas = if job.waits_for_disks() { job.replicate().into() } else { wait.min_replicas };
+    // A job with SYNC also uses the nodes that are avoided as slow, unless they have stalled.
+    let on_disk = || {
+        let stalled = not_awaited(local, index).intersection(local.nodes.replica_targets());
+        u32::from(job.replicate()).saturating_sub(stalled.len()).max(wait.min_replicas)
+    };
+    let min_replicas = if job.waits_for_disks() { on_disk() } else { wait.min_replicas };
     min_replicas.saturating_sub(counted.len())
 }
 
-/// Returns the nodes for which a job that has its minimum of replicas does not wait. A job with SYNC waits for all nodes.
+/// Returns the nodes for which a job that has its minimum of replicas does not wait. A job with SYNC waits for a slow
+/// disk, and so for every node that answers its pings.
 #[inline]
 fn not_awaited(local: &Local, index: JobIndex) -> NodeSet {
-    if local.store.jobs[index].waits_for_disks() { NodeSet::EMPTY } else { local.nodes.unawaited_targets() }
+    let nodes = local.nodes.unawaited_targets();
+    if local.store.jobs[index].waits_for_disks() {
+        local.nodes.with_late_ping(nodes.intersection(local.nodes.members()), local.store.now)
+    } else {
+        nodes
+    }
 }
 
 /// Sets the timer of a waiting job for `at`, or for when a holder that the job can do without becomes overdue.
 fn continue_at(local: &mut Local, index: JobIndex, wait: ReplicaWait, at: UnixMillis) {
     let job = &local.store.jobs[index];
     let confirmed = job.replicas().confirmed();
+    let first_overdue_at = || {
+        let awaited = job.holders().without(confirmed).without(not_awaited(local, index));
+        if job.waits_for_disks() {
+            awaited
+                .intersection(local.nodes.members())
+                .iter()
+                .filter_map(|node| local.nodes.ping_late_at(node))
+                .min()
+        } else {
+            local.nodes.overdue_at(awaited)
+        }
+    };
     let overdue_at = (confirmed.len() >= wait.min_replicas)
-        .then(|| local.nodes.overdue_at(job.holders().without(confirmed).without(not_awaited(local, index))))
+        .then(first_overdue_at)
         .flatten()
         .filter(|overdue_at| *overdue_at > local.store.now);
     local.store.set_due(index, Due::Attempt(overdue_at.map_or(at, |overdue_at| overdue_at.min(at))));
