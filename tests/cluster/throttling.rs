@@ -253,3 +253,30 @@ fn async_jobs_and_dead_letters_do_not_pile_up_for_a_stalled_peer() {
         assert_eq!(net.jobs(), 300);
     });
 }
+
+#[test]
+fn a_peer_whose_link_was_lost_gets_its_ends_and_results_in_small_batches() {
+    const RESULT: usize = 20_000;
+    // After a stall of two seconds, the peer also asks for its ends at its start barrier.
+    each([Millis(100), Millis(3000)], |stall| {
+        let mut net = Net::cluster(2);
+        net.nodes[0].settings.maxmemory = 32 << 20;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        let jobs = [(); 200].map(|()| net.add_job(0, "ADDJOB q x 0 KEEP 1h"));
+        net.stall(1);
+        net.cut_link(0, 1);
+        jobs.iter().for_each(|job| _ = net.call(0, &format!("ACKJOB {job} RESULT {}", "r".repeat(RESULT))));
+        net.run(stall);
+        net.heal();
+        net.thaw(1);
+        let mut most = 0;
+        for _ in 0..5000 {
+            let before = net.nodes[0].bytes_sent;
+            net.run(Millis(1));
+            most = most.max(net.nodes[0].bytes_sent - before);
+        }
+        assert!((RESULT..500_000).contains(&most), "{most} bytes in a millisecond");
+        assert_eq!(net.jobs(), 0);
+        assert!(jobs.iter().all(|job| net.call(1, &format!("WAITJOB TIMEOUT 10 {job}")).len() > RESULT));
+    });
+}

@@ -13,6 +13,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
+use crate::engine::replication::pace::Batch;
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::engine::store::{Job, JobScan, Phase};
@@ -91,8 +92,7 @@ impl CatchUps {
             };
             // Send the next batch with `send_ends`, unless the node is behind with its confirmations. Then pause if
             // the node is behind, or if the batch was full.
-            if !pass.may_send_batch(&local.store, node) || send_ends(local, node, pass, out) == ENDS_PER_BATCH
-            {
+            if !pass.may_send_batch(&local.store, node) || send_ends(local, node, pass, out) {
                 self.next_at = local.store.now + Millis(1);
             }
             let is_done = !pass.scan.is_running() && !policies.is_sending_to(id);
@@ -109,8 +109,8 @@ impl CatchUps {
     }
 }
 
-/// Runs one batch of the scan, and returns how many ends were sent.
-fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effects) -> usize {
+/// Runs one batch of the scan, and returns whether it was full.
+fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effects) -> bool {
     if local.store.jobs.count_in(Phase::Ended) == 0 {
         // There is no end to send. The default scan is a finished one.
         pass.scan = JobScan::default();
@@ -122,13 +122,15 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
             && !job.replicas().acknowledged().contains(node)
     };
     // `scan_slots` is the budget that all background scans share for visiting the job table.
-    let missed =
-        pass.scan.next(&local.store.jobs, local.store.agenda.scan_slots.take(), ENDS_PER_BATCH, is_missed);
-    let last = missed.get(ENDS_PER_BATCH - 1).map(|index| local.store.jobs[*index].id);
+    let slots = local.store.agenda.scan_slots.take();
+    let Batch { jobs: missed, is_heavy } =
+        Batch::collect(&local.store, &mut pass.scan, (slots, ENDS_PER_BATCH), is_missed);
+    let is_full = is_heavy || missed.len() == ENDS_PER_BATCH;
+    let last = missed.last().filter(|_| is_full).map(|index| local.store.jobs[*index].id);
     pass.unconfirmed.extend(last.map(|id| (id, local.store.now)));
     // `request_confirmation` sends the end.
     missed.iter().for_each(|index| collect::request_confirmation(local, *index, NodeSet::only(node), out));
-    missed.len()
+    is_full
 }
 
 /// Answers a probe. `follows_policies` marks the last answer.

@@ -60,7 +60,7 @@ pub(crate) mod offers;
 pub(crate) mod outcome;
 pub(crate) mod outcome_transfer;
 pub(crate) mod ownership;
-mod pace;
+pub(crate) mod pace;
 mod patience;
 pub(crate) mod pending;
 mod pipelines;

@@ -2,10 +2,13 @@
 //!
 //! The next batch follows when the receivers have worked through the last one. New jobs share the links and the processors, so
 //! while they are being added, batches are small and leave two thirds of the time free. A receiver that is distant or does not
-//! answer slows the work only down to 20,000 jobs per second.
+//! answer slows the work only down to 20,000 jobs per second, unless its batches are limited by their bytes.
 
-use crate::engine::store::Store;
-use crate::types::{Millis, UnixMillis};
+use super::placement::{max_backlog, replica_bytes};
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::{Job, JobScan, Phase, Store, successor_of};
+use crate::engine::timeouts::LAG_TIMEOUT;
+use crate::types::{Derivation, EndReason, Millis, UnixMillis};
 
 const JOBS_PER_BATCH: usize = 500;
 const JOBS_PER_BATCH_BESIDE_PRODUCERS: usize = 200;
@@ -32,7 +35,55 @@ pub(super) fn has_producers(store: &Store) -> bool {
     store.now.since(store.statistics.last_new_job_at) < PRODUCER_GAP
 }
 
+/// The jobs whose ends or states are sent together to a member that may have missed them.
+pub(crate) struct Batch {
+    pub(crate) jobs: Vec<JobIndex>,
+    /// Whether the batch has as many bytes as it may.
+    pub(crate) is_heavy: bool,
+}
+
+impl Batch {
+    /// Continues `scan` for up to `slots` slots, and collects at most `most` jobs that are `wanted`.
+    ///
+    /// Their bytes are limited too. Otherwise results and errors could exceed what a link may hold (`net/peers/backlog.rs`),
+    /// and the scan would start again on the next link.
+    pub(crate) fn collect(
+        store: &Store,
+        scan: &mut JobScan,
+        (slots, most): (usize, usize),
+        mut wanted: impl FnMut(&Job) -> bool,
+    ) -> Batch {
+        let (mut jobs, mut bytes, max_bytes) = (Vec::new(), 0, max_backlog(store) / 2);
+        scan.visit(&store.jobs, slots, |index, job| {
+            if wanted(job) {
+                jobs.push(index);
+                bytes += attached_bytes(store, job);
+            }
+            jobs.len() < most && bytes <= max_bytes
+        });
+        Batch { jobs, is_heavy: bytes > max_bytes }
+    }
+}
+
+/// Returns at most how many bytes travel with a job's state or end: its extras, its outcome and its successor.
+fn attached_bytes(store: &Store, job: &Job) -> u64 {
+    let id = job.id;
+    let successor = match (job.phase == Phase::Ended).then(|| job.end_reason()).flatten() {
+        Some(EndReason::Dead) => store.jobs.find_live(&successor_of(&id, Derivation::DeadLetter)),
+        Some(EndReason::Moved) => store.jobs.find_live(&successor_of(&id, Derivation::Move)),
+        _ => None,
+    };
+    let outcome = store.outcomes.get(&id).map_or(0, |outcome| outcome.extras.bytes().len());
+    (store.jobs.extras(job).bytes().len() + outcome) as u64
+        + successor.map_or(0, |index| replica_bytes(store, index))
+}
+
 impl Pace {
+    /// Starts the wait after a heavy batch, which a slow link needs time for.
+    pub(super) fn after_heavy_batch(now: UnixMillis) -> Pace {
+        Pace { sent_at: now, next_at: now + LAG_TIMEOUT }
+    }
+
     /// Starts the wait after a batch of `jobs`.
     pub(super) fn after(jobs: usize, now: UnixMillis) -> Pace {
         Pace { sent_at: now, next_at: now + Millis((jobs / MIN_JOBS_PER_MILLI) as u64) }

@@ -122,7 +122,7 @@ pub(super) fn replica_bytes(store: &Store, index: JobIndex) -> u64 {
 }
 
 /// Returns how many bytes of replicas may wait for a member that does not answer.
-fn max_backlog(store: &Store) -> u64 {
+pub(super) fn max_backlog(store: &Store) -> u64 {
     (store.memory.transfer_window() / 8).min(1 << 20)
 }
 

@@ -10,7 +10,7 @@
 //! reference to it. `lifecycle.rs` reports the changes.
 
 use super::ends::collect;
-use super::pace::{self, Pace};
+use super::pace::{self, Batch, Pace};
 use super::{Replicator, legacy, ownership, repair, send};
 use crate::bus::Counts;
 use crate::bus::internal::Message;
@@ -201,7 +201,7 @@ impl Replicator {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
         let (mut scan, batch_size) = (self.resync.scan, pace::batch_size(&local.store));
-        let found = scan.next(&local.store.jobs, slots, batch_size, |job| {
+        let batch = Batch::collect(&local.store, &mut scan, (slots, batch_size), |job| {
             let named = job.named_nodes();
             referred = referred.union(named);
             // A job that was added while nodes were away may have too few replicas, which a returning node can take.
@@ -213,19 +213,25 @@ impl Replicator {
         });
         self.resync.scan = scan;
         local.nodes.references.note(referred);
-        for index in &found {
+        for index in &batch.jobs {
             resync_job(local, *index, events, out);
         }
         if !self.resync.scan.is_running() {
             self.end_scan(local, events);
         }
-        if found.len() == batch_size {
+        if batch.jobs.len() == batch_size || batch.is_heavy {
             let verifying = events.fan_outs.map_or(NodeSet::EMPTY, |uncertain| uncertain.nodes);
             let pinged =
                 events.back.union(events.lost).union(verifying).intersection(local.nodes.recipients());
             send::flush_outbox(local, out);
             local.in_cluster(out, |nodes, step| nodes.ping_unless_pinged(pinged, step));
-            (self.resync.pace, self.resync.pinged) = (Pace::after(batch_size, local.store.now), pinged);
+            // A member that lags must not hold up the scan, which also starts repair.
+            let pace = if batch.is_heavy && !local.nodes.unawaited_peers().contains_all(pinged) {
+                Pace::after_heavy_batch(local.store.now)
+            } else {
+                Pace::after(batch.jobs.len(), local.store.now)
+            };
+            (self.resync.pace, self.resync.pinged) = (pace, pinged);
         }
     }
 
