@@ -232,7 +232,7 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("cluster_frames_dropped_distrusted", "frames that failed authentication"),
             ("cluster_links_cut_garbage", "links closed for invalid framing"),
             ("cluster_links_cut_stalled", "links closed for a stalled or oversized frame"),
-            ("cluster_links_cut_overflow", "links closed by `cluster-link-sendbuf-limit`"),
+            ("cluster_links_cut_overflow", "links closed because too much waited to be sent"),
             ("cluster_links_cut_too_many", "links closed because there were too many"),
             ("cluster_links_cut_distrusted", "links closed for failed authentication"),
             (

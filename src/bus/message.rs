@@ -8,6 +8,8 @@ mod generate;
 pub(super) mod kind;
 mod needs;
 mod notice;
+#[cfg(test)]
+mod sample;
 mod table;
 mod to_static;
 

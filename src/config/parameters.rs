@@ -325,6 +325,7 @@ parameters! {
             in 0..=MAX_INTEGER;
 
         /// Close a bus link when this many bytes wait to be sent on it; 0 means no limit.
+        /// A link is also closed if its peer stays behind by a tenth of `maxmemory`, unless this is 0.
         /// The node reconnects and resends missing replicas.
         ClusterLinkSendbufLimit = "cluster-link-sendbuf-limit", cluster_link_sendbuf_limit: ByteSize =
             ByteSize(256 << 20), AtRunTime;

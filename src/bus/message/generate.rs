@@ -32,6 +32,15 @@ macro_rules! messages {
             pub(crate) use any;
         })+
 
+        #[cfg(test)]
+        impl Message<'static> {
+            /// Returns one message of each row. Its lists are empty.
+            pub(crate) fn samples() -> Vec<Message<'static>> {
+                use super::sample::Sample;
+                vec![$($(Message::$variant $((<$value_type>::sample()))? $({ $($field: Sample::sample(),)+ })?,)+)+]
+            }
+        }
+
         #[allow(unused_variables, reason = "a row may use its fields")]
         impl Message<'_> {
             /// Returns the message's name in the protocol, for display.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use mio::net::TcpStream;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
+use super::backlog::Backlog;
 use super::claims::Identity;
 use super::transport::Transport;
 use crate::bus::internal::TransitClock;
@@ -29,6 +30,7 @@ pub(super) struct Link {
     /// The offset between the clocks at the two ends.
     pub(super) clock: TransitClock,
     pub(super) output: FrameWriter,
+    pub(super) backlog: Backlog,
     /// The state of the link's authenticated encryption, if the cluster has a secret.
     pub(super) session: Option<Box<Session>>,
     /// Which process is at the other end (`claims.rs`).
@@ -94,6 +96,7 @@ impl Link {
             reader: FrameReader::new(MAX_FRAME_LEN),
             clock: TransitClock::default(),
             output: FrameWriter::new(),
+            backlog: Backlog::default(),
             session: None,
             identity: Identity::default(),
             hostname: String::new(),

@@ -12,6 +12,7 @@
 //! Invariants: `own` lists exactly the outgoing links; a link in `dirty` or `resume` has the matching flag set;
 //! `input_held` is the sum of the bytes pending in the links' readers.
 
+mod backlog;
 mod claims;
 mod encryption;
 mod link;

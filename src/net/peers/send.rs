@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 
 use mio::Registry;
 
-use super::link::{self, Side};
+use super::backlog;
+use super::link::{self, Link, Side};
 use super::members::Reach;
 use super::{Opening, Peers};
 use crate::admin::Cut;
@@ -102,12 +103,8 @@ impl Peers {
     /// connected.
     #[inline]
     pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, cx: LinkContext<'_>) {
-        let Some(link) = self.links.get(slot) else { return };
-        if !link.is_up() {
-            return;
-        }
-        let limit = output_limit(&link.side, cx.config);
-        if link.output.pending() >= limit && !self.has_capacity_after_writing(slot, limit, cx) {
+        let Some(link) = self.links.get_mut(slot) else { return };
+        if !link.is_up() || overflows(link, cx) && !self.has_capacity_after_writing(slot, cx) {
             return;
         }
         let Some(link) = self.links.get_mut(slot) else { return };
@@ -129,9 +126,11 @@ impl Peers {
             }
             _ => {}
         }
+        let before = link.output.pending();
         if !link.output.push_message(header, message, cx.now) {
             return;
         }
+        link.backlog.add(message, link.output.pending() - before, backlog::bound(cx.config));
         self.traffic.count_message_out();
         self.traffic.count_frames_out(link.output.take_frames());
         if is_urgent(message) {
@@ -141,15 +140,16 @@ impl Peers {
         }
     }
 
-    /// Flushes a link whose output has reached `limit`. If the output is still at the limit, closes the link to
-    /// bound memory use and returns false.
-    fn has_capacity_after_writing(&mut self, slot: u32, limit: usize, cx: LinkContext<'_>) -> bool {
+    /// Flushes a link that overflows. If it still does, closes the link to bound memory use and returns false.
+    #[cold]
+    fn has_capacity_after_writing(&mut self, slot: u32, cx: LinkContext<'_>) -> bool {
         self.write(slot, cx.registry);
-        let Some(link) = self.links.get(slot) else { return false };
-        let (address, bytes) = (link.address(), link.output.pending());
-        if bytes < limit {
+        let Some(link) = self.links.get_mut(slot) else { return false };
+        if !overflows(link, cx) {
             return true;
         }
+        let (address, bytes) = (link.address(), link.output.pending());
+        let limit = output_limit(&link.side, cx.config).min(backlog::bound(cx.config));
         self.traffic.count_cut(Cut::Overflow);
         if let Some(unsaid) = self.log.due(LogTopic::Overflow, cx.now) {
             tracing::warn!(
@@ -169,6 +169,7 @@ impl Peers {
         }
         match link.flush() {
             Ok((written, has_more)) => {
+                link.backlog.note_written(written);
                 self.traffic.count_output(written);
                 if has_more {
                     // The link has used up its write budget. `check_links` schedules the rest.
@@ -201,7 +202,15 @@ fn is_urgent(message: &Message<'_>) -> bool {
     !matches!(message, Message::Notice { notice: Notice::GotAck { .. } | Notice::DelJob, .. })
 }
 
-/// Returns how many unsent bytes a link may hold. A configured limit of 0 means no limit.
+/// Whether a link has too many unsent bytes to take another message.
+#[inline]
+fn overflows(link: &mut Link, cx: LinkContext<'_>) -> bool {
+    let pending = link.output.pending();
+    pending >= output_limit(&link.side, cx.config)
+        || link.backlog.overflows(pending, backlog::bound(cx.config), cx.now)
+}
+
+/// Returns how many unsent bytes a link may hold in any case. A configured limit of 0 means no limit.
 fn output_limit(side: &Side, config: &Configuration) -> usize {
     let configured = config.cluster_link_sendbuf_limit.0;
     match side {

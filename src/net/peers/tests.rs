@@ -11,7 +11,7 @@ use mio::{Events, Poll};
 
 use super::*;
 use crate::bus::internal::{Message, decode};
-use crate::bus::{FrameReader, Header, MAX_FRAME_LEN};
+use crate::bus::{Features, FrameReader, Header, MAX_FRAME_LEN};
 use crate::config::{ByteSize, Configuration};
 use crate::engine::SendTo;
 use crate::net::reactor::tokens::{Source, source};
@@ -24,11 +24,17 @@ struct Harness {
     bus: Peers,
     poll: Poll,
     config: Configuration,
+    now: UnixMillis,
 }
 
 impl Harness {
     fn new() -> Harness {
-        Harness { bus: Peers::new(NOW), poll: Poll::new().unwrap(), config: Configuration::default() }
+        Harness {
+            bus: Peers::new(NOW),
+            poll: Poll::new().unwrap(),
+            config: Configuration::default(),
+            now: NOW,
+        }
     }
 
     fn open(&mut self, id: u64, address: SocketAddr) {
@@ -42,8 +48,9 @@ impl Harness {
     }
 
     fn send(&mut self, id: u64, message: &Message<'_>) {
-        let cx = LinkContext { registry: self.poll.registry(), config: &self.config, now: NOW };
-        self.bus.send(SendTo::Own(LinkId(id)), &header(), message, cx);
+        let cx = LinkContext { registry: self.poll.registry(), config: &self.config, now: self.now };
+        let header = Header { features: Some(Features::OURS), ..header() };
+        self.bus.send(SendTo::Own(LinkId(id)), &header, message, cx);
     }
 
     fn flush(&mut self) {
@@ -191,4 +198,110 @@ fn a_node_that_does_not_read_loses_its_link_at_the_output_limit() {
     assert!((LIMIT as u64..LIMIT as u64 + 10_200).contains(&most), "{most} bytes waited");
     assert_eq!(harness.bus.stats().output_bytes, 0);
     assert!(harness.bus.dirty.iter().all(|slot| harness.bus.links.get(*slot).is_none()));
+}
+
+/// The bound of a link with `maxmemory 16mb`.
+const BOUND: u64 = (16 << 20) / 10;
+
+/// Returns a harness with one link to a current node, whose socket is full, and the other end of that link.
+fn blocked_link() -> (Harness, std::net::TcpStream) {
+    let (listener, address) = listen();
+    socket2::SockRef::from(&listener).set_recv_buffer_size(16 << 10).unwrap();
+    let mut harness = Harness::new();
+    harness.config.maxmemory = ByteSize(16 << 20);
+    harness.open(1, address);
+    assert_eq!(harness.connect(), Some(LinkId(1)));
+    harness.bus.set_features(LinkId(1), Some(Features::ALL));
+    let (_, link) = harness.bus.links.iter().next().unwrap();
+    socket2::SockRef::from(&link.stream).set_send_buffer_size(16 << 10).unwrap();
+    while harness.bus.stats().output_bytes < 100_000 {
+        harness.send(1, &filler(10_000));
+        harness.flush();
+    }
+    (harness, listener.accept().unwrap().0)
+}
+
+fn filler(len: usize) -> Message<'static> {
+    Message::HaveJobs { queue: vec![b'q'; len].into() }
+}
+
+/// Returns the replica of a job whose producer waits.
+fn new_replica(len: usize) -> Message<'static> {
+    let mut job = sample_job();
+    job.body = crate::types::BodyArg::Owned(vec![b'x'; len]);
+    Message::ReplJob { job, no_reply: false }
+}
+
+fn sample_job() -> crate::types::JobImage<'static> {
+    let job_of = |message| if let Message::SyncJob { job } = message { Some(job) } else { None };
+    Message::samples().into_iter().find_map(job_of).unwrap()
+}
+
+/// Returns a message of each kind.
+fn all_kinds() -> impl Iterator<Item = Message<'static>> {
+    Message::samples().into_iter().map(|message| match message {
+        Message::YourJobs { .. } => Message::YourJobs { jobs: vec![sample_job()] },
+        message => message,
+    })
+}
+
+#[test]
+fn every_kind_of_message_closes_the_link_of_a_frozen_member_at_the_bound() {
+    for message in all_kinds() {
+        let (mut harness, _peer) = blocked_link();
+        harness.send(1, &new_replica((BOUND - harness.bus.stats().output_bytes) as usize - 1000));
+        let mut most = 0;
+        while harness.bus.downs.is_empty() && harness.now < NOW + Millis(10_000_000) {
+            harness.send(1, &message);
+            harness.now += Millis(100);
+            most = most.max(harness.bus.stats().output_bytes);
+        }
+        assert_eq!(harness.bus.downs.len(), 1, "{}", message.name());
+        assert!((BOUND..BOUND + 100_000).contains(&most), "{most} bytes of {} waited", message.name());
+    }
+}
+
+#[test]
+fn only_jobs_that_a_client_waits_for_may_outgrow_the_bound_of_a_slow_member() {
+    let is_closed = |message: &Message<'_>| {
+        let mut backlog = backlog::Backlog::default();
+        // The member reads half as much as it is sent.
+        (1..=100).any(|round| {
+            backlog.add(message, 2000, 50_000);
+            backlog.note_written(1000);
+            backlog.overflows(round * 1000, 50_000, NOW + Millis(10 * round as u64))
+        })
+    };
+    let exempt = Vec::from_iter(all_kinds().filter(|message| !is_closed(message)).map(|kind| kind.name()));
+    assert_eq!(exempt, ["REPLJOB", "YOURJOBS", "SYNCJOB", "REPLJOBS"]);
+    let mut job = sample_job();
+    job.state = crate::engine::JobState::Queued as u8;
+    assert!(is_closed(&Message::ReplJob { job, no_reply: false }), "nobody waits for a repair");
+}
+
+#[test]
+fn a_member_that_keeps_reading_gets_messages_that_exceed_the_bound() {
+    let len = 3 * BOUND as usize;
+    for messages in [vec![filler(len)], vec![new_replica(len); 3]] {
+        let (mut harness, mut peer) = blocked_link();
+        peer.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        messages.iter().for_each(|message| harness.send(1, message));
+        while harness.bus.stats().output_bytes > 0 {
+            assert!(peer.read(&mut [0; 16 << 10]).unwrap() > 0);
+            harness.now += Millis(5);
+            harness.send(1, &ping());
+            harness.flush();
+        }
+        assert!(harness.bus.downs.is_empty());
+    }
+}
+
+#[test]
+fn a_burst_may_exceed_the_bound_for_a_moment() {
+    let (mut harness, _peer) = blocked_link();
+    (0..30).for_each(|_| harness.send(1, &filler(100_000)));
+    assert!(harness.bus.downs.is_empty());
+    harness.now += Millis(50);
+    harness.send(1, &ping());
+    assert_eq!(harness.bus.downs.len(), 1);
 }

@@ -1,0 +1,82 @@
+//! Bounds the bytes that wait for a member, so that its link cannot fill this node's memory.
+//!
+//! The bound is a tenth of `maxmemory`, and every kind of message counts. At the bound, `send.rs` closes the link. No kind
+//! is dropped singly, because the protocol recovers from a lost link but not from a gap in one: the engine repeats all ends
+//! and states on the next link.
+//!
+//! Jobs that a client waits for do not count while the member keeps reading. Their clients slow down by themselves, and a
+//! large job needs time on a slow link.
+
+use crate::bus::internal::Message;
+use crate::config::Configuration;
+use crate::engine::JobState;
+use crate::types::{Millis, UnixMillis};
+
+/// The least bound, whatever `maxmemory` is.
+const MIN_BOUND: u64 = 1 << 20;
+/// How long a burst may exceed the bound. A healthy member may have to wait that long for a processor.
+const BURST_TIME: Millis = Millis(50);
+/// A member that takes no byte for this long has stopped reading. This covers a long round trip and a retransmission.
+const READ_TIMEOUT: Millis = Millis(500);
+
+/// Returns how many bytes may wait for a member. There is no bound without `maxmemory`, or if the operator has turned the
+/// links' limit off.
+#[inline]
+pub(super) fn bound(config: &Configuration) -> usize {
+    if config.maxmemory.0 == 0 || config.cluster_link_sendbuf_limit.0 == 0 {
+        return usize::MAX;
+    }
+    usize::try_from((config.maxmemory.0 / 10).max(MIN_BOUND)).unwrap_or(usize::MAX)
+}
+
+/// How far a member is behind with reading its link.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The bytes of the messages that no client waits for, less the bytes that the member has taken since.
+    unawaited: usize,
+    /// Since when the link has been at the bound.
+    full_since: Option<UnixMillis>,
+    /// Since when it has been at the bound without the member taking a byte.
+    unread_since: Option<UnixMillis>,
+}
+
+impl Backlog {
+    /// Counts a message of `len` bytes. It counts for at most half of the bound, so that any single one can cross the link.
+    #[inline]
+    pub(super) fn add(&mut self, message: &Message<'_>, len: usize, bound: usize) {
+        if !is_awaited(message) {
+            self.unawaited += len.min(bound / 2);
+        }
+    }
+
+    /// Records that the socket has taken `len` bytes.
+    pub(super) fn note_written(&mut self, len: usize) {
+        if len > 0 {
+            (self.unawaited, self.unread_since) = (self.unawaited.saturating_sub(len), None);
+        }
+    }
+
+    /// Whether a link with `pending` unsent bytes must be closed. Call this before each message.
+    #[inline]
+    pub(super) fn overflows(&mut self, pending: usize, bound: usize, now: UnixMillis) -> bool {
+        if pending < bound {
+            self.full_since = None;
+            return false;
+        }
+        let is_lasting = now.since(*self.full_since.get_or_insert(now)) >= BURST_TIME;
+        let is_unread = now.since(*self.unread_since.get_or_insert(now)) >= READ_TIMEOUT;
+        is_unread || is_lasting && self.unawaited >= bound
+    }
+}
+
+/// Whether a message carries jobs for which a producer or a worker waits.
+#[inline]
+fn is_awaited(message: &Message<'_>) -> bool {
+    let is_new = |state| state == JobState::WaitReplication as u8;
+    match message {
+        Message::ReplJob { job, .. } | Message::SyncJob { job } => is_new(job.state),
+        Message::ReplJobs { first, .. } => is_new(first.state),
+        Message::YourJobs { .. } => true,
+        _ => false,
+    }
+}
