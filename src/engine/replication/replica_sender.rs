@@ -91,9 +91,12 @@ pub(super) struct Demand {
 
 impl Demand {
     /// Returns the demand of a new job for whose replicas nobody waits. It cannot do without a second holder.
+    ///
+    /// A successor inherits the holders of its source. Those that are leaving do not count, since they will refuse it.
     pub(super) fn in_background(local: &Local, index: JobIndex) -> Demand {
         let job = &local.store.jobs[index];
-        let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
+        let staying = job.holders().without(local.nodes.departing_holders());
+        let wanted = u32::from(job.replicate()).saturating_sub(staying.len());
         let others = job.holders().intersection(local.nodes.expected_targets());
         Demand { wanted, needed: wanted.min(others.is_empty().into()) }
     }
