@@ -19,8 +19,8 @@
 use super::ends::collect;
 use super::images::possible_receivers;
 use super::outcome::known_end;
-use super::{Replicator, ownership, replica_sender, send, unreadable};
-use crate::bus::Counts;
+use super::{Replicator, holders, ownership, replica_sender, send, unreadable};
+use crate::bus::{Counts, Notice};
 use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
@@ -238,16 +238,29 @@ fn find_bound_jobs(store: &mut Store, index: JobIndex) {
 }
 
 /// Keeps a source that another node has replaced, without delivering it, if this node lacks the successor. Returns
-/// whether it does. The sender then gets no confirmation, and sends the successor again.
+/// whether it lacks that. The sender then gets no confirmation, and sends the successor again.
+///
+/// A leaving node will never take the successor, so it gives its replica up and confirms. It does not record the end,
+/// which it would pass on to holders that lack the successor too.
 #[cold]
-pub(super) fn keep_until_replaced(local: &mut Local, sender: NodeIndex, index: JobIndex) -> bool {
+pub(super) fn keep_until_replaced(
+    local: &mut Local,
+    sender: NodeIndex,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
     let job = &local.store.jobs[index];
-    let keeps = lacks_successor(local, job);
-    if keeps {
-        local.store.emit(Event::BecameReplica(job.id));
-        local.store.await_successor(index, sender, local.store.now + HAND_OFF_TIMEOUT);
+    let id = job.id;
+    if !lacks_successor(local, job) {
+        return false;
     }
-    keeps
+    local.store.emit(Event::BecameReplica(id));
+    local.store.await_successor(index, sender, local.store.now + HAND_OFF_TIMEOUT);
+    if local.nodes.is_leaving() {
+        holders::give_up_replica(local, index, out);
+        send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
+    }
+    true
 }
 
 /// Whether this node keeps a source on the instruction of a node other than `sender`. Only that node knows which bound
@@ -272,22 +285,24 @@ pub(super) fn is_kept_for_another(
         job.stage() == Stage::HandingOff
             && !job.has_announcing_owner()
             && job.owner().is_some_and(is_other)
+            && !local.nodes.is_leaving()
             && lacks_successor(local, job)
     }
 }
 
-/// Whether this node must keep a live source because it has neither the successor nor a record of its end. A fan-out
-/// does not count as an end here, since the bound jobs may be missing. A leaving node keeps no source.
+/// Whether a source is live, and this node does not know its successor.
 fn lacks_successor(local: &Local, job: &Job) -> bool {
     matches!(job.state(), JobState::Active | JobState::Queued)
         && !job.is_at_most_once()
-        && !local.nodes.is_leaving()
-        && ![Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(&job.id, why)).iter().any(
-            |successor| {
-                local.store.remembers(successor)
-                    && known_end(&local.store, successor) != Some(EndReason::Distributed)
-            },
-        )
+        && !knows_successor(&local.store, &{ job.id })
+}
+
+/// Whether this node has the successor of a source, or a record of its end. A fan-out does not count as an end here,
+/// since the bound jobs may be missing.
+fn knows_successor(store: &Store, source: &JobId) -> bool {
+    [Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(source, why)).iter().any(|successor| {
+        store.remembers(successor) && known_end(store, successor) != Some(EndReason::Distributed)
+    })
 }
 
 /// Ends a source for which another holder bids, if this node has its successor. Returns whether it did. The bidder may

@@ -97,7 +97,7 @@ impl Replicator {
         }
 
         // The source of a hand-off stays, unconfirmed, for as long as this node lacks its successor.
-        if end.has_successor && handoff::keep_until_replaced(local, sender, index)
+        if end.has_successor && handoff::keep_until_replaced(local, sender, index, out)
             || handoff::is_kept_for_another(local, sender, index, end.reason)
         {
             return Applied::Handled;
@@ -123,9 +123,12 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) {
-        // Leave a tombstone, because a replica may still be on its way here.
-        let reason = known_end(&local.store, &id).or(end.reason);
-        local.store.note_removed(id, reason);
+        // Leave a tombstone, because a replica may still be on its way here. A leaving node refuses that anyway, and must
+        // not report the end of a source to holders that lack its successor.
+        if !(end.has_successor && local.nodes.is_leaving()) {
+            let reason = known_end(&local.store, &id).or(end.reason);
+            local.store.note_removed(id, reason);
+        }
         if end.reason == Some(EndReason::Acknowledged) && !id.is_at_least_once() {
             handoff::refuse_late_dead_letter(local, &id);
         }
