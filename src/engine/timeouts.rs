@@ -119,12 +119,7 @@ longer!(REPLICA_TIMEOUT.0, MIN_STALL.0 + 2 * ROUND_TRIP, "a holder must be overd
 
 /// The delay before repair checks a new job whose producer has not waited for all replicas.
 pub(crate) const VERIFY_AFTER: Millis = Millis(3000);
-/// For this long after a job's creation, a replica is reported even if its holder has not confirmed it yet.
-pub(crate) const TIME_TO_CONFIRM: Millis = Millis(3000);
-const _: () = assert!(
-    TIME_TO_CONFIRM.0 >= VERIFY_AFTER.0,
-    "no replica may be reported as missing before repair checks it"
-);
+longer!(limits::TIME_TO_CONFIRM.0, 2 * ROUND_TRIP, "replicas on their way would be reported as missing");
 
 /// How long a key lookup waits for a node's answer, or for a link to it. After that, the node is assumed not to know the
 /// key, and is marked as lagging so that later lookups do not wait for it.

@@ -54,3 +54,6 @@ pub(crate) const DEFAULT_RESTART_HOLD: Millis = Millis(60_000);
 
 /// The default of `cluster-takeover-timeout`.
 pub(crate) const DEFAULT_TAKEOVER_TIMEOUT: Millis = Millis(2000);
+
+/// How long a job may lack a confirmed replica before it is reported as under-replicated.
+pub(crate) const TIME_TO_CONFIRM: Millis = Millis(750);

@@ -10,6 +10,7 @@ mod arbitration;
 mod atomicity;
 mod attributes_and_results;
 mod availability;
+mod background_replicas;
 mod backlog;
 mod batch_fetches;
 mod batches;

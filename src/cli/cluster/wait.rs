@@ -10,10 +10,12 @@ use super::node::{self, Member, Node, short};
 use super::progress::{self, Progress};
 use super::{Cluster, Exit, Fault};
 use crate::types::counted;
-use crate::types::limits::DEFAULT_REPLICATE_MAX;
+use crate::types::limits::{DEFAULT_REPLICATE_MAX, TIME_TO_CONFIRM};
 
-/// The cluster must look safe for this long. A node that has just returned may not have said yet which replicas it has lost.
+/// The cluster must look safe for this long. A node that has just returned may not have said yet which replicas it has lost,
+/// and a job that has just been created is not reported yet.
 const STEADY_FOR: Duration = Duration::from_secs(1);
+const _: () = assert!(STEADY_FOR.as_millis() > TIME_TO_CONFIRM.0 as u128);
 
 /// Waits, without limit unless one is given, until all members are linked and can store jobs, and every job has its replicas.
 pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {

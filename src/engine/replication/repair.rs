@@ -165,6 +165,7 @@ impl Replicator {
         // again.
         local.store.jobs.marks(index).set_repair_attempts(1);
         self.repairs.schedule(local, index, VERIFY_AFTER);
+        self.shortage_scan.check_later(&mut local.store, index);
     }
 
     /// Repairs the jobs that are due, within the limits on rate and memory.

@@ -73,6 +73,9 @@ impl Replicator {
             reserves_capacity: true,
             asks_all: false,
         };
+        if !local.store.jobs[index].is_at_most_once() {
+            self.shortage_scan.check_later(&mut local.store, index);
+        }
         self.begin_replication(local, index, wait, out);
     }
 

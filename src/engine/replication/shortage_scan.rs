@@ -3,13 +3,18 @@
 //! The count comes from a paced scan of the job table, so that jobs need no counter of their own. A scan runs after a
 //! node has come or gone, when repair finds such a job, and again for as long as there are any. A healthy cluster runs
 //! none.
+//!
+//! A scan takes time, and `disque --cluster wait` must not succeed meanwhile. So a job that lacks a confirmation is also
+//! checked by itself after [`TIME_TO_CONFIRM`], and is reported at once if it still does.
+
+use std::collections::VecDeque;
 
 use super::responsibility::is_first_of;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::{Job, JobScan, Phase};
-use crate::engine::timeouts::TIME_TO_CONFIRM;
-use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::engine::store::{Job, JobScan, Phase, Store};
+use crate::types::limits::TIME_TO_CONFIRM;
+use crate::types::{Ctime, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The pause between two batches of a scan. It limits a scan to a few percent of the time, and to 800,000 jobs per
 /// second.
@@ -17,6 +22,9 @@ const BATCH_INTERVAL: Millis = Millis(5);
 
 /// The delay before a scan, in which the answers to the latest reports about jobs can arrive.
 const SCAN_DELAY: Millis = Millis(300);
+
+/// The most single jobs that one step checks.
+const CHECKS_PER_STEP: usize = 2000;
 
 /// The result of the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,11 +62,15 @@ impl CountedNodes {
         }
     }
 
-    /// Whether a job has too few replicas, and this node is the one that counts it.
+    /// Whether a job has too few replicas, and this node is the one that counts it. Those of a new job may be on their way.
     fn is_short(self, local: &Local, job: &Job) -> bool {
-        let is_new = local.store.now.since(job.ctime.millis()) < TIME_TO_CONFIRM;
-        let replicas =
-            if is_new { job.holders() } else { job.replicas().confirmed() }.intersection(self.live);
+        let replicas = if is_new(local, job) { job.holders() } else { job.replicas().confirmed() };
+        self.are_too_few(local, job, replicas)
+    }
+
+    /// Like [`CountedNodes::is_short`], for a job that has these `replicas`.
+    fn are_too_few(self, local: &Local, job: &Job, replicas: NodeSet) -> bool {
+        let replicas = replicas.intersection(self.live);
         local.nodes.missing_replicas(self.wanted(local, job), replicas, self.staying) > 0
             // The owner counts the job. If it is not live, the holder of the highest rank does.
             && match job.owner().filter(|owner| self.live.contains(*owner)) {
@@ -74,6 +86,20 @@ impl CountedNodes {
         }
         self.max_replicas.min(local.replicas_wanted(job).into())
     }
+}
+
+/// Whether a job was created within [`TIME_TO_CONFIRM`] of now, by a clock that may be ahead.
+fn is_new(local: &Local, job: &Job) -> bool {
+    local.store.now.0.abs_diff(job.ctime.millis().0) < TIME_TO_CONFIRM.0
+}
+
+/// A job that is reported at the time `at`, unless it has its replicas by then.
+#[derive(Clone, Copy, Debug)]
+struct Check {
+    at: UnixMillis,
+    index: JobIndex,
+    /// Reveals whether the slot was reused.
+    ctime: Ctime,
 }
 
 /// The missing replicas that keep a rollout from going on. Only confirmed replicas count.
@@ -134,11 +160,13 @@ pub(crate) struct ShortageScan {
     /// Whether another scan must follow the running one.
     is_requested: bool,
     next_at: Option<UnixMillis>,
+    /// Ordered by time.
+    checks: VecDeque<Check>,
 }
 
 impl ShortageScan {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.next_at
+        self.next_at.into_iter().chain(self.checks.front().map(|check| check.at)).min()
     }
 
     /// Returns the result of the last scan.
@@ -169,6 +197,7 @@ impl ShortageScan {
             (self.nodes, self.last.is_outdated, self.scan) = (nodes, true, JobScan::default());
             (self.changed_at, self.next_at) = (now, Some(now + SCAN_DELAY));
         }
+        self.run_due_checks(local);
         if self.next_at.is_none_or(|at| at > now) {
             return;
         }
@@ -198,9 +227,47 @@ impl ShortageScan {
         for gaps in [&mut self.gaps, &mut self.found_gaps] {
             gaps.add(local, job, self.nodes, self.changed_at);
         }
+        // A count above zero already stops the operator, and is followed by another scan. That may overlook a new job.
+        let needs_check = self.last.jobs == 0 || is_new(local, job);
         if !self.is_requested && (!self.gaps.is_empty() || CountedNodes::of(local).is_short(local, job)) {
-            self.is_requested = true;
-            local.store.agenda.work_by(*self.next_at.get_or_insert(local.store.now + SCAN_DELAY));
+            self.request(&mut local.store);
+        }
+        if needs_check {
+            self.check_later(&mut local.store, index);
+        }
+    }
+
+    fn request(&mut self, store: &mut Store) {
+        self.is_requested = true;
+        store.agenda.work_by(*self.next_at.get_or_insert(store.now + SCAN_DELAY));
+    }
+
+    /// Has a job reported unless its replicas are confirmed within [`TIME_TO_CONFIRM`].
+    #[inline]
+    pub(super) fn check_later(&mut self, store: &mut Store, index: JobIndex) {
+        let at = store.now + TIME_TO_CONFIRM;
+        self.checks.push_back(Check { at, index, ctime: store.jobs[index].ctime });
+        store.agenda.work_by(at);
+    }
+
+    /// Raises the count to one, and requests a scan for the true count, if a job has not got its replicas in time.
+    fn run_due_checks(&mut self, local: &mut Local) {
+        for _ in 0..CHECKS_PER_STEP {
+            let Some(check) = self.checks.pop_front_if(|check| check.at <= local.store.now) else { break };
+            let job = local.store.jobs.get(check.index).filter(|job| { job.ctime } == check.ctime);
+            // Only an ASYNC job is checked while it waits for its holders, and its producer already has the ID.
+            let is_short = |job: &Job| {
+                job.phase == Phase::Replicating
+                    || self.nodes.are_too_few(local, job, job.replicas().confirmed())
+            };
+            if job.is_some_and(is_short) {
+                // A running scan may have passed the job.
+                (self.last.jobs, self.found) = (self.last.jobs.max(1), self.found.max(1));
+                self.request(&mut local.store);
+            }
+        }
+        if self.checks.is_empty() {
+            self.checks.shrink_to_fit();
         }
     }
 }
