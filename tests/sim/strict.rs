@@ -224,7 +224,7 @@ fn the_model_accepts_a_true_history_and_rejects_falsified_ones() {
         let place = samples.iter().position(|sample| sample.at > 4_000_000).expect("the job changes later");
         samples.insert(place, Sample { at: 4_000_000, held: 1, queued: 1 });
     });
-    assert_eq!(one_replica, ["replicas-lowered"]);
+    assert_eq!(one_replica, ["wait-succeeds-too-early", "replicas-lowered"]);
     let silent_worker = violations_after(|history| {
         let nack = position(history, "NACK");
         history.calls[nack].words[0] = "SHOW".to_owned();

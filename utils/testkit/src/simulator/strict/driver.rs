@@ -14,6 +14,7 @@ use super::cluster::Cluster;
 use super::history::{Call, History, Reply};
 use super::operator::{Operator, Order};
 use super::scenario::{Action, Command, FollowUp, Scenario, Session, nodes_in};
+use super::wait::{self, Wait};
 use super::{MS, SECOND, Violation};
 
 /// How often the operator checks the running operations.
@@ -61,6 +62,7 @@ enum Item {
 pub struct Driver {
     cluster: Cluster,
     operator: Operator,
+    wait: Wait,
     /// The scheduled items, by time and then by sequence number.
     agenda: BTreeMap<(u64, u64), Item>,
     sequence: u64,
@@ -76,6 +78,7 @@ impl Driver {
         let mut driver = Driver {
             cluster: Cluster::new(scenario, talk, from),
             operator: Operator::new(scenario),
+            wait: Wait::default(),
             agenda: BTreeMap::new(),
             sequence: 0,
             waiting: BTreeMap::new(),
@@ -136,7 +139,8 @@ impl Driver {
     }
 
     pub fn into_history(self) -> History {
-        let Driver { cluster: Cluster { world, census, calls, .. }, operator, mut violations, .. } = self;
+        let Driver { cluster: Cluster { world, census, calls, .. }, operator, wait, mut violations, .. } =
+            self;
         violations.extend(world.ledger.violations.into_iter().map(|found| Violation {
             kind: "engine-invariant",
             at: found.at,
@@ -150,7 +154,7 @@ impl Driver {
             members.fold(0, |nodes, node| nodes | 1 << node.index)
         };
         let zones = (0..world.plan.zones).map(in_zone).collect();
-        History { calls, jobs, timeline, aof, zones, end: world.now, violations }
+        History { calls, jobs, timeline, aof, zones, waits: wait.successes, end: world.now, violations }
     }
 
     /// Runs the cluster's events and the agenda in order of time. `condition` is checked once per `TICK`.
@@ -183,6 +187,9 @@ impl Driver {
             if !self.operator.is_idle() {
                 self.operator.poll(&mut self.cluster);
                 self.continue_sessions();
+            }
+            if tick.is_multiple_of(wait::POLL_INTERVAL) {
+                self.wait.poll(&self.cluster, self.operator.members);
             }
         }
     }

@@ -12,6 +12,7 @@ use super::super::clock::WALL_AT_START;
 use super::super::resp::Value;
 use super::disruption::Timeline;
 use super::scenario::Nodes;
+use super::wait::Success;
 use super::{MS, SECOND, Violation};
 
 #[derive(Clone, Debug, Default)]
@@ -22,6 +23,8 @@ pub struct History {
     pub aof: Option<SyncPolicy>,
     /// The nodes of each zone, including those that join later.
     pub zones: Vec<Nodes>,
+    /// When `disque --cluster wait` would have succeeded.
+    pub waits: Vec<Success>,
     /// When the run ended.
     pub end: u64,
     /// Violations that were found without the model: panics, failed audits, or a drain that does not finish.

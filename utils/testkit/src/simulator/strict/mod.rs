@@ -6,7 +6,7 @@
 //! | `catalog.rs`, `generator.rs` | draw a scenario from a seed |
 //! | `scenario.rs` | a scenario and its text form |
 //! | `driver.rs`, `operator.rs`, `cluster.rs` | run it |
-//! | `history.rs`, `census.rs`, `disruption.rs` | record what happens |
+//! | `history.rs`, `census.rs`, `disruption.rs`, `wait.rs` | record what happens |
 //! | `model/` | check the record |
 //! | `shrink.rs`, `report.rs` | explain a violation |
 //! | `tier.rs` | classify it |
@@ -26,6 +26,7 @@ pub mod report;
 pub mod scenario;
 pub mod shrink;
 pub mod tier;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -29,6 +29,7 @@ impl Symptom {
             | "tick-has-no-job"
             | "result-lost"
             | "replay-incomplete"
+            | "wait-succeeds-too-early"
             | "batch-delivered-in-part" => Symptom::LostJob,
             "panic" | "engine-invariant" | "runaway" => Symptom::Panic,
             "job-stuck"

@@ -27,6 +27,7 @@ struct Promise {
 impl<'a> Model<'a> {
     pub(super) fn check_replicas(&self) {
         self.jobs.iter().for_each(|job| self.check_repair(job));
+        self.jobs.iter().for_each(|job| self.check_waits(job));
         for (index, family) in self.families.iter().enumerate() {
             let is_special = |job: &Tracked<'_>| {
                 job.retry == 0
@@ -99,6 +100,29 @@ impl<'a> Model<'a> {
                 self.report("replicas-not-repaired", at, &job.body, text);
             } else if needed > 1 && self.timeline.is_quiet(at, at + SECOND) {
                 self.check_zones(holders, at, &job.body);
+            }
+        }
+    }
+
+    /// Checks that the job would survive the loss of any one node whenever `disque --cluster wait` succeeds. That covers
+    /// the jobs that existed and were confirmed when the program began, unless they have asked for a single replica.
+    fn check_waits(&self, job: &Tracked<'a>) {
+        if job.retry == 0
+            || job.replicate < 2
+            || job.has_twin
+            || !self.is_confirmed(job.family)
+            || self.members(job.family).any(|job| job.effective(&["DELJOB"]).next().is_some())
+        {
+            return;
+        }
+        let from = job.born().max(self.family(job).finished);
+        let waits = self.history.waits.iter().filter(|wait| from <= wait.began && wait.at < job.gone());
+        for wait in waits.filter(|wait| (job.at(wait.at).held & wait.nodes).count_ones() < 2) {
+            let holders =
+                self.lineage(job).iter().fold(0, |nodes, job| nodes | job.at(wait.at).held) & wait.nodes;
+            if holders.count_ones() < 2 && self.survives(job, wait.at) {
+                let text = format!("only [{}] have a copy of {}", show_nodes(holders), job.id);
+                return self.report("wait-succeeds-too-early", wait.at, &job.body, text);
             }
         }
     }
