@@ -10,7 +10,7 @@ use crate::storage::aof::kill;
 use crate::storage::spill;
 use crate::storage::spill_faults::tool;
 use crate::support::{Connection, Scratch, Server, free_port};
-use crate::tools::{bodies, info_number, launch, launch_at, text, wait_until, words};
+use crate::tools::{bodies, info_number, launch, launch_at, run_to_end, text, wait_until, words};
 
 fn copy_of(version: &str) -> Scratch {
     let dir = Scratch::new();
@@ -158,6 +158,26 @@ fn data_of_0_9_0_opens_whole() {
     open_with_member_lists("0.9.0");
 }
 
+#[test]
+fn data_of_0_10_0_opens_whole() {
+    open_with_member_lists("0.10.0");
+}
+
+#[test]
+fn the_row_checksums_of_0_10_0_reveal_damage() {
+    for (row, damaged) in
+        [("base.paused/pause/here/out", "base.paused/pause/here/all"), ("viewer/", "viewes/")]
+    {
+        let dir = copy_of("0.10.0");
+        let path = dir.path().join("nodes.conf");
+        let table = std::fs::read_to_string(&path).expect("there is a node table");
+        std::fs::write(path, table.replace(row, damaged)).expect("it is ours");
+        let refused =
+            run_to_end(dir.path(), &["--port", &free_port().to_string(), "--bind", "127.0.0.1"], b"");
+        assert!(refused.code == Some(1) && refused.stderr.contains("checksum"), "{row}: {refused:?}");
+    }
+}
+
 fn open_with_member_lists(version: &str) {
     open_with_dependencies(version, 48, |operator, part| {
         shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
@@ -166,7 +186,7 @@ fn open_with_member_lists(version: &str) {
 
 #[test]
 fn a_node_of_0_8_0_or_later_keeps_waiting_for_its_replicas_and_its_lost_peers() {
-    ["0.8.0", "0.9.0"].into_iter().for_each(open_waiting_node);
+    ["0.8.0", "0.9.0", "0.10.0"].into_iter().for_each(open_waiting_node);
 }
 
 fn open_waiting_node(version: &str) {
@@ -261,6 +281,11 @@ fn a_cluster_of_0_8_0_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_0_9_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.9.0");
+}
+
+#[test]
+fn a_cluster_of_0_10_0_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("0.10.0");
 }
 
 fn open_cluster(version: &str) {
