@@ -230,6 +230,22 @@ pub fn launch_piped(dir: &Path, args: &str) -> (Child, u16) {
     (child, port)
 }
 
+/// Starts a server with these further arguments, after a shell has run `setup`, which may set limits and variables.
+pub fn launch_after(setup: &str, args: &str) -> Server {
+    let (port, dir) = (free_port(), Scratch::new());
+    let mut child = Command::new("/bin/sh")
+        .args(["-c", &format!("{setup} && exec \"$0\" \"$@\""), PROGRAM])
+        .args(words(&format!("--port {port} --bind 127.0.0.1 {args}")))
+        .current_dir(dir.path())
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("there is a shell");
+    wait_for_answer(&mut child, port).expect("the server starts");
+    Server { port, child, dir }
+}
+
 /// Starts a server that will listen on this port; what it said if it ends instead.
 pub fn launch_at(port: u16, dir: &Path, args: &[String], stdin: &[u8]) -> Result<Server, String> {
     let mut child = Command::new(PROGRAM)

@@ -3,26 +3,23 @@
 use std::time::Instant;
 
 use disque::resp::Value;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::support::{Connection, Server};
-use crate::tools::{alone, bodies, freeze, idle_second, info, rss_kib, wait_blocked, wait_until};
+use crate::support::{Connection, Server, descriptor_limit};
+use crate::tools::{
+    alone, bodies, freeze, idle_second, info, launch_after, rss_kib, wait_blocked, wait_until,
+};
 
-/// How many connections this process can have, up to ten thousand.
+/// Returns how many connections a test may open: ten thousand, if that leaves half of the descriptors to other tests.
 fn crowd_size() -> usize {
-    const WANTED: u64 = 10_000;
-    const OTHERS: u64 = 500;
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("limits can be read");
-    if soft < WANTED + OTHERS {
-        let raised = hard.min(WANTED + OTHERS);
-        setrlimit(Resource::RLIMIT_NOFILE, raised, hard).expect("the hard limit may be reached");
-    }
-    let (soft, _) = getrlimit(Resource::RLIMIT_NOFILE).expect("limits can be read");
-    let size = WANTED.min(soft.saturating_sub(OTHERS));
+    const WANTED: usize = 10_000;
+    let size = WANTED.min(descriptor_limit() / 2);
     if size < WANTED {
-        println!("only {size} connections instead of {WANTED}: the limit of open files is {soft}");
+        println!(
+            "only {size} connections instead of {WANTED}: the limit of open files is {}",
+            descriptor_limit()
+        );
     }
-    size as usize
+    size
 }
 
 fn start(size: usize) -> Server {
@@ -117,6 +114,16 @@ fn a_full_accept_backlog_drains_without_further_events() {
     last.send(&["PING"]);
     drop(frozen);
     assert_eq!(last.reply(), Value::status("PONG"), "nobody else says anything");
+}
+
+#[test]
+fn a_server_raises_a_low_limit_of_open_files_for_its_clients() {
+    const CLIENTS: usize = 50;
+    let server = launch_after("ulimit -S -n 40", &format!("--maxclients {CLIENTS}"));
+    let mut clients: Vec<Connection> = (0..CLIENTS).map(|_| server.connect()).collect();
+    for client in &mut clients {
+        assert_eq!(client.run("PING"), Value::status("PONG"));
+    }
 }
 
 #[test]

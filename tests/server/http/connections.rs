@@ -6,9 +6,9 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use disque::resp::Value;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::http::endpoints::{Answer, Http, answer};
+use crate::support::descriptor_limit;
 use crate::tools::{alone, bodies, info_number, text, wait_blocked, wait_until};
 
 /// A keep-alive connection.
@@ -68,11 +68,11 @@ fn start(args: &[&str]) -> Http {
 
 #[test]
 fn two_thousand_long_polls_and_two_hundred_producers_are_served_while_health_and_metrics_answer() {
-    const POLLS: usize = 2000;
-    const PRODUCERS: usize = 200;
+    const JOBS_EACH: usize = 10;
+    // A server that is short of descriptors runs as many requests as a quarter of them.
+    let producers = (descriptor_limit() / 8 / JOBS_EACH).min(200);
+    let poll_count = producers * JOBS_EACH;
     let _alone = alone();
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("there is a limit");
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("the soft limit can be raised");
     let http = start(&[]);
     let is_done = AtomicBool::new(false);
     let poll = |_| {
@@ -82,15 +82,14 @@ fn two_thousand_long_polls_and_two_hundred_producers_are_served_while_health_and
     };
     let produce = |producer: usize| {
         let mut client = Client::open(&http);
-        (0..POLLS / PRODUCERS)
-            .for_each(|job| drop(client.get(&format!("/addjob/q/{producer}-{job}/0")).json()));
+        (0..JOBS_EACH).for_each(|job| drop(client.get(&format!("/addjob/q/{producer}-{job}/0")).json()));
     };
     let load = || {
-        let mut polls: Vec<Client> = (0..POLLS).map(poll).collect();
-        wait_blocked(&mut http.server.connect(), POLLS as u64);
-        assert_eq!(http.metric("disque_queue_clients_waiting{queue=\"q\"}"), POLLS as f64);
+        let mut polls: Vec<Client> = (0..poll_count).map(poll).collect();
+        wait_blocked(&mut http.server.connect(), poll_count as u64);
+        assert_eq!(http.metric("disque_queue_clients_waiting{queue=\"q\"}"), poll_count as f64);
         std::thread::scope(|scope| {
-            (0..PRODUCERS).for_each(|producer| drop(scope.spawn(move || produce(producer))))
+            (0..producers).for_each(|producer| drop(scope.spawn(move || produce(producer))))
         });
         polls
             .iter_mut()
@@ -106,7 +105,7 @@ fn two_thousand_long_polls_and_two_hundred_producers_are_served_while_health_and
         }
         load.join().expect("all requests succeed")
     });
-    assert_eq!(delivered.len(), POLLS);
+    assert_eq!(delivered.len(), poll_count);
     assert!(!http.get("/metrics").body.contains("code=\"503\""));
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::http::endpoints::Http;
 use crate::http::statistics::fetch;
 use crate::support::Connection;
-use crate::tools::{freeze, text, wait_blocked, wait_until};
+use crate::tools::{alone, freeze, text, wait_blocked, wait_until};
 
 const TENANT: &str = "Authorization: Bearer shop:secret\r\n";
 const ACTION: &str = "Content-Type: application/json\r\nX-Disque-Action: yes\r\n";
@@ -243,6 +243,7 @@ fn queues_are_sorted_by_their_present_rate_and_a_returning_node_adds_none() {
 
 #[test]
 fn a_tenant_sees_its_worker_behind_many_of_others() {
+    let _turn = alone();
     let nodes = Http::cluster::<2>(&["--http-page", "yes"]);
     let mut operator = nodes[1].server.connect();
     nodes

@@ -162,7 +162,7 @@ fn debug_restarts_keep_the_process_and_the_node() {
         let mut client = server.connect();
         client.run("ADDJOB q x 0");
         let run = info(&mut client, "run_id");
-        client.run("CONFIG SET maxclients 1234");
+        client.run("CONFIG SET maxclients 123");
         let requests = [restart.as_bytes(), b"\r\nPING\r\n"].concat();
         client.stream.write_all(&requests).expect("the server reads");
         assert_eq!(client.rest(), b"", "{restart}");
@@ -177,7 +177,7 @@ fn debug_restarts_keep_the_process_and_the_node() {
     let maxclients = client.run("CONFIG GET maxclients");
     assert_eq!(
         maxclients,
-        Value::Array(vec!["maxclients".into(), "1234".into()]),
+        Value::Array(vec!["maxclients".into(), "123".into()]),
         "RESTART rewrites the file"
     );
 }

@@ -216,7 +216,10 @@ fn the_sample_file_starts_the_server() {
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/disque.conf");
     let server = launch(dir.path(), |port| words(&format!("{sample} --port {port} --bind 127.0.0.1")));
     let mut client = server.connect();
-    assert_eq!(client.run("CONFIG GET maxclients"), Value::Array(vec!["maxclients".into(), "10000".into()]));
+    assert_eq!(
+        client.run("CONFIG GET appendfsync"),
+        Value::Array(vec!["appendfsync".into(), "everysec".into()])
+    );
     assert_eq!(crate::tools::info(&mut client, "config_file"), sample);
 }
 

@@ -6,11 +6,12 @@ use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use disque::resp::{self, Reply, Value};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use socket2::SockRef;
 
 /// The timeout for something that must happen. Only failing tests wait this long.
@@ -54,12 +55,29 @@ pub fn lacks(program: &str) -> bool {
     is_missing
 }
 
+/// Returns how many files this process may have open. The first call raises the soft limit, which all tests of a program
+/// share and their servers inherit. Every test with a server makes that call through `free_port` or `Scratch::new`.
+pub fn descriptor_limit() -> usize {
+    /// The limits to try. The first is twice the largest number of connections in a test, and the second is `OPEN_MAX`
+    /// of macOS, which refuses a soft limit above its maximum even if the hard limit is unlimited.
+    const WANTED: [u64; 2] = [20_000, 10_240];
+    static LIMIT: OnceLock<u64> = OnceLock::new();
+    let raise = || {
+        let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("limits can be read");
+        let is_granted =
+            |limit: &u64| *limit <= soft || setrlimit(Resource::RLIMIT_NOFILE, *limit, hard).is_ok();
+        WANTED.into_iter().map(|wanted| wanted.min(hard)).find(is_granted).unwrap_or(soft)
+    };
+    *LIMIT.get_or_init(raise) as usize
+}
+
 /// A temporary directory that is removed on drop.
 pub struct Scratch(PathBuf);
 
 impl Scratch {
     pub fn new() -> Scratch {
         static NEXT: AtomicU32 = AtomicU32::new(0);
+        descriptor_limit();
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = std::env::temp_dir().join(format!("disque-test-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&path).expect("the temporary directory is writable");
@@ -134,6 +152,7 @@ impl Drop for Server {
 /// it. Ports come from blocks that no other test process uses at the same time.
 pub fn free_port() -> u16 {
     static BLOCKS: Mutex<PortBlocks> = Mutex::new(PortBlocks { claims: VecDeque::new(), unused: 0..0 });
+    descriptor_limit();
     // Shut the probe down explicitly. A child that another thread is just starting inherits the socket, which would
     // keep listening after the drop.
     let stop_listening = |probe: TcpListener| drop(SockRef::from(&probe).shutdown(Shutdown::Both));
