@@ -10,6 +10,12 @@ mkdir -p "$CARGO_TARGET_DIR"
 
 step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
 
+# cargo_test ARGUMENTS...: runs `cargo test` from the soft limit of open files that macOS has, which the tests must raise.
+cargo_test() (
+    ulimit -S -n 256
+    cargo test "$@"
+)
+
 declare -A pids
 # begin NAME COMMAND...: starts a command in the background, where it can use the processor while other tests wait.
 # It gets its own process group, so that it can be stopped together with its children.
