@@ -8,7 +8,11 @@
 //! When much memory becomes free at once, or there are many gaps, one call would block the loop for too long. In that case
 //! the free blocks are allocated, a limited number per iteration and the largest first, their pages are released with
 //! `madvise`, and finally the blocks are freed again.
+//!
+//! Such a release ends with any allocator. It keeps a block only if that lies in the heap as it was at the start, which has
+//! space for a limited number of them. Every other block makes the next one smaller, down to `MIN_BLOCK_BYTES`.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::fragmentation::Fragmentation;
@@ -52,8 +56,9 @@ pub(crate) struct MemoryTrimmer {
 struct IncrementalRelease {
     /// The size of the next block. It shrinks a little whenever no gap can hold it, so that a block nearly fills its gap.
     block_bytes: usize,
-    /// The address at which the gaps end, and the top of the heap begins. It is found by the first block that grows the heap.
-    top: usize,
+    /// The addresses at which gaps may lie. The range never grows. It ends where the top of the heap begins, once a block has
+    /// grown the heap.
+    heap: Range<usize>,
     /// How many blocks were smaller than the first. That is about the number of gaps.
     gaps: usize,
     /// The time of all slices so far.
@@ -133,7 +138,7 @@ impl IncrementalRelease {
     fn new() -> IncrementalRelease {
         IncrementalRelease {
             block_bytes: MAX_BLOCK_BYTES,
-            top: usize::MAX,
+            heap: system::heap(),
             gaps: 0,
             spent: Duration::ZERO,
             blocks: Vec::new(),
@@ -157,10 +162,14 @@ impl IncrementalRelease {
     }
 
     fn take_block(&mut self) {
-        let end = self.top.min(system::heap_end());
+        let end = self.heap.end.min(system::heap().end);
         let mut block: Vec<u8> = Vec::with_capacity(self.block_bytes);
-        if block.as_ptr().addr() + self.block_bytes > end {
-            self.top = self.top.min(block.as_ptr().addr());
+        let address = block.as_ptr().addr();
+        if address < self.heap.start || address + self.block_bytes > end {
+            // A block that was mapped below the heap does not show where the gaps end.
+            if self.heap.contains(&address) {
+                self.heap.end = address;
+            }
             self.block_bytes -= self.block_bytes / 128;
             return;
         }
@@ -173,6 +182,7 @@ impl IncrementalRelease {
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod system {
     use std::ffi::{c_int, c_void};
+    use std::ops::Range;
 
     #[expect(
         unsafe_code,
@@ -191,10 +201,12 @@ mod system {
         malloc_trim(0);
     }
 
-    /// Returns the address at which the main thread's heap ends.
+    /// Returns the addresses from the program's data to the program break, between which the main thread's heap lies. Other
+    /// mappings may be on either side.
     #[expect(unsafe_code, reason = "an increment of zero only reads the address")]
-    pub(super) fn heap_end() -> usize {
-        unsafe { sbrk(0) }.addr()
+    pub(super) fn heap() -> Range<usize> {
+        static IN_PROGRAM: u8 = 0;
+        (&raw const IN_PROGRAM).addr()..unsafe { sbrk(0) }.addr()
     }
 
     /// Releases the whole pages inside a block.
@@ -218,8 +230,8 @@ mod system {
 mod system {
     pub(super) fn trim_heap() {}
 
-    pub(super) fn heap_end() -> usize {
-        0
+    pub(super) fn heap() -> std::ops::Range<usize> {
+        0..0
     }
 
     pub(super) fn release_pages_of(_block: &mut Vec<u8>) {}

@@ -2,10 +2,11 @@
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 use disque::resp::Value;
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 
 use crate::limits::memory_relief::{ids_of, is_oom, parts_add_up, pipeline};
-use crate::support::{Connection, Server};
-use crate::tools::{info_number, text, wait_until};
+use crate::support::{Connection, Server, skip_without};
+use crate::tools::{idle_second, info_number, launch_after, rss_kib, text, wait_until};
 
 const LIMIT: u64 = 8 << 20;
 
@@ -266,4 +267,25 @@ fn a_priority_takes_at_most_eight_bytes() {
         info_number(&mut node.client, "used_memory")
     });
     assert!(with_priorities - plain <= 8 * JOBS, "{plain} and {with_priorities} bytes");
+}
+
+/// Without a limit on the stack, Linux puts mappings below the heap, where other allocators have their blocks too.
+#[test]
+fn an_emptied_node_returns_its_memory_and_rests_if_blocks_are_mapped_below_the_heap() {
+    if getrlimit(Resource::RLIMIT_STACK).expect("limits can be read").1 != RLIM_INFINITY {
+        return skip_without("an unlimited stack");
+    }
+    // The limit on data ends a server that allocates without end.
+    let server =
+        launch_after("ulimit -s unlimited && ulimit -d 1000000 && export MALLOC_MMAP_THRESHOLD_=65536", "");
+    let mut client = server.connect();
+    // So few jobs are purged in one step, after which their memory is returned block by block.
+    let add = format!("ADDJOB q {} 0", "x".repeat(60_000));
+    (0..1000).for_each(|_| _ = client.run(&add));
+    let full = rss_kib(&server);
+    assert_eq!(client.run("QPURGE q"), Value::ok());
+    wait_until("the jobs are gone", || info_number(&mut client, "registered_jobs") == 0);
+    wait_until("the server rests", || idle_second(&server) <= 2);
+    assert_eq!(client.run("PING"), Value::status("PONG"));
+    wait_until("the process is small again", || rss_kib(&server) < full / 2);
 }
