@@ -8,6 +8,7 @@
 //! | `disque.aof.N.base`       | a snapshot of all jobs when log N began; gets this name once it is complete |
 //! | `disque.aof.N.log`        | the changes since then; continued by log N+1                                |
 //! | `disque.aof.N.base.tmp`   | a base that is being written                                                |
+//! | `disque.aof.N.incomplete` | an empty marker: changes before log N were not logged, so base N is needed  |
 //! | `disque.aof.N.bodies`     | a segment with spilled bodies; segments are numbered separately             |
 //! | `disque.aof`              | a file of Disque 1.0-rc1 (RC1), used as base 0; only a torn tail is removed |
 //! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again       |
@@ -15,6 +16,9 @@
 //! The AOF is the base with the highest number, plus the logs from that number on, without a gap. Files with
 //! lower numbers are obsolete. Finishing a base is therefore one atomic rename, and there is no manifest that
 //! could be lost or disagree with the files.
+//!
+//! An AOF that is turned on while the server runs is *incomplete* until its first base is finished: it can be loaded,
+//! but lacks jobs. Its marker has the number of its first log, so the rename of a base makes that obsolete too.
 
 use std::fmt;
 
@@ -86,6 +90,17 @@ impl Names {
         format!("{}.{number}.log", self.prefix)
     }
 
+    /// Returns the name of the marker which says that changes before the log with this number were not logged.
+    pub(crate) fn incomplete_marker(&self, number: u64) -> String {
+        format!("{}.{number}.incomplete", self.prefix)
+    }
+
+    /// Returns whether the AOF in a directory listing, whose chain is `chain`, lacks jobs until it has a new base.
+    pub(crate) fn is_incomplete(&self, names: &[String], chain: &Chain) -> bool {
+        let is_marker = |name: &&String| matches!(self.parse(name), Some((_, "incomplete")));
+        names.iter().filter(is_marker).any(|marker| !chain.leftovers.contains(marker))
+    }
+
     /// Returns the name of the segment with this number.
     pub fn segment(&self, number: u32) -> String {
         format!("{}.{number}.bodies", self.prefix)
@@ -115,12 +130,13 @@ impl Names {
     /// Selects the files of this AOF from a directory listing, in the order in which they must be moved. The
     /// base comes first, so that the remainder of an interrupted move is not mistaken for a complete AOF.
     pub fn all(&self, names: &[String]) -> Vec<String> {
-        // Each name has a sort key: a log's number, or 0 for the files that go before all logs.
+        // Each name has a sort key: a log's number, 0 for the files that go before all logs, or the highest for markers.
         let mut found: Vec<(u64, String)> = Vec::new();
         for name in names {
             match self.parse(name) {
                 Some((_, "base" | "base.tmp" | "bodies")) => found.push((0, name.clone())),
                 Some((number, "log")) => found.push((number, name.clone())),
+                Some((_, "incomplete")) => found.push((u64::MAX, name.clone())),
                 None if *name == self.rc1() => found.push((0, name.clone())),
                 _ => {}
             }
@@ -192,6 +208,11 @@ impl Names {
                 return Err(MissingFile { name: self.log(expected), needed_by: self.log(*number) });
             }
         }
+        // A marker applies from its log on, or just before that is created. Obsolete markers are removed last, so that no
+        // listing has the logs of an incomplete AOF without their marker.
+        let applying = newest.map_or(1, |base| base + 1)..=logs.last().map_or(1, |last| last + 1);
+        let markers = of_kind("incomplete").into_iter().filter(|number| !applying.contains(number));
+        leftovers.extend(markers.map(|number| self.incomplete_marker(number)));
         let base = match newest {
             // A rewrite creates log N before base N, so a base always has its log.
             Some(number) if logs.is_empty() => {
@@ -239,6 +260,24 @@ mod tests {
         let found = chain(&["d.aof.1.log", "d.aof.2.log", "d.aof.2.base.tmp"]).expect("a chain");
         assert_eq!((found.base, found.logs), (None, vec![1, 2]));
         assert_eq!(found.leftovers, ["d.aof.2.base.tmp"]);
+    }
+
+    #[test]
+    fn a_marker_applies_until_there_is_a_base_with_its_number_or_a_higher_one() {
+        for (names, is_incomplete) in [
+            (&["d.aof.1.incomplete"][..], true),
+            (&["d.aof.1.incomplete", "d.aof.1.log", "d.aof.2.log", "d.aof.2.base.tmp"], true),
+            (&["d.aof.3.incomplete", "d.aof.2.base", "d.aof.2.log"], true),
+            (&["d.aof.3.incomplete", "d.aof.3.base", "d.aof.3.log"], false),
+            (&["d.aof.1.incomplete", "d.aof.1.log", "d.aof.2.log", "d.aof.2.base"], false),
+            // The files of this marker were deleted.
+            (&["d.aof.3.incomplete", "d.aof.1.log"], false),
+        ] {
+            let found = chain(names).expect("a chain");
+            let listed: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+            assert_eq!(Names::new("d.aof").is_incomplete(&listed, &found), is_incomplete, "{names:?}");
+            assert_eq!(found.leftovers.last() == Some(&listed[0]), !is_incomplete, "{names:?}");
+        }
     }
 
     #[test]

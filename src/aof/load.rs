@@ -28,6 +28,7 @@ pub struct Loader<L: FileLayer> {
     layer: L,
     names: Names,
     chain: Chain,
+    is_incomplete: bool,
     files: Vec<String>,
     /// The index in `files` of the file that is being read.
     index: usize,
@@ -186,6 +187,7 @@ impl<L: FileLayer> Loader<L> {
             summary.bytes += size(&mut layer, file)?;
         }
         Ok(Loader {
+            is_incomplete: names.is_incomplete(&listed, &chain),
             layer,
             names,
             chain,
@@ -211,6 +213,11 @@ impl<L: FileLayer> Loader<L> {
     /// Returns the chain that was found in the directory.
     pub fn chain(&self) -> &Chain {
         &self.chain
+    }
+
+    /// Returns whether the AOF was turned on, and its first base was not finished. It then lacks jobs.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_incomplete
     }
 
     /// Returns the statistics so far.

@@ -24,7 +24,7 @@ use super::manifest::{Entry, MANIFEST, Manifest, Role};
 use super::report::Report;
 use super::segments::{self, Segments};
 use super::verify::{read_nodes, summary};
-use super::{INVALID, Terminal, VALID, bytes, path_text, print_line};
+use super::{INCOMPLETE, INVALID, Terminal, VALID, bytes, path_text, print_line};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::cluster_name_file;
 use crate::config::{self, Invocation};
@@ -106,7 +106,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
             return Ok(INVALID);
         }
         Ok(files) => files.into_iter().map(|file| (Role::Aof, file)).collect(),
-        Err(missing) => return print_line(terminal, &format!("ERROR: {missing}")).map(|()| INVALID),
+        Err(reason) => return print_line(terminal, &format!("ERROR: {reason}")).map(|()| INVALID),
     };
     for (role, path) in others {
         let file =
@@ -200,12 +200,16 @@ const NO_NODE_TABLE: &str = "WARNING: there is no nodes.conf beside the AOF, so 
 /// A file's name, its handle, and the number of bytes to copy.
 type Source = (String, File, u64);
 
-/// Opens the base and the logs. The inner error describes a missing file.
+/// Opens the base and the logs. The inner error says why they would not have all jobs.
 fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let chain = names.chain(&OsFiles::new(dir)?.list()?);
+        let listed = OsFiles::new(dir)?.list()?;
+        let chain = names.chain(&listed);
+        if chain.as_ref().is_ok_and(|chain| names.is_incomplete(&listed, chain)) {
+            return Ok(Err(INCOMPLETE.to_owned()));
+        }
         let opened = chain.as_ref().map(|chain| {
             let files = names.files(chain).into_iter();
             files

@@ -18,7 +18,7 @@ use super::options::Options;
 use super::progress::Progress;
 use super::report::Report;
 use super::segments::{self, Segments};
-use super::{INVALID, Terminal, VALID, bytes, confirmed, path_text, print_line};
+use super::{INCOMPLETE, INVALID, Terminal, VALID, bytes, confirmed, path_text, print_line};
 use crate::aof::{
     Damage, Entry, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader,
     Names, Next, OwnerRecord, Reader, Record, Step, Summary,
@@ -50,7 +50,7 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
         return Ok(VALID);
     }
     // If reading ended early, the report does not list all that a repair would have to remove.
-    if !options.fix || report.error.is_some() {
+    if !options.fix || report.error.is_some() || !report.is_damaged() {
         return Ok(INVALID);
     }
     repair(&options.file, &report, terminal)
@@ -123,6 +123,7 @@ pub(super) fn records(
     let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(None) };
     let mut loader = match Loader::new(layer, Names::new(&name)) {
         Ok(loader) if loader.files().is_empty() => return Ok(None),
+        Ok(loader) if loader.is_incomplete() => return Ok(Some(Err(INCOMPLETE.to_owned()))),
         Ok(loader) => loader,
         Err(error) => return Ok(Some(Err(error.to_string()))),
     };
@@ -193,6 +194,7 @@ fn empty_report() -> Report {
         files: Vec::new(),
         found: Summary::default(),
         error: None,
+        is_incomplete: false,
         jobs: Jobs::new(),
         segments: Segments::default(),
         now: now(),
@@ -201,7 +203,7 @@ fn empty_report() -> Report {
 
 /// Reads an AOF as the server would load it, without changing anything.
 fn read_chain(mut loader: Loader<OsFiles>, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    let mut report = Report { jobs, ..empty_report() };
+    let mut report = Report { jobs, is_incomplete: loader.is_incomplete(), ..empty_report() };
     let mut layer = loader.layer().clone();
     for file in loader.files() {
         let size = layer.open(file).and_then(|open| layer.size(&open)).unwrap_or(0);

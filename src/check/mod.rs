@@ -41,6 +41,10 @@ const VALID: u8 = 0;
 /// The exit status if something is damaged, missing or unreadable.
 const INVALID: u8 = 1;
 
+/// Why an AOF that still needs its first base is neither valid, nor backed up or converted.
+const INCOMPLETE: &str = "the AOF is incomplete: it was turned on, and the jobs that the node held then are not written yet. If the \
+     node runs, try again when its rewrite has succeeded (INFO persistence). If it has stopped, these files lack them";
+
 /// Runs the program with these arguments, the first of which is its name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal<'_>) -> ExitCode {
     let outcome = match options::parse(arguments) {

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::bytes;
 use super::jobs::{Counts, Jobs};
 use super::segments::Segments;
+use super::{INCOMPLETE, bytes};
 use crate::aof::{Damage, Summary};
 use crate::types::{UnixMillis, counted};
 
@@ -17,6 +17,8 @@ pub(super) struct Report {
     pub(super) found: Summary,
     /// Why reading ended early.
     pub(super) error: Option<String>,
+    /// Whether the AOF still needs its first base. No repair changes that.
+    pub(super) is_incomplete: bool,
     pub(super) jobs: Jobs,
     /// The state of the files that hold spilled job bodies.
     pub(super) segments: Segments,
@@ -28,10 +30,16 @@ const QUEUES_SHOWN: usize = 20;
 
 impl Report {
     pub(super) fn is_valid(&self) -> bool {
-        self.found.damage_count == 0
-            && self.found.tails.is_empty()
-            && self.error.is_none()
-            && self.segments.lost.is_empty()
+        !self.is_damaged() && self.error_text().is_none()
+    }
+
+    /// Whether a repair would remove something.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.found.damage_count > 0 || !self.found.tails.is_empty() || !self.segments.lost.is_empty()
+    }
+
+    fn error_text(&self) -> Option<&str> {
+        self.error.as_deref().or(self.is_incomplete.then_some(INCOMPLETE))
     }
 
     /// Formats the report as text, with the verdict on the last line.
@@ -61,7 +69,7 @@ impl Report {
             lines.push(format!("DAMAGED: {file}: {} {fault}", counted(*bodies, "body is", "bodies are")));
         }
         lines.extend(self.summary());
-        lines.extend(self.error.iter().map(|error| format!("ERROR: {error}")));
+        lines.extend(self.error_text().map(|error| format!("ERROR: {error}")));
         lines.push(if self.is_valid() { "AOF is valid" } else { "AOF is not valid" }.to_owned());
         lines.join("\n")
     }
@@ -129,7 +137,7 @@ impl Report {
             .collect();
         json!({
             "valid": self.is_valid(),
-            "error": self.error,
+            "error": self.error_text(),
             "files": self.files.iter().map(|(file, size)| json!({"file": file, "bytes": size}))
                 .collect::<Vec<_>>(),
             "bytes": self.found.bytes,

@@ -143,6 +143,14 @@ pub fn signal(server: &Server, name: &str) {
     kill(pid_of(&server.child), signal).expect("the process lives");
 }
 
+/// Sets the size beyond which the server's files cannot grow. Needs `prlimit`.
+pub fn limit_files(server: &Server, bytes: &str) {
+    let limited = Command::new("prlimit")
+        .args(["--pid", &server.child.id().to_string(), &format!("--fsize={bytes}:")])
+        .status();
+    assert!(limited.expect("prlimit runs").success());
+}
+
 pub fn pid_of(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed())
 }

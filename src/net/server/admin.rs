@@ -64,11 +64,14 @@ impl Server {
         if self.storage.is_loading() {
             return Ok(());
         }
+        if !self.storage.has_aof() {
+            self.storage.begin_incomplete_aof(&self.engine, &self.config, self.reactor.now())?;
+        }
         self.turn_off_aof();
         let result = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now());
         if result.is_err()
             && self.config.appendonly
-            && let Err(error) = self.turn_on_aof(Purpose::Permanent)
+            && let Err(error) = self.turn_on_aof(Purpose::Resumed)
         {
             tracing::error!(%error, "the append-only file cannot be written any more");
         }

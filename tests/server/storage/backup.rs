@@ -22,13 +22,13 @@ fn tool(dir: &Path, args: &str) -> Outcome {
     finish(command, b"")
 }
 
-fn succeed(dir: &Path, args: &str) -> String {
+pub fn succeed(dir: &Path, args: &str) -> String {
     let outcome = tool(dir, args);
     assert_eq!(outcome.code, Some(0), "{args}: {outcome:?}");
     outcome.stdout
 }
 
-fn assert_fails(dir: &Path, args: &str, cause: &str) {
+pub fn assert_fails(dir: &Path, args: &str, cause: &str) {
     let outcome = tool(dir, args);
     assert!(outcome.code == Some(1) && outcome.stdout.contains(cause), "{args}: {outcome:?}");
 }

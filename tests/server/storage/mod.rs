@@ -8,6 +8,7 @@ pub mod backup;
 pub mod check_aof;
 pub mod check_aof_single;
 pub mod full_disk;
+pub mod incomplete_aof;
 pub mod policies;
 pub mod releases;
 pub mod spill;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use super::{AofError, Load, OpenFile, lock, origin, place, policy};
+use super::{AofError, Load, OpenFile, chain_and_next_number, lock, origin, place, policy};
 use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Names, Origin, Rewriter};
 use crate::config::{Configuration, Setting};
 use crate::disk::OsFiles;
@@ -32,6 +32,8 @@ pub(in crate::net) enum Purpose {
     Permanent,
     /// To write one base with all jobs of this process, and then turn off again.
     Once,
+    /// Like `Permanent`, but nothing has changed since the AOF was turned off, so its files lack no job.
+    Resumed,
 }
 
 impl Storage {
@@ -89,17 +91,29 @@ impl Storage {
             return Ok(stays.then_some(Persistence::On));
         }
         let (now, waker) = (reactor.now(), reactor.waker());
-        // This block releases the lock again, because `OpenFile::turn_on` takes it itself.
-        {
-            let (files, names) = self.aof_location(engine, config)?;
-            let _lock = lock(&files, &names)?;
-            self.set_unknown_files_aside(engine, config, now)?;
+        if purpose != Purpose::Resumed {
+            self.begin_incomplete_aof(engine, config, now)?;
         }
         self.spill.open(self.aof_location(engine, config)?, engine, waker)?;
         let mut file = OpenFile::turn_on(config, self.aof_location(engine, config)?, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
         self.aof.file = Some(Box::new(file));
         Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
+    }
+
+    /// Prepares the directory for the jobs of a process that has run without an AOF: sets unknown files aside, and marks the
+    /// AOF as incomplete until its next base. Call this before creating a log, which would pass for a whole AOF.
+    pub(in crate::net) fn begin_incomplete_aof(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(), AofError> {
+        let (mut files, names) = self.aof_location(engine, config)?;
+        let _lock = lock(&files, &names)?;
+        self.set_unknown_files_aside(engine, config, now)?;
+        let (_, number) = chain_and_next_number(&mut files, &names)?;
+        files.create(&names.incomplete_marker(number)).and_then(|_| files.sync_dir()).map_err(AofError::Io)
     }
 
     /// Writes and syncs the pending records and closes the AOF, blocking on the disk. Returns whether all records are
@@ -125,9 +139,7 @@ impl Storage {
         let (mut files, names) = self.aof_location(engine, config)?;
         let _lock = lock(&files, &names)?;
         self.set_unknown_files_aside(engine, config, now)?;
-        let listed = files.list().map_err(AofError::Io)?;
-        let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
-        let number = chain.logs.last().map_or(1, |last| last + 1);
+        let (chain, number) = chain_and_next_number(&mut files, &names)?;
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
         rewriter.allow_references(engine.segments().exist());
         // Each file gets its own header, with its own random salt.

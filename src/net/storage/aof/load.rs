@@ -127,9 +127,12 @@ impl Load {
     }
 
     /// Whether records are missing that may already have been confirmed to a client or a node.
-    fn is_incomplete(&self) -> bool {
+    fn has_lost_records(&self) -> bool {
         let summary = self.loader.summary();
-        summary.damage_count > 0 || !summary.tails.is_empty() || self.has_lost_bodies
+        summary.damage_count > 0
+            || !summary.tails.is_empty()
+            || self.has_lost_bodies
+            || self.loader.is_incomplete()
     }
 
     /// Fails if a segment to which the loaded jobs refer is missing or wrong.
@@ -149,6 +152,11 @@ impl Load {
                 places = summary.damage_count,
                 "jobs of this node may be missing; other nodes are asked for those of which they hold replicas, and \
                  BGREWRITEAOF rewrites the file without the damage"
+            );
+        }
+        if self.loader.is_incomplete() {
+            tracing::warn!(
+                "the append-only file is incomplete: jobs from before it was turned on may be missing"
             );
         }
         if summary.unknown > 0 {
@@ -196,7 +204,7 @@ impl Storage {
         let requeueing = if config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
         reactor.tick();
         let queued = engine.finish_restore(reactor.now(), requeueing);
-        if load.loader.files().is_empty() {
+        if load.loader.files().is_empty() || load.loader.is_incomplete() {
             engine.note_missing_aof();
         }
         tracing::info!(
@@ -205,13 +213,13 @@ impl Storage {
             counted(engine.job_count(), "job", "jobs"),
             load.begin.elapsed().as_secs_f64()
         );
-        let incomplete = load.is_incomplete();
+        let has_lost_records = load.has_lost_records();
         if config.appendonly {
             self.continue_writing(*load, engine, config, reactor)?;
         } else {
             self.note_known_files(engine, config);
         }
-        Ok(incomplete)
+        Ok(has_lost_records)
     }
 
     /// Opens the loaded AOF for appending, and requests a rewrite if the load has made one necessary.
@@ -224,6 +232,7 @@ impl Storage {
     ) -> Result<(), AofError> {
         let truncated = load.loader.summary().tails.first().map(|tail| tail.at);
         let is_damaged = load.loader.summary().damage_count > 0;
+        let is_incomplete = load.loader.is_incomplete();
         let origin = origin(engine.me(), reactor.now())?;
         let mut ready = load.loader.finish(config.aof_load_truncated, origin).map_err(AofError::Load)?;
         let has_spilled = load.spill.as_ref().is_some_and(LoadSpill::has_segments);
@@ -236,6 +245,10 @@ impl Storage {
         }
         let policy = policy(config.appendfsync);
         let mut file = OpenFile::start(ready, load.files, policy, load.lock, reactor.waker())?;
+        if is_incomplete {
+            file.awaits_base = true;
+            file.rewrites.ask();
+        }
         // The files may still refer to segments that the engine considers unused. Keep those until a rewrite.
         let has_skipped = engine.segments_mut().take_skipped_references();
         if (has_skipped || is_damaged) && engine.segments().exist() {

@@ -90,7 +90,7 @@ pub(in crate::net) struct OpenFile {
     health: health::WriterHealth,
     write_clock: super::WriteClock,
     rewrites: Rewrites,
-    /// Whether the AOF was just turned on, and the base with the jobs that existed then is not finished yet.
+    /// Whether the AOF was turned on, by this process or an earlier one, and its first base is not finished yet.
     awaits_base: bool,
     /// Whether BGREWRITEAOF turned the AOF on for a single rewrite, after which it is turned off again.
     once: bool,
@@ -143,6 +143,14 @@ pub(in crate::net) fn place(config: &Configuration) -> Result<(OsFiles, Names), 
 
 pub(in crate::net) fn lock(files: &OsFiles, names: &Names) -> Result<Lock, AofError> {
     Lock::take(&files.path(&names.lock())).map_err(AofError::Lock)
+}
+
+/// Returns the files that make up the AOF in a directory, and the number of the log that follows them.
+fn chain_and_next_number(files: &mut OsFiles, names: &Names) -> Result<(Chain, u64), AofError> {
+    let listed = files.list().map_err(AofError::Io)?;
+    let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
+    let number = chain.logs.last().map_or(1, |last| last + 1);
+    Ok((chain, number))
 }
 
 /// Returns the header fields for a new file, with a random salt.
@@ -223,9 +231,7 @@ impl OpenFile {
         waker: &Arc<Waker>,
     ) -> Result<OpenFile, AofError> {
         let lock = lock(&files, &names)?;
-        let listed = files.list().map_err(AofError::Io)?;
-        let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
-        let number = chain.logs.last().map_or(1, |last| last + 1);
+        let (chain, number) = chain_and_next_number(&mut files, &names)?;
         let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
         rewriter.allow_references(engine.segments().exist());
         let origin = origin(engine.me(), now)?;
