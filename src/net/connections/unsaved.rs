@@ -1,5 +1,5 @@
-//! Replies that wait for a disk write. They are replaced by errors if saving the node table fails or the AOF
-//! stalls.
+//! Replies that wait for a disk write. They are replaced by errors if saving the node table fails or the records
+//! of the AOF are overdue.
 //!
 //! The node table, `nodes.conf`, also stores policies and users.
 
@@ -81,7 +81,7 @@ impl Connections {
         }
     }
 
-    /// Closes the connections whose replies wait for a stalled AOF, and sends the error `text` in place of the
+    /// Closes the connections whose replies wait for records of the AOF, and sends the error `text` in place of the
     /// replies. They would otherwise wait beyond every timeout. Returns their pending requests, which the engine
     /// must cancel.
     #[must_use]
@@ -89,7 +89,7 @@ impl Connections {
         let mut withdrawn = Vec::new();
         for slot in self.awaiting_aof.clone() {
             let Some(client) = self.get_mut(slot) else { continue };
-            if !matches!(client.output_state, OutputState::Held(hold) if !storage.allows(hold)) {
+            if !matches!(client.output_state, OutputState::Held(hold) if storage.awaits_records(hold)) {
                 continue;
             }
             // Close without an error in two cases: jobs are requeued only if no bytes are written in their place,

@@ -27,8 +27,9 @@ const CHANGE_COST: usize = 8;
 /// The most notices that are passed to the engine in one step, so that their jobs and effects fit in the L1 cache.
 const NOTICES_AT_ONCE: usize = 64;
 
-/// The error that replaces replies which wait for a hung disk. `MISCONF` would wrongly imply that nothing was done.
+/// The errors that replace replies whose records are overdue. `MISCONF` would wrongly imply that nothing was done.
 const DISK_HANGS: &str = "IOERR The disk of this node does not answer. The unanswered commands may have taken effect; repeat them at another node";
+const DISK_FAILS: &str = "IOERR This node cannot write to its disk. The unanswered commands may have taken effect; repeat them at another node";
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]
@@ -178,11 +179,16 @@ impl Server {
     pub(super) fn check_writer(&mut self) {
         let Some(is_failing) = self.storage.update_health(self.reactor.now()) else { return };
         self.step(Input::Control(Control::DiskFailing(is_failing)));
-        if self.storage.stall() == Some(Stall::Writes) {
-            let requests = self.connections.fail_held(&self.storage, DISK_HANGS);
-            self.cancel(requests);
-        }
         self.update_conditions();
+    }
+
+    /// Sends an error to the clients whose replies wait for the AOF, while its records are overdue.
+    #[cold]
+    fn fail_held_replies(&mut self) {
+        let text = if self.storage.stall() == Some(Stall::Writes) { DISK_HANGS } else { DISK_FAILS };
+        let requests = self.connections.fail_held(&self.storage, text);
+        self.cancel(requests);
+        self.flush_dirty();
     }
 
     /// Continues saving the node table, blocking on the disk for at most `timeout`.
@@ -208,7 +214,8 @@ impl Server {
         self.storage.nodes_file_failure().is_none()
     }
 
-    /// Sends the replies and messages that waited for AOF records which are now stored.
+    /// Sends the replies and messages that waited for AOF records which are now stored. Fails the replies whose records are
+    /// overdue.
     pub(in crate::net) fn release_held(&mut self) {
         if !self.holds_any_output() {
             return;
@@ -218,6 +225,9 @@ impl Server {
         if self.holds_any_output() {
             self.storage.await_progress();
             self.release_stored_output();
+            if self.storage.has_overdue_records() {
+                self.fail_held_replies();
+            }
         }
     }
 

@@ -552,7 +552,8 @@ fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
     let pid = server.child.id().to_string();
     let raised = Command::new("prlimit").args(["--pid", &pid, "--fsize=unlimited"]).status();
     assert!(raised.expect("prlimit runs").success());
-    confirmed.push(text(&producer.reply()));
+    // The reply waits for its record until that is overdue.
+    confirmed.extend(Some(text(&producer.reply())).filter(|reply| !reply.starts_with("IOERR")));
     wait_until("it is over", || info(&mut operator, "aof_last_write_status") == "ok");
     confirmed.push(text(&worker.run("ADDJOB q more 0")));
     server.child.kill().expect("it runs");

@@ -13,7 +13,7 @@ use crate::limits::memory_relief::{ids_of, pipeline};
 use crate::storage::aof::{self, kill};
 use crate::storage::spill::{add, body, segments, take};
 use crate::support::{Connection, Scratch, Server, lacks, run_again, runs_again, skip_without};
-use crate::tools::{info, info_number, text, wait_until};
+use crate::tools::{freeze, info, info_number, text, wait_until, words};
 
 /// A tmpfs in this process's own mount namespace.
 pub struct SmallDisk(Scratch);
@@ -205,6 +205,25 @@ fn a_node_starts_on_a_disk_that_another_program_has_filled_and_recovers_when_dra
     kill(server);
     let (_server, mut client) = start(&disk, "");
     assert_eq!(["QLEN q", "QLEN other"].map(|line| client.run(line)), [0, 1].map(Value::Int));
+}
+
+#[test]
+fn the_job_that_meets_a_disk_filled_by_another_program_is_answered() {
+    let Some(disk) = SmallDisk::mount("4m") else { return };
+    let (server, mut client) = start(&disk, "");
+    // These do not fit into the ballast, so the node cannot help itself.
+    add(&mut client, "q", 0..500, "");
+    let line = format!("ADDJOB q {} 0", "x".repeat(9000));
+    // The job runs before the server can measure the disk again.
+    let frozen = freeze(&server);
+    disk.fill();
+    client.send(&words(&line));
+    drop(frozen);
+    assert!(text(&client.reply()).starts_with("IOERR"));
+    let mut client = server.connect();
+    assert!(text(&client.run(&line)).starts_with("MISCONF"));
+    fs::remove_file(disk.path().join("filler")).expect("it exists");
+    wait_until("jobs are accepted", || !ids_of(&client.run(&line)).is_empty());
 }
 
 #[test]

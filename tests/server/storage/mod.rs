@@ -7,6 +7,7 @@ pub mod aof_kill;
 pub mod backup;
 pub mod check_aof;
 pub mod check_aof_single;
+pub mod failed_writes;
 pub mod full_disk;
 pub mod incomplete_aof;
 pub mod policies;

@@ -173,8 +173,13 @@ impl Storage {
     /// Whether output with this hold may be sent. A change to the node table is settled once it is saved, or
     /// once the failure to save it has been reported.
     pub(in crate::net) fn allows(&self, hold: Hold) -> bool {
-        hold.table() <= self.nodes.settled()
-            && self.aof.file.as_ref().is_none_or(|file| file.progress().allows(hold))
+        hold.table() <= self.nodes.settled() && !self.awaits_records(hold)
+    }
+
+    /// Whether output with this hold waits for the AOF, and not only for the node table.
+    #[inline]
+    pub(in crate::net) fn awaits_records(&self, hold: Hold) -> bool {
+        self.aof.file.as_ref().is_some_and(|file| !file.progress().allows(hold))
     }
 
     /// Tells the engine how far the writer has got, if the engine waits for that.

@@ -1,4 +1,7 @@
 //! Detects whether the AOF can be written. An overdue write counts as failed, because a hanging disk reports no error.
+//!
+//! Replies wait for records until those are overdue, whether the disk hangs or keeps reporting an error. A brief error, such
+//! as a full disk that the ballast relieves, therefore fails no command that has already run.
 
 use super::OpenFile;
 use crate::aof::{Failure, SyncPolicy};
@@ -19,7 +22,7 @@ const SYNC_TIMEOUT: Millis = Millis(6000);
 pub(super) struct WriterHealth {
     /// The error that the writer has reported.
     error: Option<Failure>,
-    /// Times the records until they are as durable as `appendfsync` requires.
+    /// Times the records until they are as durable as `appendfsync` requires, or during an error until they are synced.
     writes: Watchdog,
     /// Times the background sync of `appendfsync everysec`.
     syncs: Watchdog,
@@ -42,11 +45,17 @@ impl OpenFile {
             if status.health.needs_rewrite(self.rewrites.running().is_some()) {
                 self.rewrites.ask();
             }
-            self.health = WriterHealth { error: status.health.failure().cloned(), ..WriterHealth::default() };
+            let error = status.health.failure().cloned();
+            // One error that follows another does not restart the timer.
+            let is_lasting = error.is_some() && self.health.error.is_some();
+            let writes = if is_lasting { self.health.writes } else { Watchdog::default() };
+            self.health = WriterHealth { error, writes, syncs: Watchdog::default() };
         }
-        let was_stalled = self.health.writes.is_overdue();
-        if self.health.error.is_none() {
-            let progress = self.progress();
+        let (was_stalled, progress) = (self.health.writes.is_overdue(), self.progress());
+        if self.health.error.is_some() {
+            // After a failed sync all records may be written, while replies to SYNC still wait for them.
+            self.health.writes.check(self.submitted.0, progress.durable.0, WRITE_TIMEOUT, now);
+        } else {
             let (submitted, safe) = (self.submitted.0, progress.safe().0);
             let allowance =
                 Millis(WRITE_TIMEOUT.0 + submitted.saturating_sub(safe) / SLOWEST_BYTES_PER_MILLI);
@@ -98,9 +107,15 @@ impl Storage {
         Some(is_failing)
     }
 
-    /// Returns the overdue operation of the AOF's disk, if any.
+    /// Whether records are overdue, because the disk hangs or keeps failing.
+    #[inline]
+    pub(in crate::net) fn has_overdue_records(&self) -> bool {
+        self.aof.file.as_ref().is_some_and(|file| file.health.writes.is_overdue())
+    }
+
+    /// Returns the overdue operation of a disk that reports no error, if any.
     pub(in crate::net) fn stall(&self) -> Option<Stall> {
-        let health = &self.aof.file.as_ref()?.health;
+        let health = &self.aof.file.as_ref().filter(|file| file.health.error.is_none())?.health;
         if health.writes.is_overdue() {
             Some(Stall::Writes)
         } else {
