@@ -47,6 +47,8 @@ pub(crate) struct Client {
     pub(super) read_closed: bool,
     /// Whether the last read ended inside a large argument, in which case the next request is probably large too.
     pub(super) sends_large_args: bool,
+    /// Whether the client has added a job with a key, which it can resend safely.
+    pub(in crate::net) has_sent_key: bool,
     /// The jobs recently delivered to the client, which may not have reached it yet.
     pub(super) delivered: RecentDeliveries,
     /// How the client disconnected, as far as a socket error has shown.
@@ -210,6 +212,7 @@ impl Client {
             readable: false,
             read_closed: false,
             sends_large_args: false,
+            has_sent_key: false,
             delivered: RecentDeliveries::default(),
             disconnect: Disconnect::Normal,
             counted: 0,

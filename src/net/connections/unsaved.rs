@@ -84,17 +84,24 @@ impl Connections {
     /// Closes the connections whose replies wait for records of the AOF, and sends the error `text` in place of the
     /// replies. They would otherwise wait beyond every timeout. Returns their pending requests, which the engine
     /// must cancel.
+    ///
+    /// The packages resend a job with a key to another node if its reply is lost, but raise an error reply. So a client
+    /// that uses keys gets no error when writes fail, and its job does not fail with them.
     #[must_use]
     pub(in crate::net) fn fail_held(&mut self, storage: &Storage, text: &str) -> Vec<ClientId> {
+        let has_write_error = storage.stall().is_none();
         let mut withdrawn = Vec::new();
         for slot in self.awaiting_aof.clone() {
             let Some(client) = self.get_mut(slot) else { continue };
             if !matches!(client.output_state, OutputState::Held(hold) if storage.awaits_records(hold)) {
                 continue;
             }
-            // Close without an error in two cases: jobs are requeued only if no bytes are written in their place,
+            // Close without an error in two more cases: jobs are requeued only if no bytes are written in their place,
             // and an error cannot follow a partly sent reply.
-            if !client.delivered.is_empty() || client.output.may_be_partly_sent() {
+            if client.has_sent_key && has_write_error
+                || !client.delivered.is_empty()
+                || client.output.may_be_partly_sent()
+            {
                 self.close(slot, Closing::Now);
                 continue;
             }

@@ -323,7 +323,9 @@ impl Server {
         if self.config.http_page {
             self.connections.client_mut(slot).note_fetched_queues(&request);
         }
-        let client = self.connections.client_mut(slot).block();
+        let client = self.connections.client_mut(slot);
+        client.has_sent_key |= matches!(request, Request::AddUnique(_));
+        let client = client.block();
         self.effects.clear();
         self.engine.step(self.reactor.now(), Input::Request { client, request }, &mut self.effects);
         self.perform(Some(requester));

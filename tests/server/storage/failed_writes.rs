@@ -39,7 +39,6 @@ fn waiting_replies_get_an_error(policy: &str) {
         "ADDJOB new x 0 SYNC".to_owned(),
         "ADDJOBS new 0 BODIES x y".to_owned(),
         "MULTI\r\nADDJOB new x 0\r\nEXEC".to_owned(),
-        format!("ACKJOB {} THEN ADDJOB new x 0", ids[0]),
     ];
     let mut clients = send_as_writes_fail(&server, &requests);
     for (client, request) in clients.iter_mut().zip(&requests).skip(1) {
@@ -88,4 +87,21 @@ fn a_waiting_http_request_gets_an_error() {
     limit_files(&http.server, "10000");
     let answer = http.get("/addjob/q/x/0");
     assert!(answer.code == 400 && answer.body.contains(IOERR), "{}: {}", answer.code, answer.body);
+}
+
+/// The packages of all releases resend such a job after a lost connection, and not after an error.
+#[test]
+fn a_client_that_uses_keys_loses_its_connection_instead() {
+    if lacks("prlimit") {
+        return;
+    }
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    let ids = add(&mut server.connect(), "q", 0..20, "");
+    let then = format!("ACKJOB {} THEN ADDJOB new x 0", ids[0]);
+    let requests =
+        ["ADDJOB q x 0 DEDUP disque-resend:1", "ADDJOB q x 0 DEDUP mine", &then].map(str::to_owned);
+    for mut client in send_as_writes_fail(&server, &requests) {
+        assert_eq!(client.rest(), b"");
+    }
 }
