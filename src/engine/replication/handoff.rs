@@ -19,7 +19,7 @@
 use super::ends::collect;
 use super::images::possible_receivers;
 use super::outcome::known_end;
-use super::{Replicator, holders, ownership, replica_sender, send, unreadable};
+use super::{Replicator, holders, ownership, repair, replica_sender, send, unreadable};
 use crate::bus::{Counts, Notice};
 use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;
@@ -182,6 +182,11 @@ pub(super) fn send_successor_ahead(
             // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
             let unconfirmed_legacy = legacy.intersection(local.nodes.expected_targets()).without(confirmed);
             plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_legacy);
+        }
+        // A leaving holder drops the source without taking the successor, so that must have its replicas first.
+        let leaving = nodes.intersection(local.nodes.departing_holders());
+        if !leaving.is_empty() && repair::needs_repair(local, &local.store.jobs[successor]) {
+            plan.postponed = plan.postponed.union(leaving);
         }
     }
     // No successor is live here. It may have gone to a topic, and fanned out.
