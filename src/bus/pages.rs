@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | kind of page | the range of the cursor; a next cursor of 0 ends the listing |
 //! | criteria other than FIND, job IDs | the search text: [`MARK`], then six fields, each after its length in four bytes |
+//! | the mode of a search, which older nodes ignore | the upper half of `most` |
 //! | failure group | a queue row, whose name is a list of extras: texts with the tags 0 to 3, numbers with 4 to 8 |
 //! | activity | the first five numbers of a queue row |
 //! | fingerprints, report | the name of the only queue row |
@@ -15,7 +16,7 @@ use crate::types::criteria::Criteria;
 use crate::types::extras::Tag;
 use crate::types::failure::{FailureGroup, FailureKey};
 use crate::types::pages::{Answer, Matches, Page, PageRequest, Report};
-use crate::types::search::Search;
+use crate::types::search::{Mode, Search};
 use crate::types::{Activity, Extras, JobId, JobSearch, Piece, QueueFigures, UnixMillis};
 
 // The first cursor of each kind of page without a search. Tallies begin at 0.
@@ -31,6 +32,10 @@ const NODE_REPORT: u64 = u64::MAX;
 const FIRST_OUTCOME: u64 = 1 << 62;
 /// A cursor past the last job of any node. It makes an older node skip the search for a list of IDs as text.
 const BEYOND_ALL_JOBS: u64 = (1 << 32) - 1;
+
+/// The upper 16 bits of a search's `most` for each mode. Older nodes limit `most` to one page, and ignore it in ORDER.
+const MODES: [(Mode, u32); 3] =
+    [(Mode::ByPriority, 0xd101), (Mode::ReportsUnknownName, 0xd102), (Mode::Prefix, 0xd103)];
 
 const MARK: &[u8] = b"\0\xffdisque-criteria\0";
 
@@ -140,7 +145,9 @@ impl Answer {
 
 impl Search {
     pub(crate) fn to_wire(&self) -> JobSearch<'static> {
-        let Search { ref queue, dead, states, ref criteria, latest_first, after, before, most } = *self;
+        let Search { ref queue, dead, states, ref criteria, latest_first, after, before, most, mode } = *self;
+        let mark = MODES.iter().find(|(known, _)| *known == mode);
+        let most = mark.map_or(most, |(_, mark)| mark << 16 | most.min(0xffff));
         let text = if criteria.is_extended() { marked_text(criteria) } else { criteria.find.clone() };
         JobSearch {
             queue: queue.clone().map(Into::into),
@@ -159,6 +166,8 @@ impl Search {
     pub(crate) fn from_wire(search: &JobSearch<'_>) -> Search {
         let JobSearch { ref queue, dead, states, ref text, latest_first, after, before, most } = *search;
         let criteria = parse_marked_text(text).unwrap_or_else(|| Criteria::finding(text));
+        let marked = MODES.iter().find(|(_, mark)| *mark == most >> 16);
+        let (mode, most) = marked.map_or((Mode::Plain, most), |(mode, _)| (*mode, most & 0xffff));
         Search {
             queue: queue.as_deref().map(Vec::from),
             dead,
@@ -168,6 +177,7 @@ impl Search {
             after,
             before,
             most,
+            mode,
         }
     }
 }

@@ -31,10 +31,30 @@ pub struct Search {
     pub before: Option<Place>,
     /// The maximum number of matches to return, counted from the first.
     pub most: u32,
+    pub(crate) mode: Mode,
+}
+
+/// What a search asks of a node in addition. Nodes before 0.11.0 ignore it.
+#[cfg(feature = "server")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Plain,
+    /// Sorts waiting jobs by their priority first.
+    ByPriority,
+    /// In a bulk operation: reports if the node has no queue of exactly this name.
+    ReportsUnknownName,
+    /// In a bulk operation: takes the name for a prefix.
+    Prefix,
 }
 
 #[cfg(feature = "server")]
 impl Search {
+    /// Returns the queue's name without its final `*`, if it has one.
+    pub(crate) fn prefix(&self) -> Option<&[u8]> {
+        self.queue.as_deref()?.strip_suffix(b"*")
+    }
+
     /// Whether `place` lies between `after` and `before` in the search's sort order.
     pub(crate) fn is_in_range(&self, place: Place) -> bool {
         is_between(place, [self.after, self.before], self.latest_first)

@@ -29,12 +29,12 @@ use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
 use crate::types::after;
 use crate::types::extras::{
-    CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, LAST_ERROR, RESULT, RUN_TIME,
+    CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, LAST_ERROR, PRIORITY, RESULT, RUN_TIME,
 };
 use crate::types::failure::{self, LastFailure};
 use crate::types::ownership::Stage;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
-use crate::types::search::Search;
+use crate::types::search::{Mode, Search};
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, NodeId, NodeIndex, NodeSet, Piece, Place,
     QueueFigures, Span32, SpilledBody, UnixMillis, attempts, callback, error_text,
@@ -256,23 +256,17 @@ fn page_of_states(store: &Store, ids: &[JobId]) -> Answer {
 
 /// Builds a page of the unfinished jobs that match the search.
 fn page_of_jobs(local: &Local, cursor: u64, search: &Search, reads: &BodyReads) -> Answer {
-    // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
-    let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
-    let any_queue = Search { queue: None, ..search.clone() };
-    let matcher =
-        JobMatcher::new(local, if prefix.is_some() { &any_queue } else { search }, reads).for_dashboard();
-    let queue_of = |job: &Job| {
-        dead_letter_source(local.store.jobs.extras(job)).unwrap_or(local.store.queues.name(job.queue))
-    };
+    let matcher = JobMatcher::new(local, search, reads).for_dashboard();
     let slots = if search.criteria.is_empty() { JOBS } else { JOBS_READ };
     let mut matches = 0;
     let mut listed: Vec<(Place, JobIndex)> = Vec::new();
     let next = local.store.jobs.scan(cursor, slots, |index, job| {
-        if prefix.is_none_or(|prefix| job.queue != QueueId::NONE && queue_of(job).starts_with(prefix))
-            && let Some(time) = matcher.sort_time_if_match(local, job)
-        {
+        if let Some(time) = matcher.sort_time_if_match(local, job) {
             matches += 1;
-            let place = (time.0, job.id);
+            let priority = || local.store.jobs.extras(job).integer(PRIORITY).unwrap_or_default();
+            let key =
+                if search.mode == Mode::ByPriority { key_by_priority(priority(), time) } else { time.0 };
+            let place = (key, job.id);
             if search.is_in_range(place) {
                 listed.push((place, index));
             }
@@ -297,6 +291,18 @@ fn page_of_jobs(local: &Local, cursor: u64, search: &Search, reads: &BodyReads) 
         found(&local.store, Ctime(at), index, body, SpilledBody::HEAD)
     });
     Answer { page: Page::Jobs(Matches { count: matches, jobs: jobs.collect() }), next }
+}
+
+/// Returns the sort key of a waiting job. Without a priority it is the creation time, as older nodes compute it for all
+/// jobs. The keys of higher priorities lie before all such times, and those of lower ones after them.
+fn key_by_priority(priority: i64, created: Ctime) -> u64 {
+    // The creation time is kept in milliseconds, which fit in 44 bits.
+    let key = |rank: u64| rank << 44 | created.millis().0 & ((1 << 44) - 1);
+    match priority {
+        0 => created.0,
+        1.. => key((i16::MAX as u64).saturating_sub(priority.unsigned_abs())),
+        _ => 1 << 62 | key(priority.unsigned_abs()),
+    }
 }
 
 /// Builds a page of completion records. A record that names no queue is found only by a search of all queues.

@@ -12,13 +12,13 @@ use crate::engine::api::JobState;
 use crate::engine::api::request::states::JobStates;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::derived::dead_letter_source;
+use crate::engine::store::derived::{dead_letter_source, derived_suffix, is_derived_queue_hidden_from};
 use crate::engine::store::{BodyReads, Job, Phase};
 use crate::types::RetainedJob;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT};
 use crate::types::failure::{self, LastFailure};
-use crate::types::search::Search;
+use crate::types::search::{Mode, Search};
 use crate::types::text_search::Needle;
 use crate::types::{Ctime, Extras, Filter, FilterError, JobId, JsonBody, NodeSet};
 
@@ -38,6 +38,8 @@ pub(crate) struct JobMatcher<'a> {
     is_for_dashboard: bool,
     /// The queue that the jobs are in. Dead letters are selected by the queue that they come from instead.
     queue: Option<QueueId>,
+    /// What the names of the queues begin with, if the search's name stands for a prefix.
+    prefix: Option<&'a [u8]>,
     reachable: NodeSet,
     needle: Option<Needle>,
     filter: Option<Result<Filter, FilterError>>,
@@ -62,13 +64,15 @@ impl<'a> JobMatcher<'a> {
         let split = |text: &'a [u8]| {
             text.iter().position(|byte| *byte == b'=').map(|at| (&text[..at], &text[at + 1..]))
         };
-        let queue = search.queue.as_deref().filter(|_| !search.dead);
+        let prefix = search.prefix().filter(|_| search.mode == Mode::Prefix);
+        let queue = search.queue.as_deref().filter(|_| !search.dead && prefix.is_none());
         JobMatcher {
             search,
             find,
             states: JobStates::from_bits(search.states),
             is_for_dashboard: false,
             queue: queue.map(|name| local.store.queues.find(name).unwrap_or(QueueId::NONE)),
+            prefix,
             reachable: local.nodes.query_recipients(),
             needle: (!contains.is_empty()).then(|| Needle::new(contains)),
             filter: (!criteria.filter.is_empty()).then(|| Filter::parse(&criteria.filter)),
@@ -79,8 +83,10 @@ impl<'a> JobMatcher<'a> {
         }
     }
 
+    /// Adapts the matcher to the dashboard, for which a name that ends with `*` is always a prefix.
     pub(super) fn for_dashboard(self) -> JobMatcher<'a> {
-        JobMatcher { is_for_dashboard: true, ..self }
+        let prefix = self.search.prefix();
+        JobMatcher { is_for_dashboard: true, queue: self.queue.filter(|_| prefix.is_none()), prefix, ..self }
     }
 
     /// Returns the time by which the job is sorted, or `None` if the search does not find it on this node.
@@ -96,7 +102,7 @@ impl<'a> JobMatcher<'a> {
         let is_found = self.states.admits(state, selected_part)
             && (state, selected_part) != (JobState::Active, None)
             && (finds_records || !local.store.is_schedule_record(job))
-            && self.admits_origin(dead_letter_source(extras))
+            && self.admits_names(local, job)
             && (self.search.criteria.is_empty() || self.meets_criteria(job, extras));
         is_found.then(|| time_of(job, part, local.store.now))
     }
@@ -105,8 +111,7 @@ impl<'a> JobMatcher<'a> {
     /// responsible for it.
     pub(crate) fn failure_patterns(&self, local: &Local, job: &Job) -> Vec<Vec<u8>> {
         let extras = local.store.jobs.extras(job);
-        let is_of_queue = self.queue.is_none_or(|queue| queue == job.queue)
-            && self.admits_origin(dead_letter_source(extras));
+        let is_of_queue = self.queue.is_none_or(|queue| queue == job.queue) && self.admits_names(local, job);
         if !is_of_queue || job.phase == Phase::Ended {
             return Vec::new();
         }
@@ -140,16 +145,24 @@ impl<'a> JobMatcher<'a> {
             && self.needle.as_ref().is_none_or(|needle| texts().any(|text| needle.is_in(text)))
     }
 
-    /// Returns whether the search accepts a job with this `origin`: a dead letter's source queue, or `None` for other
-    /// jobs.
-    fn admits_origin(&self, origin: Option<&[u8]>) -> bool {
-        match origin {
-            Some(origin) if self.search.dead => {
+    /// Returns whether the search accepts a job by the prefix of its queue, and a dead letter by its source queue.
+    fn admits_names(&self, local: &Local, job: &Job) -> bool {
+        let own_queue = || local.store.queues.name_of(job).unwrap_or_default();
+        match (dead_letter_source(local.store.jobs.extras(job)), self.prefix) {
+            (None, prefix) => {
+                !self.search.dead && prefix.is_none_or(|prefix| own_queue().starts_with(prefix))
+            }
+            (Some(origin), Some(prefix)) if self.search.dead => origin.starts_with(prefix),
+            (Some(origin), None) if self.search.dead => {
                 self.search.queue.as_deref().is_none_or(|queue| queue == origin)
             }
-            // Other searches find a dead letter only if they name the queue that it is in.
-            Some(_) => self.search.queue.is_some(),
-            None => !self.search.dead,
+            // Other searches find a dead letter only if they name the queue that it is in, at least up to its suffix.
+            (Some(_), None) => self.search.queue.is_some(),
+            (Some(_), Some(prefix)) => {
+                own_queue().starts_with(prefix)
+                    && derived_suffix(own_queue()).is_some()
+                    && !is_derived_queue_hidden_from(prefix, own_queue())
+            }
         }
     }
 
