@@ -18,7 +18,7 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
     ..ArgDoc::optional(
         "queue STATE state",
         ArgType::Text,
-        "all waiting, delayed, retrying, working or dead jobs of a queue (* for all), on all nodes; \
+        "all waiting, delayed, retrying, working or dead jobs of a queue, or of a prefix followed by *, on all nodes; \
          append FIND text to search IDs, keys, attributes, last errors and the start of bodies, \
          or CONTAINS text, WHERE filter, ERROR exception or IDS id,id,…",
     )

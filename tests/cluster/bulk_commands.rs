@@ -1,5 +1,6 @@
 //! ENQUEUE IN and CANCEL IN: one node is told, and all see to their jobs.
 
+use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::net::Net;
@@ -87,4 +88,51 @@ fn a_frozen_node_makes_a_bulk_command_partial() {
     let client = net.send(0, "ENQUEUE IN q STATE retrying");
     let answer = net.await_answer(0, client, Millis(10_000)).expect("an answer");
     assert!(answer.starts_with("-PARTIAL ") && answer.contains("1 node did not answer"), "{answer}");
+}
+
+/// Adds a delayed job to `api.a`, `api.b` and `other`, each only at one node.
+fn cluster_with_customers() -> Net {
+    let mut net = Net::cluster(3);
+    for (place, queue) in ["api.a", "api.b", "other"].into_iter().enumerate() {
+        net.add_job(place, &format!("ADDJOB {queue} x 0 REPLICATE 1 DELAY 900"));
+    }
+    net
+}
+
+#[test]
+fn a_prefix_selects_its_queues_on_all_nodes() {
+    let mut net = cluster_with_customers();
+    assert_eq!(net.call(2, "ENQUEUE IN api.* STATE delayed"), ":2");
+    assert_eq!(net.call(2, "CANCEL IN api.* STATE waiting"), ":2");
+    assert_eq!(net.call(2, "CANCEL IN * STATE delayed"), ":1");
+}
+
+#[test]
+fn a_queue_with_exactly_the_name_of_a_prefix_is_meant_whichever_node_has_it() {
+    let mut net = cluster_with_customers();
+    net.add_job(0, "ADDJOB api.* x 0 REPLICATE 1");
+    assert_eq!(net.call(2, "CANCEL IN api.* STATE delayed"), ":0");
+    assert_eq!(net.call(2, "CANCEL IN api.* STATE waiting"), ":1");
+    assert_eq!(net.call(2, "CANCEL IN api.* STATE delayed"), ":0", "the queue is empty, but still exists");
+}
+
+#[test]
+fn a_prefix_is_refused_beside_a_node_that_takes_it_for_a_name() {
+    let mut net = cluster_with_customers();
+    // Releases up to 0.10.0 never say that they have no queue of that name.
+    net.lose =
+        Some(Box::new(|from, _, message| from == 1 && matches!(message, Message::OrderIncomplete { .. })));
+    let refusal = net.call(0, "CANCEL IN api.* STATE delayed");
+    assert!(refusal.starts_with("-ERR A node of the cluster is too old"), "{refusal}");
+    net.add_job(1, "ADDJOB api.* x 0 REPLICATE 1 DELAY 900");
+    assert_eq!(net.call(0, "CANCEL IN api.* STATE delayed"), ":1");
+    assert_eq!(net.call(0, "CANCEL IN * STATE delayed"), ":3");
+}
+
+#[test]
+fn a_prefix_beside_a_frozen_node_reaches_the_others_and_is_partial() {
+    let mut net = cluster_with_customers();
+    net.freeze(1);
+    let answer = net.call_within(2, "CANCEL IN api.* STATE delayed", Millis(10_000));
+    assert!(answer.starts_with("-PARTIAL 1 ") && answer.contains("1 node did not answer"), "{answer}");
 }

@@ -465,7 +465,7 @@ messages! {
         /// Whether it has skipped a job because the filter needs a body that cannot be read.
         is_partial: bool,
     } = SHIPPED(25), EXTENSIONS, Immediate;
-    /// The sender has left out jobs that ORDER asked for. Precedes its ORDERDONE.
+    /// The sender has left out jobs that ORDER asked for, or says whether it has the queue. Precedes its ORDERDONE.
     OrderIncomplete {
         /// The ID of the bulk operation.
         request: u64,

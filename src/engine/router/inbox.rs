@@ -274,7 +274,9 @@ impl Engine {
             Message::Shipped { queue, is_partial } => {
                 features.moves.shipment_ended(&mut local.store, sender, &queue, is_partial)
             }
-            Message::OrderIncomplete { request, cause } => features.bulk.incomplete_message(request, cause),
+            Message::OrderIncomplete { request, cause } => {
+                features.bulk.incomplete_message(sender, request, cause)
+            }
             Message::Withdrawn { job, others } => replicator.batch_withdrawn(&mut local.store, job, &others),
             Message::DeletionsStored { until, digest } => {
                 features.deletions.confirmed_by(local, sender, (until, digest), out)

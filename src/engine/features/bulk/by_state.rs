@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use super::error_group::GroupSearch;
 use super::moving::{self, MOST_IN_TRANSIT};
+use super::names::{self, Meaning, NameReports};
 use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::internal::Message;
 use crate::engine::api::reply::PartialCause;
@@ -24,7 +25,7 @@ use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Cause, Job, JobScan, Phase};
-use crate::types::search::Search;
+use crate::types::search::{Mode, Search};
 use crate::types::{Ctime, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many tasks run at the same time.
@@ -41,6 +42,10 @@ const READ_TIMEOUT: Millis = Millis(10_000);
 const TIMEOUT: Millis = Millis(60_000);
 /// The memory limit for queued tasks. It allows about 20,000 with short names and search texts.
 const MOST_WAITING_BYTES: usize = 4 << 20;
+
+/// The causes in ORDERINCOMPLETE with which a node answers [`Mode::ReportsUnknownName`]. They omit no job.
+const HAS_QUEUE: u64 = 5;
+const HAS_NO_QUEUE: u64 = 6;
 
 /// Why a node has skipped jobs. The numbers are part of the bus protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +92,12 @@ struct Operation {
     /// How many jobs it names by their IDs, if it does. It is then complete as soon as that many are handled.
     named: Option<u64>,
     tally: Tally,
+    /// While it runs for the exact name: the command, its deadline, and what the nodes say about that name.
+    maybe_prefix: Option<Box<(BulkCall, UnixMillis, NameReports)>>,
 }
+
+/// A command that is to start, with its user, its deadline and the nodes that may be asked.
+type Start = (BulkCall, Option<UserName>, UnixMillis, NodeSet);
 
 /// This node's part of one operation.
 #[derive(Debug)]
@@ -133,12 +143,14 @@ pub(crate) struct BulkOperations {
     waiting_bytes: usize,
     counts: Gather<Operation>,
     turns: Turns,
+    /// The operations that are about to run again for a prefix.
+    for_prefixes: Vec<Start>,
 }
 
 impl BulkOperations {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         // Time 0 means at once.
-        let turn = self.turns.is_due().then_some(UnixMillis(0));
+        let turn = (self.turns.is_due() || !self.for_prefixes.is_empty()).then_some(UnixMillis(0));
         self.tasks.iter().map(|task| task.next_at).chain(self.counts.next_deadline()).chain(turn).min()
     }
 
@@ -173,7 +185,7 @@ impl BulkOperations {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        call: BulkCall,
+        mut call: BulkCall,
         user: Option<UserName>,
         out: &mut Effects,
     ) {
@@ -181,29 +193,37 @@ impl BulkOperations {
         if let Some(client) = client {
             local.rt.blocked.insert(client, WaitsFor::Nodes);
         }
+        // Only a client can mean a prefix. `idle-delete` names one queue.
+        let may_be_prefix = client.is_some() && call.search.prefix().is_some();
+        call.search.mode = if may_be_prefix { Mode::ReportsUnknownName } else { Mode::Plain };
         let turn = match &user {
             Some(user) => self.turns.ask(&mut local.store, user, call, deadline),
             None => Turn::Now(call),
         };
         match turn {
-            Turn::Now(call) => self.start(local, replicator, (call, user, deadline), out),
+            Turn::Now(call) => {
+                self.start(local, replicator, (call, user, deadline, local.nodes.members()), out)
+            }
             Turn::Later => {}
-            Turn::Refused => answer(local, client, 0, Some(PartialCause::Busy), out),
+            Turn::Refused => answer(local, client, count_reply(0, Some(PartialCause::Busy)), out),
         }
     }
 
-    /// Starts an operation on all nodes that can be reached, this one included.
+    /// Starts an operation on this node, and on those of `nodes` that can be reached.
     fn start(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        (call, user, deadline): (BulkCall, Option<UserName>, UnixMillis),
+        (call, user, deadline, nodes): Start,
         out: &mut Effects,
     ) {
-        let (BulkCall { client, order, search }, asked) = (call, local.nodes.query_recipients());
+        let maybe_prefix = (call.search.mode == Mode::ReportsUnknownName)
+            .then(|| Box::new((call.clone(), deadline, NameReports::default())));
+        let (BulkCall { client, order, search }, asked) =
+            (call, local.nodes.query_recipients().intersection(nodes));
         let named = search.criteria.job_id().map_or(search.criteria.ids.len() as u64, |_| 1);
         let named = (named > 0).then_some(named);
-        let operation = Operation { client, user, named, tally: Tally::default() };
+        let operation = Operation { client, user, named, tally: Tally::default(), maybe_prefix };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message =
             Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
@@ -221,9 +241,11 @@ impl BulkOperations {
         match self.turns.next_call(&mut local.store) {
             Some((call, user, deadline)) if deadline <= local.store.now => {
                 self.turns.end(&mut local.store, user);
-                answer(local, call.client, 0, Some(PartialCause::Busy), out);
+                answer(local, call.client, count_reply(0, Some(PartialCause::Busy)), out);
             }
-            Some((call, user, deadline)) => self.start(local, replicator, (call, Some(user), deadline), out),
+            Some((call, user, deadline)) => {
+                self.start(local, replicator, (call, Some(user), deadline, local.nodes.members()), out)
+            }
             None => {}
         }
     }
@@ -240,6 +262,10 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         let asked_by = local.nodes.id(sender);
+        if let Some(name) = search.queue.as_deref().filter(|_| search.mode == Mode::ReportsUnknownName) {
+            let cause = if names::has_queue(&local.store, name) { HAS_QUEUE } else { HAS_NO_QUEUE };
+            self.report_cause(local, sender, request, cause, out);
+        }
         local.store.agenda.work_by(local.store.now + PAUSE);
         // For dead letters, fix the latest creation time of the jobs that exist now, in any queue.
         let created_until = if search.dead { local.store.close_generation(b"*") } else { Ctime(u64::MAX) };
@@ -296,7 +322,10 @@ impl BulkOperations {
             local.store.agenda.work_by(local.store.now + PAUSE);
         }
         while let Some(gathered) = self.counts.pop_overdue(local.store.now) {
-            answer_count(local, &mut self.turns, gathered, out);
+            self.finish(local, gathered, out);
+        }
+        if let Some(start) = self.for_prefixes.pop() {
+            self.start(local, replicator, start, out);
         }
     }
 
@@ -325,23 +354,48 @@ impl BulkOperations {
         Tally { jobs, omission }: Tally,
         out: &mut Effects,
     ) {
-        let cause = omission.map(|omission| omission as u64);
-        if asked_by == local.nodes.me() {
-            cause.into_iter().for_each(|cause| self.incomplete_message(number, cause));
-            self.count_message(local, NodeIndex::MYSELF, number, jobs, out);
-        } else if let Some(node) = local.nodes.find_member(&asked_by) {
-            if let Some(cause) = cause {
-                let incomplete = Message::OrderIncomplete { request: number, cause };
-                local.nodes.send_if_supported(NodeSet::only(node), &incomplete, out);
-            }
+        let is_mine = asked_by == local.nodes.me();
+        let Some(node) = is_mine.then_some(NodeIndex::MYSELF).or_else(|| local.nodes.find_member(&asked_by))
+        else {
+            return;
+        };
+        if let Some(omission) = omission {
+            self.report_cause(local, node, number, omission as u64, out);
+        }
+        if is_mine {
+            self.count_message(local, node, number, jobs, out);
+        } else {
             local.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
         }
     }
 
-    /// Records that a node has skipped jobs. Its count arrives in the next message.
-    pub(crate) fn incomplete_message(&mut self, number: u64, cause: u64) {
-        if let Some(Operation { tally, .. }) = self.counts.merged_mut(number) {
-            tally.omission = Some(Omission::from_number(cause));
+    /// Sends ORDERINCOMPLETE to the node that began the operation, which may be this one.
+    fn report_cause(
+        &mut self,
+        local: &mut Local,
+        to: NodeIndex,
+        request: u64,
+        cause: u64,
+        out: &mut Effects,
+    ) {
+        if to == NodeIndex::MYSELF {
+            self.incomplete_message(to, request, cause);
+        } else {
+            local.nodes.send_if_supported(
+                NodeSet::only(to),
+                &Message::OrderIncomplete { request, cause },
+                out,
+            );
+        }
+    }
+
+    /// Records that a node has skipped jobs, or whether it has a queue of the exact name. Its count arrives later.
+    pub(crate) fn incomplete_message(&mut self, sender: NodeIndex, number: u64, cause: u64) {
+        let Some(Operation { tally, maybe_prefix, .. }) = self.counts.merged_mut(number) else { return };
+        match (cause, maybe_prefix.as_deref_mut()) {
+            (HAS_QUEUE, Some((.., reports))) => reports.with_queue.insert(sender),
+            (HAS_NO_QUEUE, Some((.., reports))) => reports.without_queue.insert(sender),
+            _ => tally.omission = Some(Omission::from_number(cause)),
         }
     }
 
@@ -354,12 +408,41 @@ impl BulkOperations {
         jobs: u64,
         out: &mut Effects,
     ) {
-        if let Some(gathered) = self
-            .counts
-            .reply(number, sender, |Operation { tally, .. }| tally.jobs = tally.jobs.saturating_add(jobs))
-        {
-            answer_count(local, &mut self.turns, gathered, out);
+        let merge = |Operation { tally, maybe_prefix, .. }: &mut Operation| {
+            tally.jobs = tally.jobs.saturating_add(jobs);
+            maybe_prefix.iter_mut().for_each(|pending| pending.2.answered.insert(sender));
+        };
+        if let Some(gathered) = self.counts.reply(number, sender, merge) {
+            self.finish(local, gathered, out);
         }
+    }
+
+    /// Replies to a finished operation, or has it run again for a prefix. A plain count guarantees that no matching job
+    /// was skipped; otherwise the reply is PARTIAL.
+    fn finish(&mut self, local: &mut Local, gathered: Gathered<Operation>, out: &mut Effects) {
+        let (Operation { client, user, named, tally, maybe_prefix }, missing) = match gathered {
+            Gathered::Complete(operation) => (operation, 0),
+            Gathered::Partial(operation, missing) => (operation, missing.len()),
+        };
+        let cause = match missing {
+            _ if named.is_some_and(|named| tally.jobs >= named) => None,
+            0 => tally.omission.map(Omission::cause),
+            _ => Some(PartialCause::Unanswered(missing)),
+        };
+        let reply = match maybe_prefix.map(|pending| (pending.2.meaning(tally.jobs), *pending)) {
+            Some((Meaning::Prefix, (mut call, deadline, reports))) if deadline > local.store.now => {
+                call.search.mode = Mode::Prefix;
+                self.for_prefixes.push((call, user, deadline, reports.without_queue));
+                return local.store.agenda.work_by(local.store.now);
+            }
+            Some((Meaning::Unknown, _)) => Reply::Refused(Refusal::MemberTooOld),
+            Some((Meaning::Prefix, _)) => count_reply(0, cause.or(Some(PartialCause::Busy))),
+            Some((Meaning::Queue, _)) | None => count_reply(tally.jobs, cause),
+        };
+        if let Some(user) = user {
+            self.turns.end(&mut local.store, user);
+        }
+        answer(local, client, reply, out);
     }
 }
 
@@ -474,33 +557,14 @@ fn queue_now(
     })
 }
 
-/// Replies to a finished operation. A plain count guarantees that no matching job was skipped; otherwise the reply is
-/// PARTIAL.
-fn answer_count(local: &mut Local, turns: &mut Turns, gathered: Gathered<Operation>, out: &mut Effects) {
-    let (Operation { client, user, named, tally }, missing) = match gathered {
-        Gathered::Complete(operation) => (operation, 0),
-        Gathered::Partial(operation, missing) => (operation, missing.len()),
-    };
-    let cause = match missing {
-        _ if named.is_some_and(|named| tally.jobs >= named) => None,
-        0 => tally.omission.map(Omission::cause),
-        _ => Some(PartialCause::Unanswered(missing)),
-    };
-    if let Some(user) = user {
-        turns.end(&mut local.store, user);
-    }
-    answer(local, client, tally.jobs, cause, out);
+/// Returns the number of jobs, or PARTIAL if there is a `cause`.
+fn count_reply(jobs: u64, cause: Option<PartialCause>) -> Reply {
+    cause.map_or(Reply::Int(jobs as i64), |cause| Reply::Refused(Refusal::Partial { jobs, cause }))
 }
 
-/// Replies with the number of jobs, or with PARTIAL if there is a `cause`. Does nothing if the client has left.
-fn answer(
-    local: &mut Local,
-    client: Option<ClientId>,
-    jobs: u64,
-    cause: Option<PartialCause>,
-    out: &mut Effects,
-) {
-    let Some(client) = client.filter(|client| local.rt.blocked.waits_for(*client).is_some()) else { return };
-    let partial = |cause| Reply::Refused(Refusal::Partial { jobs, cause });
-    local.rt.blocked.answer(client, cause.map_or(Reply::Int(jobs as i64), partial), out);
+/// Replies, unless the client has left.
+fn answer(local: &mut Local, client: Option<ClientId>, reply: Reply, out: &mut Effects) {
+    if let Some(client) = client {
+        local.rt.blocked.answer(client, reply, out);
+    }
 }

@@ -4,6 +4,7 @@ pub(crate) mod by_state;
 mod error_group;
 pub(crate) mod matches;
 pub(crate) mod moving;
+mod names;
 pub(crate) mod purge;
 pub(crate) mod purge_guard;
 pub(crate) mod purge_retirement;

@@ -18,7 +18,7 @@ const MOST_WAITING_BYTES: usize = 4 << 20;
 pub(super) type UserName = Box<[u8]>;
 
 /// An ENQUEUE IN or a CANCEL IN.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct BulkCall {
     pub(crate) client: Option<ClientId>,
     pub(crate) order: Order,
