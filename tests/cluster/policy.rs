@@ -164,3 +164,25 @@ fn a_move_takes_the_jobs_of_all_nodes_and_doubles_none_when_it_is_repeated() {
     bodies.sort_unstable_by_key(|body| body.parse::<u32>().ok());
     assert_eq!(bodies, (0..60).map(|number| number.to_string()).collect::<Vec<_>>());
 }
+
+#[test]
+fn an_exemption_ends_with_its_pause_on_all_nodes() {
+    let mut net = Net::cluster(3);
+    let commands = [
+        "PAUSE * out bcast",
+        "PAUSE emails none bcast",
+        "PAUSE local none",
+        "PAUSE * none bcast",
+        "PAUSE * out bcast",
+    ];
+    for (command, place) in commands.into_iter().zip([0, 1, 2, 0, 1]) {
+        net.call(place, command);
+        net.run(Millis(100));
+    }
+    for place in 0..3 {
+        assert_eq!(
+            ["emails", "local"].map(|name| net.call(place, &format!("PAUSE {name} state"))),
+            ["+out"; 2]
+        );
+    }
+}

@@ -59,6 +59,7 @@ impl Policies {
     pub(crate) fn changed(&mut self, store: &mut Store, name: &[u8]) {
         self.agreeing = NodeSet::EMPTY;
         self.sent_removed_bindings.clear();
+        store.queues.policies.drop_unneeded_local_exemptions(name);
         self.save_soon(store);
         store.policy_changed(name);
     }

@@ -3,7 +3,7 @@
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::input::UsersChange;
-use crate::engine::api::{Effects, PolicyField};
+use crate::engine::api::{Effects, PauseState, PolicyField};
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::legacy;
@@ -14,8 +14,23 @@ use crate::types::{NodeSet, PolicyRow};
 /// The maximum number of rows in one message.
 pub(super) const ROWS: usize = 200;
 
-/// Sets or deletes fields for a name.
+/// Sets or deletes fields for a name. If that ends the pause of a prefix, it also ends the exemptions that were made
+/// during the pause.
 pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+    let pause = PolicyField::Pause.name().as_bytes();
+    let changes_pause = values.iter().any(|(field, _)| **field == *pause);
+    let exemptions =
+        if changes_pause { local.store.queues.policies.exemptions_from(name) } else { Vec::new() };
+    set_fields(local, name, values, out);
+    for exempted in exemptions {
+        // One that is still needed gets a new stamp, so that it counts as made during the changed pause too.
+        let is_needed = local.store.queues.policies.inherited(&exempted).pause != PauseState::NONE;
+        let value = is_needed.then(|| PauseState::NONE.word().as_bytes().into());
+        set_fields(local, &exempted, vec![(pause.into(), value)], out);
+    }
+}
+
+fn set_fields(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
     if values.is_empty() {
         return;
     }

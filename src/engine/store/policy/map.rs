@@ -11,6 +11,7 @@
 
 pub(crate) mod bindings;
 mod entry;
+mod exemptions;
 mod purges;
 mod resolve;
 mod space;
