@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use crate::command::error::CommandError;
 use crate::engine::internal::{PartialCause, Refusal};
 use crate::types::counted;
+use crate::types::quoting::printable;
 
 /// The reason in the `MISCONF` error when new jobs are refused because the disk is nearly full.
 pub(crate) const DISK_LOW: &str =
@@ -58,6 +59,21 @@ const HAND_OFFS_UNWRITTEN: &str = "MISCONF A node cannot write to its AOF that j
     so a purge could delete them after a restart. Free disk space first, or remove the queue's jobs with CANCEL IN";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
+
+/// Returns the error text for a pause of a topic's output. It names the first of the `bound` queues.
+#[cold]
+pub(super) fn topic_pause_text(bound: &[Box<[u8]>]) -> String {
+    const MOST_NAMED: usize = 10;
+    let mut text = "ERR This is a topic, whose jobs wait in its bound queues; pause those".to_owned();
+    for (at, queue) in bound.iter().take(MOST_NAMED).enumerate() {
+        text += if at == 0 { ": " } else { ", " };
+        text += &printable(queue).map_or_else(|| queue.escape_ascii().to_string(), str::to_owned);
+    }
+    if bound.len() > MOST_NAMED {
+        text += ", and more that QBINDINGS shows";
+    }
+    text
+}
 
 /// Returns the error text of a refusal, including its error code.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {

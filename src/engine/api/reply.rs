@@ -80,6 +80,8 @@ pub enum Reply {
     Ends(Vec<(JobId, JobEnd)>),
     /// PAUSE: the resulting state.
     Pause(PauseState),
+    /// The refusal to pause a topic's output, with its bound queues.
+    IsTopic(Vec<Box<[u8]>>),
     /// QCONF GET and LIST: rows of strings.
     Words(Vec<Vec<Vec<u8>>>),
     /// QLEN, QSTAT and QSCAN with GLOBAL.

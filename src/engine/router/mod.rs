@@ -371,6 +371,7 @@ impl Engine {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
             _ if versions::is_too_new(local, &request) => Reply::Refused(Refusal::MemberTooOld),
+            _ if let Some(refusal) = topics::pauses::refusal_of(&local.store, &request) => refusal,
             QueueRequest::Cron(request) => {
                 return features.schedules.cron(local, replicator, searches, client, &request, out);
             }

@@ -68,6 +68,7 @@ pub(in crate::net) fn may_reveal_queues(reply: &Reply) -> bool {
             | Reply::JobScanAll { .. }
             | Reply::Ends(_)
             | Reply::Schedules(_)
+            | Reply::IsTopic(_)
     )
 }
 
@@ -87,6 +88,7 @@ pub(in crate::net) fn filter_reply(reply: &Reply, user: &User, engine: &Engine) 
         Reply::JobScanAll { cursor, jobs } => {
             Reply::JobScanAll { cursor: *cursor, jobs: filtered(jobs, |job| may_see(&job.id)) }
         }
+        Reply::IsTopic(bound) => Reply::IsTopic(filtered(bound, |queue| user.may_read(queue))),
         Reply::Schedules(all) => Reply::Schedules(filtered(all, |one| sees_schedule(user, one))),
         Reply::Ends(ends) => {
             Reply::Ends(ends.iter().map(|(id, end)| (*id, visible_end(user, end))).collect())

@@ -278,3 +278,12 @@ fn the_audit_log_tells_who_changed_what_and_no_secret() {
     );
     assert!(!log.contains("secret") && !log.contains("hidden"), "{log}");
 }
+
+#[test]
+fn the_refusal_to_pause_a_topic_names_only_the_users_own_queues() {
+    let (_server, mut operator, mut tenant, _) = start();
+    assert_eq!(operator.run("QBIND * theirs.audit"), Value::ok());
+    assert_eq!(tenant.run("QBIND mine.orders mine.invoices"), Value::ok());
+    assert!(text(&tenant.run("PAUSE mine.orders out")).ends_with("pause those: mine.invoices"));
+    assert!(text(&tenant.run("PAUSE mine.other out")).ends_with("pause those"));
+}

@@ -4,6 +4,7 @@
 //! topic's policy, whose value is the binding's filter, so it is replicated like any other setting.
 
 pub(crate) mod fan_out;
+pub(crate) mod pauses;
 pub(crate) mod subscriptions;
 
 use crate::engine::admission::targets::has_earlier_releases;

@@ -75,6 +75,11 @@ impl Bindings {
         self.general.values().chain(self.indexed.values()).next()
     }
 
+    /// Returns the bound queues.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = &[u8]> {
+        self.general.keys().chain(self.indexed.keys()).map(|queue| &**queue)
+    }
+
     /// Whether any filter needs the job's body.
     pub(crate) fn read_bodies(&self) -> bool {
         self.body_readers > 0
