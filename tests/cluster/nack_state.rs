@@ -45,3 +45,21 @@ fn a_repeated_nack_is_told_apart_from_the_first_and_from_that_of_an_earlier_atte
     assert_eq!(ask(&mut net, 1, &last), "already-dead");
     assert_eq!(ask(&mut net, 1, &first), "-STALE");
 }
+
+#[test]
+fn a_repeated_nack_finds_the_dead_letter_from_every_node() {
+    for options in ["REPLICATE 1", "REPLICATE 1 RETRY 0", "REPLICATE 2"] {
+        for (adder, worker) in [(0, 0), (0, 1)] {
+            let mut net = Net::cluster(4);
+            let job = net.add_job(adder, &format!("ADDJOB q x 1000 {options}"));
+            let nack = format!("NACK {job} TOKEN {} WITHSTATE DEAD", fetch(&mut net, worker));
+            assert_eq!(ask(&mut net, worker, &nack), "dead");
+            net.run(Millis(1000));
+            assert_eq!(
+                [0, 1, 2, 3].map(|place| ask(&mut net, place, &nack)),
+                ["already-dead"; 4],
+                "{options}"
+            );
+        }
+    }
+}

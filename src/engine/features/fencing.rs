@@ -20,13 +20,16 @@ use crate::engine::api::{AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
+use crate::engine::replication::outcome::known_end;
 use crate::engine::replication::responsibility::is_first_of;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
-use crate::engine::store::Phase;
+use crate::engine::store::{Phase, successor_of};
 use crate::engine::timeouts::ACQUIRING_TIMEOUT;
 use crate::types::error_text;
 use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
-use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{
+    Derivation, EndReason, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis,
+};
 use std::borrow::Cow;
 
 /// How long a node waits for the result of a forwarded command.
@@ -124,7 +127,10 @@ impl Forwards {
         options: Options<'_>,
     ) {
         let (id, command) = (request.id, || WorkerCommand::new(Some(request.token), request.act, options));
-        if needs_holder(cx.local, &id) {
+        let asks_for_state = options.reply == NackReply::State;
+        if asks_for_state && retry::is_dead_by_nack(&cx.local.store, &id, request.token) {
+            cx.out.reply(client, Reply::Nacked(NackState::AlreadyDead));
+        } else if needs_holder(cx.local, &id) || asks_for_state && may_be_dead_elsewhere(cx.local, &id) {
             self.forward(
                 cx.local,
                 ForwardedCommand::new(Caller::Client(client), id, command(), None),
@@ -407,6 +413,12 @@ impl JobCommands {
             }
             false => job.is_owned() || command.get(HOLDER).is_some(),
         });
+        let is_repeated_nack = command.get(STATE).is_some()
+            && command.number(TOKEN).is_some_and(|token| retry::is_dead_by_nack(&local.store, &id, token));
+        if is_repeated_nack {
+            let to = local.nodes.id(sender);
+            return send_result(cx.local, &to, id, request, &Reply::Nacked(NackState::AlreadyDead), cx.out);
+        }
         if runs {
             let caller = Caller::Node { id: local.nodes.id(sender), request };
             return self.submit(cx, id, caller, Act::Worker(WorkerCommand(command.to_static())));
@@ -465,6 +477,14 @@ fn possible_peers(local: &Local) -> NodeSet {
 /// Whether only another node can check a token of this job.
 fn needs_holder(local: &Local, id: &JobId) -> bool {
     !possible_peers(local).is_empty() && !local.store.remembers(id)
+}
+
+/// Whether this node remembers only that the job has left it, so that another node may have its dead letter.
+fn may_be_dead_elsewhere(local: &Local, id: &JobId) -> bool {
+    !possible_peers(local).is_empty()
+        && local.store.jobs.find_live(id).is_none()
+        && local.store.jobs.find_live(&successor_of(id, Derivation::DeadLetter)).is_none()
+        && known_end(&local.store, id).is_none_or(|why| why == EndReason::Dead)
 }
 
 /// A worker's command as it is forwarded, or kept while its job is acquired.

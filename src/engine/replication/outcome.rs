@@ -77,7 +77,7 @@ pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
 }
 
 /// Returns why a job ended, from its record, its outcome or its tombstone.
-pub(super) fn known_end(store: &Store, id: &JobId) -> Option<EndReason> {
+pub(crate) fn known_end(store: &Store, id: &JobId) -> Option<EndReason> {
     let ended = store.jobs.by_id(id).filter(|job| job.phase == Phase::Ended);
     let recorded = || EndReason::from_name(store.outcomes.get(id)?.extras.get(ENDED)?);
     ended
