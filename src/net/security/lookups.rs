@@ -1,7 +1,7 @@
 //! Looks up the queues of jobs that a restricted user names on a node that has no replica of them.
 //!
 //! Permissions are per queue, and a job ID does not contain its queue. So the command waits while the engine asks
-//! the other nodes, and then runs for the jobs that the user has permission for.
+//! the other nodes and looks for the job's dead letter, and then runs for the jobs that the user has permission for.
 //!
 //! The server calls `begin_lookup` if there are `jobs_to_look_up`, and `queues_found` with the engine's reply. It then
 //! takes the command with `next_looked_up`, runs it, and calls `end_lookup`.
@@ -81,10 +81,7 @@ impl Security {
         };
         // No lookup is needed for a user who has the request's permission on every queue.
         let may_use_any = |user: &User| user.has_all_queues() || (only_waits && user.may_read(b"*"));
-        if engine.is_alone()
-            || self.lookups.has_findings
-            || self.user_of(client).is_none_or(|user| may_use_any(user))
-        {
+        if self.lookups.has_findings || self.user_of(client).is_none_or(|user| may_use_any(user)) {
             return Vec::new();
         }
         let mut unknown = Vec::new();

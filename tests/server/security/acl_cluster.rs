@@ -289,3 +289,33 @@ fn a_user_gets_the_result_that_a_node_without_a_replica_has_received() {
         assert!(!all_text(&tenant.run(&format!("WAITJOB TIMEOUT 1 {foreign}"))).contains("answer"));
     }
 }
+
+#[test]
+fn a_job_that_left_only_its_dead_letter_is_its_tenants_on_every_node_and_nobody_elses() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [holder, other] = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    ok(&holder, "ACL SETUSER shop on >secret ~shop.* +@all");
+    ok(&holder, "ACL SETUSER spy on >secret ~spy.* +@all");
+    join(&holder, &other);
+    wait_for_users(&other, "default shop spy");
+    let mut worker = log_in(&holder, "shop");
+    for server in [&holder, &other] {
+        let job = text(&worker.run("ADDJOB shop.q x 0 REPLICATE 1"));
+        let token = all_text(&worker.run("GETJOB WITHTOKEN FROM shop.q"));
+        let token =
+            token.rsplit(' ').next().expect("it has a token").trim_matches(|c: char| !c.is_ascii_digit());
+        let nack = format!("NACK {job} DEAD TOKEN {token} WITHSTATE");
+        assert_eq!(text(&worker.run(&nack)), "dead");
+
+        let mut spy = log_in(server, "spy");
+        assert!(text(&spy.run(&nack)).starts_with("STALE "));
+        assert_eq!(spy.run(&format!("ACKJOB {job}")), Value::Int(0));
+        let callback = text(&spy.run(&format!("ADDJOB spy.q x 0 REPLICATE 1 AFTER 1 {job}")));
+        assert!(!all_text(&spy.run(&format!("SHOW {callback}"))).contains("members"));
+
+        let mut shop = log_in(server, "shop");
+        assert_eq!(text(&shop.run(&nack)), "already-dead");
+        shop.run(&format!("ACKJOB {job}"));
+        wait_until("the dead letter is withdrawn", || worker.run("QLEN shop.q.dead") == Value::Int(0));
+    }
+}

@@ -4,6 +4,9 @@
 //! Both kinds of reply go to the engine's driver, not to a connection. Every request gets a reply, even if its client
 //! has disconnected.
 //!
+//! A job that has ended without an outcome may live on as a dead letter, or as the job that a redrive has made of that.
+//! It belongs to the queue of the first such successor, because commands that name the job act on its successors.
+//!
 //! ASKPIECE asks for a page, and `dashboard.rs` answers it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +16,7 @@ use crate::engine::api::request::pages::{Answers, AskPages, FoundQueues, PAGE_TI
 use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Gather, Gathered};
+use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Store};
 use crate::types::criteria::Criteria;
 use crate::types::extras::{ENDED, ENDED_IN};
@@ -39,17 +43,37 @@ struct Lookup {
     open: BTreeSet<JobId>,
     /// How many answers are outstanding from each node.
     owed: BTreeMap<NodeIndex, usize>,
+    /// In a round for successors: the job that each belongs to, and its position among that job's successors.
+    successors: BTreeMap<JobId, (JobId, usize)>,
+    /// The position of the first successor that was found for each job.
+    first_found: BTreeMap<JobId, usize>,
     found: FoundQueues,
 }
 
 impl Lookup {
+    /// Records the queue of a successor, unless an earlier successor of the same job is known.
+    fn take_successor(&mut self, id: &JobId, queue: &[u8]) {
+        if let Some(&(job, position)) = self.successors.get(id)
+            && self.first_found.get(&job).is_none_or(|first| position < *first)
+        {
+            self.first_found.insert(job, position);
+            self.found.queues.insert(job, queue.to_vec());
+        }
+    }
+
     /// Merges an answer. Returns true if it was the node's last one.
     fn take(&mut self, sender: NodeIndex, page: &Piece<'_>) -> bool {
         for job in page.jobs.iter().map(|found| &found.job) {
             let queue =
                 if job.extras.get(ENDED).is_some() { job.extras.get(ENDED_IN) } else { Some(&*job.queue) };
-            if let Some(queue) = queue.filter(|_| self.open.remove(&job.id)) {
-                self.found.queues.insert(job.id, queue.to_vec());
+            match queue {
+                Some(queue) if !self.successors.is_empty() => {
+                    self.take_successor(&job.id, dead_letter_source(&job.extras).unwrap_or(queue))
+                }
+                Some(queue) if self.open.remove(&job.id) => {
+                    _ = self.found.queues.insert(job.id, queue.to_vec())
+                }
+                _ => {}
             }
         }
         let owed = self.owed.entry(sender).or_default();
@@ -110,8 +134,8 @@ impl Pages {
         ids: Vec<JobId>,
         out: &mut Effects,
     ) {
-        let (open, owed, found) = Default::default();
-        self.look_up(local, Lookup { client, unasked: ids, open, owed, found }, out);
+        let (open, owed, successors, first_found, found) = Default::default();
+        self.look_up(local, Lookup { client, unasked: ids, open, owed, successors, first_found, found }, out);
     }
 
     /// Starts a lookup's next round, for up to `JOBS_AT_ONCE` of its jobs. If no node can be asked, the round takes
@@ -126,6 +150,37 @@ impl Pages {
         for job in jobs {
             let search = Search { criteria: Criteria::finding(&job.text()), ..Search::default() };
             let request = PageRequest::Jobs { search, slot: 0 };
+            asked.iter().for_each(|node| dashboard::ask_node(local, node, id, &request, out));
+        }
+        self.node_is_done(local, NodeIndex::MYSELF, id, out);
+    }
+
+    /// Starts a round for the successors of the jobs that the last round has not found. It asks only `asked`, the nodes
+    /// that have answered that round.
+    fn look_up_successors(
+        &mut self,
+        local: &mut Local,
+        mut lookup: Lookup,
+        asked: NodeSet,
+        out: &mut Effects,
+    ) {
+        for job in &lookup.open {
+            lookup
+                .successors
+                .extend(job.later_ids().enumerate().map(|(position, id)| (id, (*job, position))));
+        }
+        let ids: Vec<JobId> = lookup.successors.keys().copied().collect();
+        for id in &ids {
+            let letter =
+                local.store.jobs.by_id(id).and_then(|job| dead_letter_source(local.store.jobs.extras(job)));
+            if let Some(queue) = letter.or_else(|| local.store.queue_of(id)) {
+                lookup.take_successor(id, queue);
+            }
+        }
+        let pages = ids.chunks(dashboard::MAX_JOBS_PER_PAGE);
+        lookup.owed = asked.iter().map(|node| (node, pages.len())).collect();
+        let id = self.begin(&mut local.store, Round::Lookup(lookup), asked, asked);
+        for request in pages.map(|ids| PageRequest::States(ids.to_vec())) {
             asked.iter().for_each(|node| dashboard::ask_node(local, node, id, &request, out));
         }
         self.node_is_done(local, NodeIndex::MYSELF, id, out);
@@ -188,17 +243,26 @@ impl Pages {
 
     /// Replies with the result of a round, or starts the next round of a lookup that has more jobs.
     fn finish(&mut self, local: &mut Local, gathered: Gathered<Round>, out: &mut Effects) {
-        let (round, is_partial) = match gathered {
-            Gathered::Complete(round) => (round, false),
-            Gathered::Partial(round, _) => (round, true),
+        let (round, missing) = match gathered {
+            Gathered::Complete(round) => (round, NodeSet::EMPTY),
+            Gathered::Partial(round, missing) => (round, missing),
         };
         let mut lookup = match round {
             Round::Pages(_, answers) => return out.reply(ClientId::NOBODY, Reply::Pages(Box::new(answers))),
             Round::Lookup(lookup) => lookup,
         };
-        if is_partial {
+        if !missing.is_empty() {
             lookup.found.unresolved.extend(&lookup.open);
         }
+        if !lookup.open.is_empty() && lookup.successors.is_empty() {
+            return self.look_up_successors(
+                local,
+                lookup,
+                local.nodes.query_recipients().without(missing),
+                out,
+            );
+        }
+        lookup.successors.clear();
         if lookup.unasked.is_empty() {
             out.reply(lookup.client, Reply::FoundQueues(Box::new(lookup.found)));
         } else {
