@@ -7,10 +7,12 @@
 
 mod engine_driver;
 mod facade;
+mod names;
 mod pattern;
 mod released;
 mod server_driver;
 mod step;
+mod tenant_driver;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -172,4 +174,15 @@ fn every_conversation_holds_with_every_body_spilled() {
 fn every_conversation_holds_on_the_server() {
     let server = support::Server::start(&[]);
     run_all(|case| !case.needs_engine(), || Box::new(server_driver::ServerDriver::new(server.port)));
+}
+
+#[test]
+fn every_conversation_holds_for_a_tenant_who_owns_its_queues() {
+    let names = ["clients.txt", "connection.txt", "sentinel.txt", "what concerns the connection itself"];
+    let is_about_connections = |case: &Case| names.iter().any(|name| case.name.contains(name));
+    let server = support::Server::start(&[]);
+    run_all(
+        |case| !case.needs_engine() && !(case.needs_server && is_about_connections(case)),
+        || Box::new(tenant_driver::TenantDriver::new(server.port)),
+    );
 }

@@ -23,6 +23,10 @@ impl ServerDriver {
         ServerDriver { port, clients: BTreeMap::new(), operator }
     }
 
+    pub fn has_client(&self, name: &str) -> bool {
+        self.clients.contains_key(name)
+    }
+
     fn client(&mut self, name: &str) -> &mut Connection {
         let port = self.port;
         self.clients.entry(name.to_owned()).or_insert_with(|| Connection::open(port))
