@@ -77,6 +77,11 @@ impl Engine {
         self.local.nodes.nodes_shown(&self.local.rt.settings)
     }
 
+    /// Whether an add waits for other nodes. Takes linear time in the number of blocked clients.
+    pub(crate) fn has_open_adds(&self) -> bool {
+        self.local.rt.blocked.has_adds()
+    }
+
     /// Whether this node is leaving its cluster.
     pub fn is_leaving(&self) -> bool {
         self.local.nodes.is_leaving()

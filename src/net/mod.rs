@@ -371,6 +371,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
         let _ = fs::remove_file(path);
     }
     tracing::info!("Disque is now ready to exit, bye bye...");
+    server.close();
     match ending {
         Ending::Restart(delay) => Err(start_again(delay, start_dir)),
         _ => Ok(ExitCode::SUCCESS),

@@ -51,6 +51,13 @@ impl Blocked {
         self.clients.get(&client).map(|(what, _)| *what)
     }
 
+    /// Whether a client waits for the replicas or the key of a new job. Takes linear time.
+    pub(crate) fn has_adds(&self) -> bool {
+        let is_add =
+            |what: &WaitsFor| matches!(what, WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key);
+        self.clients.values().any(|(what, _)| is_add(what))
+    }
+
     /// Blocks a client without a deadline.
     #[inline(always)]
     pub(crate) fn insert(&mut self, client: ClientId, what: WaitsFor) {

@@ -57,6 +57,15 @@ impl Connections {
         })
     }
 
+    /// Waits briefly for the running commands, so that the replies which the stopped event loop has written get out.
+    pub(super) async fn finish_commands(&self) {
+        for _ in 0..100 {
+            if self.commands.get() > 0 {
+                sleep(Duration::from_millis(2)).await;
+            }
+        }
+    }
+
     /// Closes the connection that has waited longest for its client. Returns false if none is waiting.
     fn evict_idle(&self) -> bool {
         let oldest = self.idle.borrow_mut().pop_first();

@@ -141,6 +141,18 @@ impl Mailbox {
         (mailbox, event_loop)
     }
 
+    /// Ends the HTTP thread, which frees its port.
+    pub(in crate::net) fn stop(self) {
+        let shared = Arc::clone(&self.shared);
+        // This fails the calls that wait for the event loop.
+        drop(self);
+        _ = shared.configured.set(());
+        shared.stop.notify_one();
+        if let Some(thread) = shared.thread.lock().take() {
+            thread.join().expect("a panic of a thread ends the process");
+        }
+    }
+
     /// Records that the event loop was woken. The HTTP thread may have done so, so calls may be waiting.
     pub(crate) fn woken(&mut self) {
         self.is_due = true;

@@ -67,7 +67,7 @@ use mio::Waker;
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::LocalSet;
 
 use super::connections::client_budget;
@@ -103,6 +103,9 @@ struct Shared {
     tls: RwLock<Option<HttpTls>>,
     /// Responses by status code.
     responses: Mutex<BTreeMap<u16, u64>>,
+    /// Tells the thread to end.
+    stop: Notify,
+    thread: Mutex<Option<thread::JoinHandle<()>>>,
 }
 
 /// The parameters that may change while the server runs.
@@ -177,7 +180,7 @@ impl App {
     }
 }
 
-/// Opens `http-port`, if it is set, and starts the thread that serves it until the process ends.
+/// Opens `http-port`, if it is set, and starts the thread that serves it until [`Mailbox::stop`].
 pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option<Mailbox>, ListenError> {
     if config.http_port == 0 {
         return Ok(None);
@@ -193,9 +196,13 @@ pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option
         is_starting: watch::Sender::new(false),
         tls: RwLock::default(),
         responses: Mutex::default(),
+        stop: Notify::new(),
+        thread: Mutex::default(),
     });
     let (mailbox, event_loop) = Mailbox::new(Arc::clone(&shared), Arc::clone(waker));
-    spawn(listeners, shared, event_loop).map_err(|error| ListenError { place, error })?;
+    let thread =
+        spawn(listeners, Arc::clone(&shared), event_loop).map_err(|error| ListenError { place, error })?;
+    *shared.thread.lock() = Some(thread);
     Ok(Some(mailbox))
 }
 
@@ -203,7 +210,7 @@ fn spawn(
     listeners: Vec<mio::net::TcpListener>,
     shared: Arc<Shared>,
     event_loop: EventLoop,
-) -> io::Result<()> {
+) -> io::Result<thread::JoinHandle<()>> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let listeners = {
         // `TcpListener::from_std` must run within a runtime.
@@ -212,7 +219,7 @@ fn spawn(
         listeners.collect::<io::Result<_>>()?
     };
     let thread = thread::Builder::new().name("http".to_owned());
-    thread.spawn(move || run(&runtime, listeners, shared, event_loop)).map(drop)
+    thread.spawn(move || run(&runtime, listeners, shared, event_loop))
 }
 
 fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, event_loop: EventLoop) {
@@ -234,6 +241,9 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
     for listener in listeners {
         tasks.spawn_local(accept::run(listener, Rc::clone(&app)));
     }
-    tasks.spawn_local(history::record(app));
-    runtime.block_on(tasks);
+    tasks.spawn_local(history::record(Rc::clone(&app)));
+    tasks.block_on(runtime, async {
+        app.shared.stop.notified().await;
+        app.connections.finish_commands().await;
+    });
 }

@@ -25,7 +25,7 @@ pub(in crate::net) struct Reactor {
     /// The time of this iteration.
     now: UnixMillis,
     lateness: Lateness,
-    /// Set once the loop is to stop after the current iteration.
+    /// Set once the loop is to stop.
     ending: Option<Ending>,
 }
 
@@ -115,9 +115,13 @@ impl Reactor {
         self.signals.receive(offset)
     }
 
-    /// Ends the loop after this iteration.
+    /// Asks for the end of the loop.
     pub(in crate::net) fn end(&mut self, ending: Ending) {
         self.ending = Some(ending);
+    }
+
+    pub(in crate::net) fn cancel_end(&mut self) {
+        self.ending = None;
     }
 
     #[inline]

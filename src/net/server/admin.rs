@@ -1,4 +1,4 @@
-//! Administrative requests that affect the whole server: ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls from the HTTP
+//! Administrative requests that affect the whole server: ACL, INFO, DEBUG, SIGHUP, and the calls from the HTTP
 //! thread.
 //!
 //! `slot` identifies a client's connection. `self.step` passes an input to the engine and performs its
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::step::Requester;
 use crate::admin::internal::InfoSource;
-use crate::command::internal::{CommandError, integer};
+use crate::command::internal::integer;
 use crate::config::Configuration;
 use crate::engine::internal::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
@@ -60,7 +60,7 @@ impl Server {
     }
 
     /// Rewrites the AOF for SHUTDOWN REWRITE-AOF. On failure, the server keeps running and its AOF is turned on again.
-    fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
+    pub(super) fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
         if self.storage.is_loading() {
             return Ok(());
         }
@@ -316,25 +316,6 @@ impl Server {
     fn end(&mut self, slot: u32, ending: Ending) {
         self.reactor.end(ending);
         self.connections.close(slot, Closing::AfterReply);
-    }
-
-    pub(super) fn shutdown_command(&mut self, slot: u32, args: &Args<'_>) {
-        match args.get(1) {
-            None if args.len() == 1 => self.end(slot, Ending::Shutdown),
-            Some(word) if args.len() == 2 && word.eq_ignore_ascii_case(b"NOSAVE") => {
-                self.end(slot, Ending::NoSave);
-            }
-            Some(word) if args.len() == 2 && word.eq_ignore_ascii_case(b"REWRITE-AOF") => {
-                match self.rewrite_for_shutdown() {
-                    Ok(()) => self.end(slot, Ending::Shutdown),
-                    Err(error) => {
-                        tracing::error!(%error, "the append-only file cannot be rewritten");
-                        self.connections.refuse(slot, b"ERR Errors trying to SHUTDOWN. Check logs.");
-                    }
-                }
-            }
-            _ => self.connections.refuse(slot, &CommandError::Syntax.text()),
-        }
     }
 
     pub(super) fn debug(&mut self, slot: u32, args: &Args<'_>) {

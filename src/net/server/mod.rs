@@ -9,6 +9,7 @@
 //! * `config.rs`: runs CONFIG;
 //! * `cluster_command.rs`: runs the forms of CLUSTER that the engine cannot;
 //! * `discovery.rs`: serves libraries in Sentinel mode;
+//! * `stopping.rs`: runs SHUTDOWN, and ends the loop;
 //! * `diagnosis.rs`: detects this node's health conditions.
 //!
 //! The engine does no I/O. Each call of `step` gives it one input, and performs the effects that it returns,
@@ -21,6 +22,7 @@ mod diagnosis;
 mod discovery;
 mod requests;
 mod step;
+mod stopping;
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -60,6 +62,7 @@ pub(in crate::net) struct Server {
     telemetry: Telemetry,
     http: Option<Mailbox>,
     trimmer: MemoryTrimmer,
+    stop: stopping::Stop,
 }
 
 /// Why the event loop had to stop.
@@ -127,6 +130,7 @@ impl Server {
             telemetry,
             http,
             trimmer,
+            stop: stopping::Stop::default(),
         })
     }
 
@@ -155,7 +159,9 @@ impl Server {
             self.run_iteration(&events);
             self.continue_loading().map_err(RunError::Aof)?;
             self.telemetry.record_iteration(self.reactor.clock().since_tick());
-            if let Some(ending) = self.reactor.ending() {
+            if let Some(ending) = self.reactor.ending()
+                && self.is_ready_to_end(ending)
+            {
                 if !self.storage.is_loading() {
                     self.step(Input::Control(Control::Shutdown));
                     self.flush_dirty();
@@ -236,6 +242,7 @@ impl Server {
             self.storage.next_deadline(&self.engine),
             self.security.next_deadline(&self.config),
             self.telemetry.conditions().next_deadline(),
+            self.stop.next_deadline(),
         ];
         let until = deadlines.into_iter().flatten().min().map(|next| self.reactor.time_until(next));
         let keep_alive = self.telemetry.time_to_keep_alive();
@@ -306,10 +313,7 @@ impl Server {
 
     fn signal(&mut self, offset: usize) {
         match self.reactor.receive_signal(offset) {
-            Some(Signal::Shutdown(name)) => {
-                tracing::info!("Received {name} scheduling shutdown...");
-                self.reactor.end(Ending::Shutdown);
-            }
+            Some(Signal::Shutdown(name)) => self.stop_for_signal(name),
             Some(Signal::Reopen) => self.read_files_again(),
             None => {}
         }

@@ -73,13 +73,14 @@ impl Server {
         let mut at = 0;
         loop {
             let rest = &buffer[at..];
-            if self.reactor.ending().is_some() || !self.connections.may_run(slot, budget, reader, rest) {
+            if !self.connections.may_run(slot, budget, reader, rest) {
                 return RunOutcome::Held { at };
             }
             match reader.next(rest) {
                 Ok(Next::Request { .. })
                     if (self.connections.paused_until().is_some()
                         || self.storage.throttles()
+                        || self.reactor.ending().is_some()
                         || self.is_starting())
                         && self.must_pause(&reader.args(rest)) =>
                 {
@@ -104,12 +105,15 @@ impl Server {
     }
 
     /// Whether a request must wait until CLIENT PAUSE is over, bodies have moved to disk, or the start barrier has opened.
+    /// A stopping node runs no request.
     #[cold]
     fn must_pause(&self, args: &Args<'_>) -> bool {
         let is_paused = self.connections.paused_until().is_some();
         let waits =
             |spec: &CommandSpec| if is_paused { spec.waits_for_pause() } else { spec.may_carry_bodies(args) };
-        self.is_starting() || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
+        self.is_starting()
+            || self.reactor.ending().is_some()
+            || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
     }
 
     /// Runs one request of a client, and answers it unless it blocks.

@@ -57,6 +57,13 @@ impl Storage {
         Ok(Storage { aof: Aof::loading(Load::open(config, None, now)?), spill: Spill::default(), nodes })
     }
 
+    /// Unlocks the files at the end of the process. After SHUTDOWN NOSAVE, the AOF is still open.
+    pub(in crate::net) fn release_locks(self) {
+        let Storage { aof, nodes, .. } = self;
+        nodes.release_lock();
+        aof.file.into_iter().for_each(|file| file.release_lock());
+    }
+
     /// Returns the next deadline for work that no thread will wake the loop for.
     pub(in crate::net) fn next_deadline(&self, engine: &Engine) -> Option<UnixMillis> {
         [

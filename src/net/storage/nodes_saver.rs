@@ -101,6 +101,11 @@ impl NodesSaver {
         })
     }
 
+    /// Ends the thread, which releases the lock.
+    pub(super) fn release_lock(self) {
+        self.worker.stop_unless_hung();
+    }
+
     /// The number of the last change for which nothing has to wait any more.
     #[inline]
     pub(super) fn settled(&self) -> u64 {

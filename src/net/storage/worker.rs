@@ -58,6 +58,16 @@ impl<Task: Send + 'static, Report: Send + 'static> Worker<Task, Report> {
         report
     }
 
+    /// Like [`Worker::stop`], but does not wait for a task that may hang.
+    pub(super) fn stop_unless_hung(mut self) {
+        /// A task that takes longer than this counts as hung.
+        const PATIENCE: Duration = Duration::from_millis(200);
+        self.report(PATIENCE);
+        if !self.is_busy {
+            self.stop();
+        }
+    }
+
     /// Ends the thread, which drops what it owns. Waits for the running task.
     pub(super) fn stop(self) {
         drop(self.tasks);

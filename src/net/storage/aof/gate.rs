@@ -114,6 +114,11 @@ impl OpenFile {
         status.durable >= last
     }
 
+    /// Unlocks the AOF without waiting for its records to be written.
+    pub(in crate::net::storage) fn release_lock(self) {
+        self.space.release_lock();
+    }
+
     pub(super) fn progress(&self) -> Progress {
         Progress {
             policy: self.policy,

@@ -105,6 +105,11 @@ impl Space {
         self.gauge.stop();
     }
 
+    /// Like [`Space::stop`], but does not wait for a disk that hangs.
+    pub(super) fn release_lock(self) {
+        self.gauge.stop_unless_hung();
+    }
+
     pub(super) fn files(&self) -> &OsFiles {
         &self.files
     }
