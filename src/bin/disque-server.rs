@@ -1,6 +1,7 @@
 //! The entry point of `disque-server`. It parses the configuration, and runs the event loop of the library's
 //! `net` module.
 
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use disque::config::{self, Invocation};
@@ -16,7 +17,8 @@ fn main() -> ExitCode {
     };
     match config::parse(std::env::args_os().skip(1), &start_dir, &mut config::read_source) {
         Ok(Invocation::Print(text)) => {
-            println!("{}", text.trim_end());
+            // The reader may have left, as `head` does.
+            _ = writeln!(io::stdout(), "{}", text.trim_end());
             ExitCode::SUCCESS
         }
         Ok(Invocation::Run(loaded)) => net::run(*loaded).unwrap_or_else(|error| {

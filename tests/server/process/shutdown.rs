@@ -1,15 +1,18 @@
 //! Signals, shutdowns and restarts: what ends, what stays, and who the node is afterwards.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use disque::resp::Value;
 
-use crate::support::{Connection, Scratch, Server};
+use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{
-    Errno, answers, info, launch, launch_piped, let_pass, signal, strerror, text, wait_until, words,
+    Errno, PROGRAM, answers, freeze, info, launch, launch_piped, let_pass, signal, strerror, text,
+    wait_blocked, wait_until, words,
 };
 
 #[test]
@@ -196,4 +199,89 @@ fn a_crash_leaves_a_report_in_the_log() {
         log.contains("=== DISQUE BUG REPORT: ") && log.contains("DEBUG ASSERT asked for a crash"),
         "{log}"
     );
+}
+
+/// Starts two nodes that are a cluster.
+fn pair(dirs: &[Scratch; 2]) -> [Server; 2] {
+    let start = |dir: &Scratch| {
+        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile my.log")))
+    };
+    let nodes = dirs.each_ref().map(start);
+    nodes[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[1].port));
+    let mut client = nodes[0].connect();
+    wait_until("jobs are replicated", || {
+        matches!(client.run("ADDJOB q x 100 REPLICATE 2"), Value::Status(_))
+    });
+    nodes
+}
+
+#[test]
+fn a_stopping_node_answers_the_add_that_it_replicates_and_takes_no_new_one() {
+    for end in ["TERM", "SHUTDOWN", "SHUTDOWN REWRITE-AOF"] {
+        let dirs = [Scratch::new(), Scratch::new()];
+        let [mut node, peer] = pair(&dirs);
+        let (mut producer, mut operator, mut late) = (node.connect(), node.connect(), node.connect());
+        late.run("PING");
+        let frozen = freeze(&peer);
+        producer.send(&words("ADDJOBS q 0 REPLICATE 2 BODIES a b c"));
+        wait_blocked(&mut operator, 1);
+        match end {
+            "TERM" => signal(&node, end),
+            command => operator.send(&words(command)),
+        }
+        let log = || fs::read_to_string(dirs[0].path().join("my.log")).expect("it is text");
+        wait_until("it is stopping", || log().contains("Answering the open adds"));
+        late.send(&words("ADDJOB q late 0 REPLICATE 1"));
+        drop(frozen);
+        assert!(matches!(producer.reply(), Value::Array(ids) if ids.len() == 3), "{end}");
+        assert_eq!(node.wait(), Some(0));
+        let mut unanswered = Vec::new();
+        // The unread request makes the connection end with a reset.
+        _ = late.stream.read_to_end(&mut unanswered);
+        assert_eq!(unanswered, b"", "{end}");
+    }
+}
+
+#[test]
+fn an_add_that_waits_for_a_frozen_node_does_not_keep_a_node_from_stopping() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [mut node, peer] = pair(&dirs);
+    let (mut producer, _frozen) = (node.connect(), freeze(&peer));
+    producer.send(&words("ADDJOB q x 0 REPLICATE 2"));
+    wait_blocked(&mut node.connect(), 1);
+    signal(&node, "TERM");
+    assert_eq!(node.wait(), Some(0));
+}
+
+#[test]
+fn the_connection_of_shutdown_closes_after_the_ports_and_locks_are_free() {
+    for command in ["SHUTDOWN", "SHUTDOWN NOSAVE", "SHUTDOWN REWRITE-AOF"].repeat(3) {
+        let (dir, http_port) = (Scratch::new(), free_port());
+        let server = launch(dir.path(), |port| {
+            words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes --http-port {http_port}"))
+        });
+        let mut client = server.connect();
+        client.run("ADDJOB q x 0");
+        client.send(&words(command));
+        assert_eq!(client.rest(), b"");
+        for port in [server.port, server.port + 10_000, http_port] {
+            assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "{command}: a port is open");
+        }
+        for entry in fs::read_dir(dir.path()).expect("it is there").flatten() {
+            let file = fs::File::open(entry.path()).expect("it is there");
+            assert!(file.try_lock().is_ok(), "{command}: {:?} is locked", entry.file_name());
+        }
+    }
+}
+
+#[test]
+fn no_program_panics_when_nobody_reads_its_help() {
+    let programs = ["disque-server", "disque", "disque-check-aof", "disque-benchmark"];
+    for (program, option) in programs.into_iter().flat_map(|name| [(name, "--help"), (name, "--version")]) {
+        let (reader, writer) = std::io::pipe().expect("descriptors are left");
+        drop(reader);
+        let mut command = Command::new(Path::new(PROGRAM).with_file_name(program));
+        let ended = command.arg(option).stdout(writer).output().expect("it starts");
+        assert_eq!(String::from_utf8_lossy(&ended.stderr), "", "{program} {option}");
+    }
 }
