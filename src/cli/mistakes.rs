@@ -6,13 +6,17 @@ use super::cluster::Action;
 use super::output::is;
 use crate::client::session::Session;
 use crate::resp::Reply;
-use crate::types::JobId;
 use crate::types::quoting::shell_words;
+use crate::types::{JobId, duration_advice};
 
 /// Returns a hint for a command that the server has refused, if the mistake is a known one.
 pub(super) fn advice(command: &[Vec<u8>], reply: &Reply) -> Option<String> {
     let Reply::Error(text) = reply else { return None };
-    text.starts_with(b"ERR ").then(|| missing_timeout(command).or_else(|| cluster_action(command)))?
+    text.starts_with(b"ERR ").then(|| {
+        missing_timeout(command)
+            .or_else(|| cluster_action(command))
+            .or_else(|| duration_advice(command, text))
+    })?
 }
 
 /// Returns an error for a command that must not be sent. A session skips pushes, so it would wait forever for the

@@ -136,7 +136,11 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let zone = zone.map(text).unwrap_or_default();
     // Presents the collected words as an argument list, for the parser of ADDJOB.
     let spans: Vec<Span> = (0..job_options.len() as u32).map(Span::Large).collect();
-    let (mut job, unique) = parse_job_options(&Args::new(&spans, &[], &mut job_options), 0)?;
+    let (mut job, unique) =
+        parse_job_options(&Args::new(&spans, &[], &mut job_options), 0).map_err(|error| match error {
+            CommandError::UnknownOption(word) => CommandError::UnknownCronOption(word),
+            other => other,
+        })?;
     if job.at.is_some() {
         return Err(WITH_DATE);
     }

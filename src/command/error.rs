@@ -28,6 +28,10 @@ pub enum CommandError {
     Loading,
     /// The list of options is malformed.
     Syntax,
+    /// This word is no option, or lacks its value. The text is that of `Syntax`, which RC1's programs expect.
+    UnknownOption(Vec<u8>),
+    /// The same in CRON SET, whose text names the word.
+    UnknownCronOption(Vec<u8>),
     /// An argument is not an integer of 64 bits.
     NotAnInteger,
     /// A timeout is not an integer.
@@ -250,6 +254,11 @@ impl CommandError {
                 echo(&[b"ERR ", field.as_bytes(), b" ", error.as_bytes(), b", not '", value, b"'"])
             }
             CommandError::Filter(error) => echo(&[b"ERR ", error.to_string().as_bytes()]),
+            CommandError::UnknownCronOption(word) => echo(&[
+                b"ERR syntax error at '",
+                word,
+                b"'; CRON SET takes TZ, QUEUE, BODY, MISSED and the options of ADDJOB",
+            ]),
             CommandError::Cron(text) => Cow::Borrowed(text.as_bytes()),
             CommandError::Timing(error) => Cow::Owned(format!("ERR {error}").into_bytes()),
             CommandError::NotInsideMulti(name) => {
@@ -265,7 +274,7 @@ impl CommandError {
             CommandError::NoAuth => "NOAUTH Authentication required.",
             CommandError::OutOfMemory => OUT_OF_MEMORY,
             CommandError::Loading => "LOADING Disque is loading the dataset in memory",
-            CommandError::Syntax => "ERR syntax error",
+            CommandError::Syntax | CommandError::UnknownOption(_) => "ERR syntax error",
             CommandError::NotAnInteger => "ERR value is not an integer or out of range",
             CommandError::TimeoutNotAnInteger => "ERR timeout is not an integer or out of range",
             CommandError::TimeoutNegative => "ERR timeout is negative",

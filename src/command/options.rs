@@ -253,6 +253,6 @@ pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> 
 
 /// Rejects an argument with a syntax error. Pass it as `other` to [`parse`] if every argument must be an
 /// option.
-pub(super) fn refuse<T>(_: &mut T, _: &[u8]) -> Result<(), CommandError> {
-    Err(CommandError::Syntax)
+pub(super) fn refuse<T>(_: &mut T, word: &[u8]) -> Result<(), CommandError> {
+    Err(CommandError::UnknownOption(word.to_vec()))
 }

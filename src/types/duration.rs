@@ -39,6 +39,24 @@ pub(crate) fn parse_duration_with_unit(text: &[u8]) -> Result<Millis, DurationEr
     }
 }
 
+/// Explains an error about a duration that `command` has in a form that cannot be read. The server's texts name no
+/// units, because programs for RC1 may compare them.
+#[cfg(any(feature = "server", feature = "tools"))]
+pub(crate) fn duration_advice(command: &[Vec<u8>], error: &[u8]) -> Option<String> {
+    const OPTIONS: [&str; 10] =
+        ["BACKOFF", "DELAY", "FOR", "KEEP", "LEASE", "PREPARED", "RETRY", "TIMEOUT", "TTL", "WINDOW"];
+    let is_blamed = |option: &[u8]| {
+        OPTIONS.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(option))
+            && error.split(|byte| *byte == b' ').any(|word| word.eq_ignore_ascii_case(option))
+    };
+    let is_wrong = |value: &[u8]| parse_duration(value) == Err(DurationError::NotADuration);
+    let value = &command.windows(2).rfind(|pair| is_blamed(&pair[0]) && is_wrong(&pair[1]))?[1];
+    Some(format!(
+        "'{}' is not a duration. The units are ms, s, m, h, d and w, as in 90s or 1h30m.",
+        value.escape_ascii()
+    ))
+}
+
 /// Returns the length of the unit called `name`, in any spelling and case.
 pub(crate) fn duration_unit(name: &[u8]) -> Option<Millis> {
     let is_named = |names: &[&str]| names.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name));

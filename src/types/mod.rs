@@ -63,6 +63,8 @@ pub use body::{Body, BodyArg};
 pub use counted::{counted, size_text};
 #[cfg(feature = "server")]
 pub use derived_id::{Derivation, KeyMark};
+#[cfg(any(feature = "server", feature = "tools"))]
+pub(crate) use duration::duration_advice;
 pub use duration::parse_duration;
 pub(crate) use duration::{duration_unit, parse_duration_with_unit};
 #[cfg(feature = "server")]

@@ -152,6 +152,7 @@ released_enum! {
         NotInsideMulti(value: &'static str),
     }
     from_core -> CommandError {
+        CoreError::UnknownOption(_) => CommandError::Syntax,
         // `Cron` can hold any constant text. An error with a computed text has to become `Syntax`.
         later => match later.text() {
             Cow::Borrowed(text) => str::from_utf8(text).map_or(CommandError::Syntax, CommandError::Cron),

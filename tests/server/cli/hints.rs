@@ -89,3 +89,20 @@ fn the_id_in_a_workers_log_leads_to_the_dead_letter() {
     let (code, said) = disque(&["--cluster", "failed", &id, "--wait", "5"], &first.server);
     assert!(code == Some(1) && said.contains(&letter) && said.contains("KeyError"), "{said}");
 }
+
+#[test]
+fn a_wrong_duration_or_option_is_named() {
+    let server = Server::start(&[]);
+    let said = |line: &str| disque(&Vec::from_iter(line.split(' ')), &server).1;
+    for line in [
+        "ADDJOB q b 0 DELAY 1mo",
+        "ADDJOB q b 0 RETRY 5 ttl 1mo",
+        "GETJOB TIMEOUT 1mo FROM q",
+        "PAUSE q out FOR 1mo",
+        "CRON SET a @daily QUEUE q BODY x KEEP 1mo",
+    ] {
+        assert!(said(line).contains("'1mo' is not a duration. The units are ms, s, m, h, d and w"), "{line}");
+    }
+    assert!(!said("ADDJOB q b 0 TTL 0").contains("duration"));
+    assert!(said("CRON SET a @daily QUEUE q BODY x TIMEZONE UTC").contains("'TIMEZONE'"));
+}
