@@ -41,12 +41,15 @@ fn possible_words(docs: &Docs, before: &[Vec<u8>]) -> Vec<String> {
                 subcommand_names(command)
             }
             Some((command, named_by)) => {
+                let is_typed = |token: &&str| {
+                    words[named_by..].iter().any(|word| word.eq_ignore_ascii_case(token.as_bytes()))
+                };
+                let mut last = command.arguments.iter().filter(|argument| argument.takes_the_rest());
+                if last.any(|argument| argument.tokens().iter().any(is_typed)) {
+                    return Vec::new();
+                }
                 let tokens = command.arguments.iter().flat_map(|argument| argument.tokens());
-                let typed = &words[named_by..];
-                tokens
-                    .filter(|token| !typed.iter().any(|word| word.eq_ignore_ascii_case(token.as_bytes())))
-                    .map(str::to_string)
-                    .collect()
+                tokens.filter(|token| !is_typed(token)).map(str::to_string).collect()
             }
             None => Vec::new(),
         },
@@ -85,6 +88,7 @@ mod tests {
         assert_eq!(offered("addjob q b 0 "), ["ASYNC", "REPLICATE", "RETRY"]);
         assert_eq!(offered("addjob q b 0 retry 5 r"), ["replicate"]);
         assert_eq!(offered("pause q "), ["in", "none"]);
+        assert!(offered("getjob from q ").is_empty(), "an option would be a queue's name there");
     }
 
     #[test]

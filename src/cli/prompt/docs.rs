@@ -113,6 +113,11 @@ impl CommandDoc {
 }
 
 impl Argument {
+    /// Whether all words after its keyword are its values, as with `FROM queue [queue ...]`.
+    pub(crate) fn takes_the_rest(&self) -> bool {
+        self.token.is_some() && self.multiple && !self.optional
+    }
+
     /// As a hint shows it: `queue`, `[COUNT count]`, `FROM queue [queue ...]`, `HEAD|TAIL`.
     pub(crate) fn syntax(&self) -> String {
         let mut shown = self.head();

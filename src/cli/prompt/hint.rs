@@ -67,6 +67,9 @@ fn remaining(command: &CommandDoc, typed: &[Vec<u8>]) -> Result<Vec<String>, usi
                 let argument = open.remove(n);
                 awaited = values;
                 repeatable = argument.multiple.then(|| argument.more());
+                if argument.takes_the_rest() {
+                    open.clear();
+                }
             }
             // Another value of the repeatable argument.
             _ if repeatable.is_some() => {}
@@ -126,10 +129,10 @@ mod tests {
     }
 
     #[test]
-    fn options_come_in_any_order() {
+    fn options_come_in_any_order_before_the_queues() {
         assert_eq!(shown("getjob count 3 "), "[NOHANG] FROM queue [queue ...]");
-        assert_eq!(shown("getjob from "), "queue [queue ...] [NOHANG] [COUNT count]");
-        assert_eq!(shown("getjob count 3 from q1 q2 "), "[queue ...] [NOHANG]");
+        assert_eq!(shown("getjob from "), "queue [queue ...]");
+        assert_eq!(shown("getjob count 3 from q1 q2 "), "[queue ...]");
     }
 
     #[test]
