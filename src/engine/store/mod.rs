@@ -125,6 +125,8 @@ pub(crate) struct Statistics {
     pub(crate) ended: Ended,
     expiries: Losses,
     unmatched: Losses,
+    /// The unmatched jobs whose bodies were too large for filters.
+    unmatched_large: Losses,
     /// How many jobs have matched no binding of their topic since the start.
     pub(crate) unmatched_jobs: u64,
     /// When a job that waits for its replicas was last added here, or such a replica arrived.
@@ -173,6 +175,7 @@ impl Store {
         [
             self.statistics.expiries.next_deadline(),
             self.statistics.unmatched.next_deadline(),
+            self.statistics.unmatched_large.next_deadline(),
             self.outcomes.next_deadline(),
             has_pass.then_some(self.now),
             self.next_pause_end(),

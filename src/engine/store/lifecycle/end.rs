@@ -85,14 +85,18 @@ impl Store {
     #[cold]
     pub(crate) fn count_unmatched(&mut self, index: JobIndex) {
         self.statistics.unmatched_jobs += 1;
-        let log_at = self.statistics.unmatched.add(self.queues.name(self.jobs[index].queue), self.now);
+        let is_large = self.jobs[index].body().len() > crate::types::JsonBody::MAX_LEN;
+        let losses =
+            if is_large { &mut self.statistics.unmatched_large } else { &mut self.statistics.unmatched };
+        let log_at = losses.add(self.queues.name(self.jobs[index].queue), self.now);
         self.agenda.work_by(log_at);
     }
 
     /// Logs the jobs that ended without reaching a worker, if a log line is due.
     pub(crate) fn report_losses(&mut self) {
         self.statistics.expiries.report_expired(self.now);
-        self.statistics.unmatched.report_unmatched(self.now);
+        self.statistics.unmatched.report_unmatched(self.now, false);
+        self.statistics.unmatched_large.report_unmatched(self.now, true);
     }
 
     /// Moves a job to the ended phase, and drops its extras and, if it is replicated, its body. Returns false if the

@@ -64,12 +64,17 @@ impl Losses {
         }
     }
 
-    /// Logs that the counted jobs matched no binding, if a report is due.
-    pub(super) fn report_unmatched(&mut self, now: UnixMillis) {
+    /// Logs that the counted jobs matched no binding, if a report is due. `are_large` says that their bodies were too large
+    /// for filters.
+    pub(super) fn report_unmatched(&mut self, now: UnixMillis, are_large: bool) {
         let Some((by_topic, in_others)) = self.take_due(now) else { return };
         for (topic, jobs) in by_topic {
             let topic = String::from_utf8_lossy(&topic);
-            tracing::warn!(%topic, jobs, "jobs matched no binding and were dropped; filters find no fields in a body over 1 MiB");
+            if are_large {
+                tracing::warn!(%topic, jobs, "jobs matched no binding and were dropped; filters find no fields in a body over 1 MiB");
+            } else {
+                tracing::warn!(%topic, jobs, "jobs matched no binding and were dropped");
+            }
         }
         if in_others > 0 {
             tracing::warn!(jobs = in_others, "jobs matched no binding in other topics, too");
