@@ -1,6 +1,8 @@
 //! The methods by which the driver accesses the engine between steps, without a request. They inspect queues,
 //! jobs and members, produce snapshots, and restore AOF records.
 
+use std::collections::BTreeSet;
+
 use super::api::Request;
 use super::runtime::QueueId;
 use super::store::{Cost, MemoryLevel, Purpose, Queue, Store};
@@ -8,6 +10,7 @@ use crate::aof::{Entry, Record};
 use crate::bus::NodesConf;
 use crate::bus::internal::Message;
 use crate::engine::admission::unique::KeyTotals;
+use crate::engine::api::AddJob;
 use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::api::request::QueueRequest;
@@ -23,6 +26,7 @@ use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::MemoryUse;
 use crate::engine::store::policy::map::PolicyMap;
 use crate::engine::stored::Stored;
+use crate::types::JsonBody;
 use crate::types::{Ended, Filter, JobId, NodeId};
 
 impl Engine {
@@ -268,6 +272,14 @@ pub struct ScheduleTotals {
 pub(crate) struct PolicyView<'a>(&'a Local);
 
 impl PolicyView<'_> {
+    /// Returns how many bound queues get a job that a client adds, or `None` if its queue is not a topic.
+    pub(crate) fn bound_queues_for(&self, job: &AddJob<'_>) -> Option<usize> {
+        let (policies, body) = (&self.0.store.queues.policies, JsonBody::new(job.body.bytes()));
+        let queues =
+            policies.bindings(job.queue).flat_map(|bindings| bindings.queues_for(&job.extras, &body));
+        policies.policy_of(job.queue).is_topic().then(|| queues.collect::<BTreeSet<_>>().len())
+    }
+
     /// Whether the queue `name` belongs to a tenant.
     pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
         !self.0.store.queues.policies.policy_of(name).tenants.is_empty()

@@ -11,8 +11,12 @@ use super::response::Response;
 use super::routes::only;
 use super::session::Session;
 use super::{App, access};
+use crate::command::internal::{CommandError, Runs, lookup};
+use crate::engine;
+use crate::engine::internal::Engine;
 use crate::resp::Reply;
 use crate::types::quoting::shell_words;
+use crate::types::{Args, Span, duration_advice};
 
 /// A command's name and arguments.
 pub(super) type Words = Vec<Vec<u8>>;
@@ -30,15 +34,51 @@ pub(super) async fn run(
 ) -> Result<Value, Response> {
     let words = parse(request, command, usage)?;
     match run_all(std::slice::from_ref(&words), caller, app).await?.remove(0) {
-        Reply::Error(text) => Err(refusal(&text)),
+        Reply::Error(text) => Err(refusal(&with_advice(text, words))),
         _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
         reply if words[0] == b"ADDJOB" => {
             // The reply is the job's ID, or a list that begins with it.
             let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(&reply);
-            Ok(json!({ "id": id.bytes().map(String::from_utf8_lossy) }))
+            let mut answer = json!({ "id": id.bytes().map(String::from_utf8_lossy) });
+            if let Ok(Some(count)) = app.event_loop.read(|engine, _| bound_queues_for(engine, words)).await {
+                answer["bound_queues"] = count.into();
+            }
+            Ok(answer)
         }
         reply => Ok(json!({ "state": reply.bytes().map(String::from_utf8_lossy) })),
     }
+}
+
+/// Parses a command of the engine, and passes the result to `read`.
+fn with_request<T>(
+    mut words: Words,
+    read: impl FnOnce(Result<engine::internal::Request<'_>, CommandError>) -> Option<T>,
+) -> Option<T> {
+    let Runs::InEngine(parse) = lookup(words.first()?)?.runs else { return None };
+    let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+    read(parse(Args::new(&spans, &[], &mut words)))
+}
+
+/// Appends the word that is wrong to an error that does not name it.
+fn with_advice(error: Vec<u8>, words: Words) -> Vec<u8> {
+    let advice = duration_advice(&words, &error).or_else(|| {
+        with_request(words, |parsed| match parsed {
+            Err(CommandError::UnknownOption(word)) => {
+                Some(format!("'{}' is not an option, or lacks its value.", word.escape_ascii()))
+            }
+            _ => None,
+        })
+    });
+    advice.map_or(error.clone(), |advice| [&error[..], b". ", advice.as_bytes()].concat())
+}
+
+/// Returns how many queues get the job of an ADDJOB, if it names a topic.
+fn bound_queues_for(engine: &Engine, words: Words) -> Option<usize> {
+    with_request(words, |parsed| match parsed.ok()? {
+        engine::internal::Request::AddJob(job) => engine.policies().bound_queues_for(&job),
+        engine::internal::Request::AddUnique(unique) => engine.policies().bound_queues_for(&unique.job),
+        _ => None,
+    })
 }
 
 /// Checks the method and origin of an action, and converts its body. If `convert` fails, the response is `usage`.

@@ -1,7 +1,7 @@
 // The forms that add a job, pause a queue for a time, and change a policy or a schedule.
 
 import { post, tell } from './orders.js';
-import { ask, fault, make, shown } from './words.js';
+import { ask, counted, fault, make, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /**
@@ -98,9 +98,11 @@ export function addJob(queue, refresh) {
     ],
     'Add',
     async (values) => {
-      const { id } = await post('api/add-job', values);
+      const { id, bound_queues: bound } = await post('api/add-job', values);
       refresh();
-      return `Job ${id} is in ${shown(values.queue)}.`;
+      const name = shown(values.queue);
+      if (bound === 0) return `Job ${id} matches no binding of the topic ${name}, and is dropped.`;
+      return bound ? `Job ${id} goes to ${counted(bound, 'queue')} of the topic ${name}.` : `Job ${id} is in ${name}.`;
     },
   );
 }

@@ -189,7 +189,7 @@ const PAUSES = [
   ['none', 'Resume', (name) => `Resume ${name} on all nodes?`],
   ['in', 'Pause input', (name) => `Pause the input of ${name} on all nodes? New jobs are refused. Workers still receive waiting jobs.`],
   ['out', 'Pause delivery', (name) => `Pause the delivery of ${name} on all nodes? Workers receive no jobs. New jobs are still accepted.`],
-  ['all', 'Pause both', (name) => `Pause ${name} on all nodes? New jobs are refused, and workers receive none.`],
+  ['all', 'Pause both', (name) => `Pause ${name} on all nodes? New jobs are refused, and workers receive none from this queue.`],
 ];
 
 export function pauseButtons(queue, after) {
