@@ -75,3 +75,13 @@ test('the buttons for a selection stay so when its jobs leave the list', async (
   await click(page, '#select-none');
   await shows(page, '#orders button', 'Delete all 498');
 });
+
+test('after a redrive by keyboard, the focus stays in the list', async ({ page }) => {
+  await add(1, 'keys', 2);
+  await fail(1, 'keys', 2, 'DEAD');
+  await open(page, `${nodes[0].url}#queue=keys&state=dead`);
+  await page.locator('#orders [data-order=queue]').press('Enter');
+  await page.locator('#question .yes').press('Enter');
+  await shows(page, '#jobs-shown', '0 jobs');
+  await expect(page.locator('#jobs-view :focus')).toBeVisible();
+});

@@ -42,6 +42,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("bodies.js"),
     script!("failures.js"),
     script!("fields.js"),
+    script!("focus.js"),
     script!("forms.js"),
     script!("jobs.js"),
     script!("json.js"),

@@ -2,6 +2,7 @@
 
 import * as charts from './charts.js';
 import * as failures from './failures.js';
+import { restoreFocus } from './focus.js';
 import { addJob, editSchedule } from './forms.js';
 import * as jobs from './jobs.js';
 import * as nodes from './nodes.js';
@@ -133,6 +134,7 @@ async function load() {
     }
     el('add-job').hidden = !overview.may.add_job;
     el('add-schedule').hidden = !overview.may.set_schedule;
+    restoreFocus();
     showAge();
     document.body.dataset.looked = 'yes';
   } catch (error) {
