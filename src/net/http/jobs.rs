@@ -12,7 +12,7 @@ use super::{App, json};
 use crate::engine::JobStates;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
 use crate::types::extras::ENDED;
-use crate::types::search::Search;
+use crate::types::search::{Mode, Search};
 use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, failure};
 
 /// The default and the largest page size.
@@ -29,6 +29,9 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         caller.check_queue(Some(&queue))?;
     }
     let (states, _) = states_of(request)?;
+    let order = request.parameter("order").unwrap_or_default();
+    let is_by_priority =
+        order == b"priority" && request.parameter("state").is_some_and(|it| it == b"waiting");
     // A search for an ID shows the job's latest successor, unless completed jobs are wanted and this one is known.
     let found = if let Ok(id) = JobId::parse(&request.parameter("find").unwrap_or_default()) {
         let asked = replicas_of(id, caller, app).await?;
@@ -40,7 +43,8 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         Jobs::of(later.as_ref().unwrap_or(&asked))
     } else {
         let search = Search {
-            latest_first: request.parameter("order").is_some_and(|order| order == b"latest"),
+            latest_first: order == b"latest",
+            mode: if is_by_priority { Mode::ByPriority } else { Mode::Plain },
             after,
             most: request.number("limit").unwrap_or(JOBS_SHOWN).clamp(1, MAX_JOBS_SHOWN) as u32,
             ..search_of(request, app).await?
@@ -50,6 +54,10 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     let mut answer = json::jobs(&found);
     for (row, job) in answer["jobs"].as_array_mut().into_iter().flatten().zip(&found.jobs) {
         row["may"] = caller.actions_on_job(job);
+        // The sort key of this order is no time.
+        if is_by_priority {
+            row["at"] = row["created"].clone();
+        }
     }
     Ok(answer)
 }

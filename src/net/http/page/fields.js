@@ -15,6 +15,17 @@ const DURATIONS = ['keep', 'window'];
 export const moment = (time, now) => `${clock(time)}, ${span(Math.max(0, now - time))} ago`;
 
 /**
+ * A point in time in UTC, and in the browser's time zone if that differs.
+ * @param {number} time
+ * @returns {string}
+ */
+export function withLocalTime(time) {
+  const offset = new Date(time).getTimezoneOffset() * 60000;
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  return offset === 0 ? clock(time) : `${clock(time)}, ${clock(time - offset).replace('UTC', zone)}`;
+}
+
+/**
  * @param {Record<string, Name>} letter
  * @param {number} now
  * @returns {[string, string][]}

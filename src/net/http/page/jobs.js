@@ -4,7 +4,7 @@ import { firstFailure, historySection } from './attempts.js';
 import { batchSection } from './batches.js';
 import { bodyText, resultText } from './bodies.js';
 import { alikeSection, loadLaterSteps } from './failures.js';
-import { fieldRows, moment } from './fields.js';
+import { fieldRows, moment, withLocalTime } from './fields.js';
 import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
 import { knownJobs, listedJobs, matchingJobs, orderButtons, pauseButtons } from './orders.js';
@@ -126,6 +126,7 @@ export function draw({ now, matches, jobs, after, refusal, later }, { queue = nu
   const [, heading] = STATES.find(([state]) => state === view.state);
   setText('jobs-title', view.queue === null ? `${heading} jobs` : shown(decoded(view.queue)));
   drawQueue(queue, nodes, lines, now ?? countedAt);
+  el('jobs-order').options[0].text = view.state === 'waiting' && view.queue !== null ? 'by priority, then earliest' : 'earliest first';
   const rows = jobs.map((job) => row(job, now));
   const conditions = search.described();
   if (refusal !== undefined) {
@@ -163,6 +164,7 @@ function row(job, now) {
   const about = [];
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
   if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
+  if (extra(job, 'priority') !== undefined) about.push(make('span', {}, `priority ${extra(job, 'priority')}`));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
   about.push(...firstFailure(job.history, now));
   if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
@@ -325,6 +327,7 @@ function drawOne(job, nodes, now) {
     ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'dead' : isPrepared(job) ? when(job, now) : `${job.state}, ${when(job, now)}`],
     ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${isPrepared(job) ? 'prepared' : state}`).join(', ')],
   ];
+  if (['delayed', 'retrying'].includes(job.state) && job.at > now && !isPrepared(job)) pairs.splice(1, 0, ['Due', withLocalTime(job.at)]);
   if (job.queue !== null) {
     pairs.push(
       [letterOf(job) === undefined ? 'Created' : 'Dead-lettered', moment(job.created, now)],

@@ -121,7 +121,9 @@ export function onTyped(field, apply) {
  * @returns {Promise<object>}
  */
 export async function load() {
-  const parts = [query(), `limit=${view.limit}`, `order=${view.order}`];
+  // Priorities order the jobs within one queue.
+  const order = view.order || (view.state === 'waiting' && view.queue !== null ? 'priority' : '');
+  const parts = [query(), `limit=${view.limit}`, `order=${order}`];
   parts.push(...view.pages.slice(-1).map(({ after }) => `after=${coded(after)}`));
   try {
     const signal = AbortSignal.any([running.signal, AbortSignal.timeout(TIMEOUT)]);
