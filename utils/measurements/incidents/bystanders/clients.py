@@ -9,7 +9,7 @@ from ..result import Symptom
 from .bystander import Bystander
 
 TIMEOUT_MS = 5000
-# A job may pass one that "still lacks its replicas after two seconds" (docs/guarantees.md, "Order").
+# A job may pass one that "still lacks its replicas after two seconds" (docs/reference/edge-cases.md, "Order").
 ORDER_SECONDS = 2
 
 
