@@ -127,7 +127,7 @@ pub(super) const QPEEK: CommandSpec = CommandSpec {
     complexity: "O(N) in the number of jobs returned",
     args: &[
         QUEUE,
-        ArgDoc::required("count", ArgType::Integer, "how many, oldest first; if negative, newest first"),
+        ArgDoc::required("count", ArgType::Integer, "how many, from the front; if negative, from the back"),
     ],
     runs: Runs::InEngine(|args| {
         let count = arguments::integer(args.at(2))?;

@@ -272,7 +272,7 @@ fn command_docs_are_maps_with_arguments() {
          $10|complexity|$35|O(N) in the number of jobs returned|$9|arguments|*2|{}{}",
         summary.len(),
         argument("queue", "string", "the queue"),
-        argument("count", "integer", "how many, oldest first; if negative, newest first"),
+        argument("count", "integer", "how many, from the front; if negative, from the back"),
     );
     assert_eq!(encoded(&docs, Protocol::Resp3), expected);
     let flat = encoded(&docs, Protocol::Resp2);

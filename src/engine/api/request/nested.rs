@@ -165,7 +165,7 @@ pub enum Query<'a> {
     QPeek {
         /// The queue.
         queue: &'a [u8],
-        /// How many jobs, oldest first. If negative, newest first.
+        /// How many jobs, from the front of the queue. If negative, from the back.
         count: i64,
     },
     /// QSTAT: returns the statistics of one queue.
