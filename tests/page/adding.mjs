@@ -28,7 +28,8 @@ test('a job for a topic is reported with its number of queues, or as dropped', a
   await expect(page.locator('#told')).toContainText('goes to 1 queue of the topic orders.');
 });
 
-test('the form names a wrong option or duration', async ({ page }) => {
+test('the form names a wrong option or duration', async ({ page, errors }) => {
+  errors.expected = /status of 400/;
   await open(page, nodes[0].url);
   await addJob(page, 'q', 'DELAY 1mo');
   await expect(page.locator('#question [role=alert]')).toContainText("'1mo' is not a duration. The units are");
