@@ -27,7 +27,7 @@ const STAGING: &str = "restore.tmp";
 pub(super) struct Changes {
     /// The name of the new, separate cluster that the node is to belong to.
     pub(super) separate: Option<String>,
-    /// The time since the backup does not count against the TTLs of its jobs.
+    /// The time since the backup does not count against the limits of its jobs.
     pub(super) extends_ttl: bool,
 }
 
@@ -65,9 +65,10 @@ pub(super) fn restore(
         // Marks the node as restored from a backup, until its cluster has accepted it.
         write(&restored_file(&staging.join(&backup.nodes_name)), "")?;
     }
-    let age = super::files::now().since(backup.manifest.created);
+    let now = super::files::now();
+    let age = now.since(backup.manifest.created);
     if changes.extends_ttl {
-        extend_ttls(&staging, &backup.manifest.aof_name, age)?;
+        extend_ttls(&staging, &backup.manifest.aof_name, age, now)?;
     }
     install(&staging, to, &backup.nodes_name)?;
     print_line(terminal, &advice(&backup, to, cluster_name.as_deref()))?;

@@ -78,12 +78,13 @@ pub(crate) fn working(
 ///
 /// The creation time comes from the clock of the node that created the job, which may differ by minutes. Other nodes
 /// therefore use the ID, which encodes the lifetime in minutes. They fall back to the clocks for a lifetime that the ID
-/// cannot encode.
+/// cannot encode, and for a delay that exceeds it, which shows that a restore has extended the lifetime.
 fn is_half_over(job: &Job, delay: Millis, me: NodeId, now: UnixMillis) -> bool {
     // The lowest bit has another meaning. Rounding is in the worker's favour, by up to a minute.
     const LONGEST: u16 = u16::MAX - 1;
+    let span = |minutes: u16| Millis::from_secs(u64::from(minutes) * 60);
     let life = match job.id.ttl_minutes() & !1 {
-        minutes @ 2..LONGEST if !job.id.is_from(&me) => Millis::from_secs(u64::from(minutes) * 60),
+        minutes @ 2..LONGEST if !job.id.is_from(&me) && delay < span(minutes + 2) => span(minutes),
         _ => job.expires_at().since(job.ctime.millis()),
     };
     let life = life.0.saturating_sub(delay.0);

@@ -81,7 +81,7 @@ extras! {
     /// How many leases of the job have expired, in eight bytes.
     30: pub(crate) TIMEOUTS, Dropped;
     /// The producer's original DELAY, in a prepared or waiting job and in a replica that was sent with a shorter
-    /// remaining delay. A job's wait for other jobs counts as part of it.
+    /// remaining delay. A job's wait for other jobs counts as part of it, and so does its time in a backup.
     31: pub(crate) ORIGINAL_DELAY, Dropped;
     /// In a dead letter: the original job's own RETRY, which a redrive restores.
     32: pub(crate) ORIGINAL_RETRY, Inherited;

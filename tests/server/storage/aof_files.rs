@@ -138,14 +138,20 @@ fn aof_enqueue_jobs_once_is_reset_in_a_symlinked_config_file() {
     assert!(dir.path().join("my.conf").is_symlink());
 }
 
+/// Sets by how many seconds the wall clock of [`start_with_fake_clock`] is ahead.
+pub fn set_clock(dir: &Path, seconds: i64) {
+    fs::write(dir.join("clock.new"), format!("{seconds:+}")).expect("the directory is writable");
+    fs::rename(dir.join("clock.new"), dir.join("clock")).expect("the file exists");
+}
+
 /// Starts a server whose wall clock is off by the seconds in the file `clock` of its directory.
-fn start_with_fake_clock(dir: &Path) -> Server {
+pub fn start_with_fake_clock(dir: &Path, more: &str) -> Server {
     // The program `faketime` would stay between the test and the server, so only its library is used.
     let library =
         Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output().expect("it runs");
     let port = free_port();
     let child = Command::new(PROGRAM)
-        .args(words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")))
+        .args(words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes {more}")))
         .env("LD_PRELOAD", String::from_utf8_lossy(&library.stdout).trim())
         .env("FAKETIME_TIMESTAMP_FILE", dir.join("clock"))
         .envs([("FAKETIME_NO_CACHE", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")])
@@ -167,17 +173,13 @@ fn the_aof_is_rewritten_after_a_step_of_the_clock_so_that_a_restart_expires_no_j
         return;
     }
     let dir = Scratch::new();
-    let set_clock = |seconds: &str| {
-        fs::write(dir.path().join("clock.new"), seconds).expect("the directory is writable");
-        fs::rename(dir.path().join("clock.new"), dir.path().join("clock")).expect("the file exists");
-    };
-    set_clock("+0");
-    let server = start_with_fake_clock(dir.path());
+    set_clock(dir.path(), 0);
+    let server = start_with_fake_clock(dir.path(), "");
     server.connect().run("ADDJOB q kept 0 TTL 1h");
     let old_files = files(dir.path());
-    set_clock("+7200");
+    set_clock(dir.path(), 7200);
     wait_until("the AOF is rewritten", || files(dir.path()).iter().all(|file| !old_files.contains(file)));
     kill(server);
-    let server = start_with_fake_clock(dir.path());
+    let server = start_with_fake_clock(dir.path(), "");
     assert_eq!(bodies(&server.connect().run("GETJOB NOHANG FROM q")), ["kept"]);
 }

@@ -5,6 +5,7 @@ pub mod aof_files;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub mod aof_kill;
 pub mod backup;
+pub mod bad_backups;
 pub mod check_aof;
 pub mod check_aof_single;
 pub mod failed_writes;
