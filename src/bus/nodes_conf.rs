@@ -19,7 +19,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::policy_changes::{CHANGES_FOLLOW, apply_changes, is_change, word_of_change};
+use super::policy_changes::{CHANGES_FOLLOW, apply_changes, is_change, may_be_torn, word_of_change};
 use super::row_checksum::{self, RowReader};
 use crate::types::policy::RowRef;
 use crate::types::{NodeId, PolicyRow, UnixMillis};
@@ -236,17 +236,19 @@ impl NodesConf {
         // Becomes `Some` at the line `CHANGES_FOLLOW`. From there on, a crash may have torn a line.
         let mut changes: Option<Vec<PolicyRow>> = None;
         let mut rows = RowReader::default();
-        for (index, line) in text.lines().enumerate() {
-            if let Some(changes) = changes.as_mut().filter(|_| is_change(line)) {
-                changes.extend(rows.read(word_of_change(line)));
-                continue;
-            } else if line.trim_end() == CHANGES_FOLLOW {
-                changes.get_or_insert_default();
-            }
+        let unterminated_line = (!text.ends_with('\n')).then(|| text.lines().count());
+        for (number, line) in (1..).zip(text.lines()) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
-            match words.first() {
-                None => continue,
-                Some(word) if word.eq_ignore_ascii_case("vars") => {
+            match (words.first(), &mut changes) {
+                (None, _) => continue,
+                (_, Some(changes)) if is_change(line) => {
+                    changes.extend(word_of_change(line).and_then(|word| rows.read(word)));
+                }
+                _ if line.trim_end() == CHANGES_FOLLOW => {
+                    changes.get_or_insert_default();
+                    rows.expect_no_row();
+                }
+                (Some(word), _) if word.eq_ignore_ascii_case("vars") => {
                     for pair in words[1..].chunks_exact(2) {
                         match pair[0] {
                             "bus-port" => bus_ports.extend(parse_var(pair[1])),
@@ -255,18 +257,25 @@ impl NodesConf {
                                     .extend(parse_var(pair[1]).map(|(id, at)| (id, UnixMillis(at))));
                             }
                             row_checksum::OF_POLICY | row_checksum::OF_USER => {
-                                rows.note_checksum(pair[0], pair[1], index + 1)
+                                rows.note_checksum(pair[0], pair[1], number)
                             }
-                            "policy" => conf.policies.extend(rows.read(Some(pair[1]))),
-                            "pauses" => conf.keeps_pauses |= pair[1] == "here",
+                            "policy" => conf.policies.extend(rows.read(pair[1])),
+                            "pauses" => {
+                                conf.keeps_pauses |= pair[1] == "here";
+                                rows.expect_no_row();
+                            }
                             name => conf.set_flag_of_var(name, pair[1]),
                         }
                     }
                 }
                 // An appended change that was torn within its first word.
-                Some(word) if changes.is_some() && "vars".starts_with(word) => {}
-                Some(_) => conf.nodes.push(parse_line(index + 1, &words)?),
+                (Some(word), Some(_)) if "vars".starts_with(word) => {}
+                _ => conf.nodes.push(parse_line(number, &words)?),
             }
+            if changes.is_some() && may_be_torn(line, unterminated_line == Some(number)) {
+                rows.expect_no_row();
+            }
+            rows.end_line(number);
         }
         rows.finish(conf.nodes.len())?;
         apply_changes(&mut conf.policies, changes.unwrap_or_default());

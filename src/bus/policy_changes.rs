@@ -28,6 +28,13 @@ pub(super) fn is_change(line: &str) -> bool {
     line.starts_with(BEGIN) || line.contains('\0')
 }
 
+/// Returns whether a crash can have left an appended line like this: cut off at the end of the file, or with a
+/// hole of zeros. A single zero inside a line is a flipped bit of a blank instead.
+pub(super) fn may_be_torn(line: &str, ends_file: bool) -> bool {
+    let has_hole = line.starts_with('\0') || line.ends_with('\0') || line.contains("\0\0");
+    has_hole || (ends_file && !line.contains(END))
+}
+
 /// Returns the row of a change as text, or `None` if the line is incomplete.
 pub(super) fn word_of_change(line: &str) -> Option<&str> {
     line.trim_end().strip_prefix(BEGIN)?.strip_suffix(END).filter(|word| !word.contains('\0'))
@@ -75,6 +82,44 @@ mod tests {
             let hole = "\0".repeat(8.min(changes.len() - at));
             let rows = read(&[&changes[..at], &hole, &changes[at + hole.len()..]].concat());
             assert!([[row(1)], [row(2)], [row(3)]].iter().any(|known| *rows == *known), "{rows:?}");
+        }
+    }
+
+    fn user() -> PolicyRow {
+        let stamp = Stamp { clock: HybridClock(7), node: NodeId::from_bytes([1; 20]) };
+        let value = Some((*b"off").into());
+        PolicyRow { queue: (*b"default").into(), field: PolicyRow::USER.into(), value, stamp: Some(stamp) }
+    }
+
+    /// The lines of two members.
+    fn members() -> String {
+        let myself = NodesConf::alone(NodeId::from_bytes([1; 20]), 7711);
+        format!("{myself}{} 127.0.0.1:7712 noflags 0 0 connected\n", NodeId::from_bytes([2; 20]))
+    }
+
+    #[test]
+    fn no_flipped_bit_drops_a_user() {
+        let stored = NodesConf { policies: vec![user()], ..NodesConf::default() };
+        for rows in
+            [format!("{stored}{CHANGES_FOLLOW}\n"), format!("{CHANGES_FOLLOW}\n{}", change_lines(&[user()]))]
+        {
+            let text = format!("{}{rows}", members()).into_bytes();
+            assert_eq!(NodesConf::parse(&text).expect("it is intact").policies, [user()]);
+            for bit in 0..text.len() * 8 {
+                let mut text = text.clone();
+                text[bit / 8] ^= 1 << (bit % 8);
+                if let Ok(conf) = NodesConf::parse(&text) {
+                    assert_eq!(conf.policies, [user()], "{}", text.escape_ascii());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_row_may_be_deleted_without_its_checksum() {
+        for rest in ["", "\n", "vars pauses here\n", "vars changes follow\n", "vars checksum 00000000\n"] {
+            let text = format!("{}vars user-checksum 12345678\n{rest}", members());
+            assert_eq!(NodesConf::parse(text.as_bytes()).map(|conf| conf.policies), Ok(Vec::new()), "{rest}");
         }
     }
 }

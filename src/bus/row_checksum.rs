@@ -3,6 +3,7 @@
 //! Rows spread to all nodes, so one damaged digit in a purge could delete a queue's jobs everywhere. Each row therefore follows
 //! a line `vars checksum` with the CRC-32C of its word. The checksum has its own line, because earlier releases accept nothing
 //! more in the line of an appended change. A row without a checksum is trusted, since those releases wrote none.
+//! A checksum before a line that is not recognized shows a row whose keywords are damaged.
 
 use std::fmt::Write as _;
 
@@ -43,10 +44,19 @@ impl<'a> RowReader<'a> {
         self.checksum = Some(Checksum { digits, line, is_of_user: name == OF_USER });
     }
 
-    /// Parses the next row, whose `word` is `None` if a crash has torn it. Returns `None` unless the row is whole.
-    pub(super) fn read(&mut self, word: Option<&str>) -> Option<PolicyRow> {
-        let (checksum, word) = (self.checksum.take(), word?);
-        match checksum {
+    /// Drops a checksum whose row a crash has torn, or an operator has deleted.
+    pub(super) fn expect_no_row(&mut self) {
+        self.checksum = None;
+    }
+
+    /// Counts the line with this number as a damaged row, if it follows a checksum and no row was read from it.
+    pub(super) fn end_line(&mut self, line: usize) {
+        self.damaged.extend(self.checksum.take_if(|checksum| checksum.line < line));
+    }
+
+    /// Parses the next row. Returns `None` unless it is whole.
+    pub(super) fn read(&mut self, word: &str) -> Option<PolicyRow> {
+        match self.checksum.take() {
             Some(checksum)
                 if u32::from_str_radix(checksum.digits, 16) != Ok(crc32c::crc32c(word.as_bytes())) =>
             {

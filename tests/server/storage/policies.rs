@@ -230,3 +230,17 @@ fn an_idle_node_rewrites_the_aof_of_a_drained_backlog_once() {
     let server = start(dir.path(), "");
     wait_until("the last job is there", || server.connect().run("QLEN q") == Value::Int(1));
 }
+
+#[test]
+fn a_wrong_bit_in_the_keyword_of_a_user_stops_the_start() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    assert_eq!(server.connect().run("ACL SETUSER default -shutdown"), Value::ok());
+    kill(server);
+    let path = dir.path().join("nodes.conf");
+    let table = fs::read_to_string(&path).unwrap();
+    fs::write(&path, table.replace(" policy default/", " polhcy default/")).unwrap();
+    let port = crate::support::free_port().to_string();
+    let outcome = crate::tools::run_to_end(dir.path(), &["--port", &port, "--bind", "127.0.0.1"], b"");
+    assert!(outcome.code == Some(1) && outcome.stderr.contains("checksum of the next line"), "{outcome:?}");
+}
