@@ -40,6 +40,8 @@ const SHARING_FROM_BINDINGS: usize = 8;
 pub(crate) struct Footprint {
     /// The size that the AOF base would have if it were rewritten now.
     pub(crate) base: u64,
+    /// The part of `base` that the outcomes of finished jobs take, with their results and retained bodies.
+    pub(crate) outcomes: u64,
     /// The space to reserve for delivering and acknowledging all jobs, including the fan-out of delayed topic jobs.
     ///
     /// A replicated job logs over three times as much as a local one until it ends. About half of that is reserved, since a node
@@ -55,14 +57,14 @@ impl Store {
         for cursor in (0..slots).step_by(slots.div_ceil(SAMPLES).max(1) as usize) {
             self.jobs.scan(cursor, SLOTS_PER_SAMPLE, |_, job| {
                 let one = footprint_without_body(self, job);
-                sum = Footprint { base: sum.base + one.base, to_drain: sum.to_drain + one.to_drain };
+                (sum.base, sum.to_drain) = (sum.base + one.base, sum.to_drain + one.to_drain);
                 sampled += 1;
                 // Stop at the first job.
                 false
             });
         }
         if sampled == 0 {
-            (sum, sampled) = (Footprint { base: RECORD_BYTES + HOLDER_BYTES, to_drain: END_BYTES }, 1);
+            (sum.base, sum.to_drain, sampled) = (RECORD_BYTES + HOLDER_BYTES, END_BYTES, 1);
         }
         let jobs = self.jobs.len();
         // Jobs whose records lie far apart still repeat their body.
@@ -73,6 +75,7 @@ impl Store {
         let others = self.memory.resident_body_bytes(jobs) + repeated + (options - reserved) + outcomes;
         Footprint {
             base: (sum.base / sampled).saturating_mul(jobs as u64) + others as u64,
+            outcomes: outcomes as u64,
             to_drain: (sum.to_drain / sampled).saturating_mul(jobs as u64) + reserved as u64,
         }
     }
@@ -106,5 +109,5 @@ fn footprint_without_body(store: &Store, job: &Job) -> Footprint {
     let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
     // The job for each bound queue is written twice: to the log, and later to a base.
     let bytes_per_copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
-    Footprint { base, to_drain: end + copies * bytes_per_copy }
+    Footprint { base, outcomes: 0, to_drain: end + copies * bytes_per_copy }
 }

@@ -6,7 +6,7 @@ use crate::engine::MemoryLevel;
 use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
 use crate::net::storage::{Stall, Storage};
 
-use crate::command::internal::refusal_text;
+use crate::command::internal::{CommandError, refusal_text};
 use crate::engine::internal::Refusal;
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
@@ -56,6 +56,9 @@ pub(super) fn explain(
     refusal_for_keys(engine, refusal).or_else(|| match refusal {
         Refusal::OutOfMemory => Some(storage.out_of_memory_text(engine, config)),
         Refusal::NotReplicated => replication_timeout_text(engine),
+        Refusal::DiskLow => storage
+            .lack_of_space()
+            .map(|why| String::from_utf8_lossy(&CommandError::AofBroken(why.to_owned()).text()).into_owned()),
         _ => None,
     })
 }
@@ -137,8 +140,14 @@ impl Node<'_> {
                 "Repair the disk, or drain the node and replace it",
             );
         } else if storage.lack_of_space().is_some() {
-            let cause = "takes no jobs, since its disk is nearly full";
-            findings.add(ConditionCode::DiskFull, cause, "Free some space, or add workers");
+            let (cause, remedy) = match storage.do_results_fill_disk() {
+                true => (
+                    "takes no jobs, since its disk is nearly full of the results of finished jobs",
+                    "Free some space, or use a shorter KEEP; QPURGE deletes a queue's results and jobs",
+                ),
+                false => ("takes no jobs, since its disk is nearly full", "Free some space, or add workers"),
+            };
+            findings.add(ConditionCode::DiskFull, cause, remedy);
         } else if let Some(reason) = storage.nodes_file_failure() {
             let cause = format!("cannot save its node table: {reason}");
             findings.add(

@@ -31,7 +31,7 @@ impl Share {
 
 /// Of the base: the allowance for errors in its estimated size.
 const ESTIMATE_ERROR: Share = Share(8);
-/// Of the base: the space for successors, such as dead letters, which must be created for another job to end.
+/// Of the unfinished jobs: the space for successors, such as dead letters, which must be created for another job to end.
 const SUCCESSORS: Share = Share(2);
 /// Of the base: the dead records that justify a rewrite at `Tight`, so that it writes at most twice what it frees.
 const DEAD_WHEN_TIGHT: Share = Share(2);
@@ -86,8 +86,24 @@ impl Usage {
 
     /// Returns how much must be free for new jobs to be accepted.
     pub(super) fn reserve(&self) -> u64 {
-        // One base is for the rewrite. The second covers the growth of the jobs, which `budget` allows.
-        self.log_allowance().saturating_add(2 * self.jobs.base + self.compaction)
+        // The base is for the rewrite. The unfinished jobs count again for their growth, which `budget` allows.
+        self.log_allowance().saturating_add(self.jobs.base + self.unfinished() + self.compaction)
+    }
+
+    /// Returns the part of the base that unfinished jobs take.
+    fn unfinished(&self) -> u64 {
+        self.jobs.base.saturating_sub(self.jobs.outcomes)
+    }
+
+    /// Whether outcomes take most of the base, and the disk would have room without them.
+    pub(super) fn is_filled_by_outcomes(&self) -> bool {
+        let Footprint { base, outcomes, .. } = self.jobs;
+        let without = Usage {
+            disk: Capacity { free: self.disk.free.saturating_add(outcomes), ..self.disk },
+            jobs: Footprint { base: self.unfinished(), outcomes: 0, ..self.jobs },
+            ..*self
+        };
+        outcomes > base / 2 && without.level(Level::Low) != Level::Low
     }
 
     /// Returns the part of the reserve that the ends of all jobs and one base need, with the least margin.
@@ -102,7 +118,7 @@ impl Usage {
         DiskBudget {
             is_low: level == Level::Low,
             left: self.disk.free.saturating_sub(needed),
-            for_successors: SUCCESSORS.of(self.jobs.base),
+            for_successors: SUCCESSORS.of(self.unfinished()),
         }
     }
 
@@ -149,7 +165,7 @@ mod tests {
     const MB: u64 = 1 << 20;
 
     fn usage(free: u64, files: u64, base: u64) -> Usage {
-        let jobs = Footprint { base, to_drain: base / 8 };
+        let jobs = Footprint { base, outcomes: 0, to_drain: base / 8 };
         Usage { disk: Capacity { total: 128 * MB, free }, files, jobs, compaction: 0 }
     }
 
@@ -163,6 +179,18 @@ mod tests {
             [152 * MB - 1, 152 * MB].map(|free| level(free, Level::Tight)),
             [Level::Tight, Level::Ample]
         );
+    }
+
+    #[test]
+    fn outcomes_count_once_and_are_blamed_only_if_they_fill_the_disk() {
+        let with = |free, base, outcomes| {
+            let jobs = Footprint { base, outcomes, to_drain: 0 };
+            Usage { jobs, ..usage(free, base, base) }
+        };
+        assert_eq!(with(0, 32 * MB, 32 * MB).reserve(), 40 * MB);
+        assert!(with(30 * MB, 32 * MB, 32 * MB).is_filled_by_outcomes());
+        assert!(!with(50 * MB, 32 * MB, 15 * MB).is_filled_by_outcomes(), "jobs take more");
+        assert!(!with(MB, MB, MB).is_filled_by_outcomes(), "another program has filled it");
     }
 
     #[test]

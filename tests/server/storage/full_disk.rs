@@ -462,3 +462,32 @@ fn a_nearly_full_disk_fails_the_check_and_keeps_the_node_ready_for_workers() {
     assert_eq!(check.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&check.stdout).contains("its disk is nearly full"), "{check:?}");
 }
+
+#[test]
+fn results_leave_room_for_jobs_until_they_fill_the_disk_and_are_then_named() {
+    let Some(disk) = SmallDisk::mount("8m") else { return };
+    let (_server, mut client) = start(&disk, "");
+    let finish_job = |client: &mut Connection| {
+        let reply = client.run("ADDJOB q x 0 KEEP 1h");
+        let id = ids_of(&reply).pop()?;
+        assert_eq!(client.run(&format!("ACKJOB {id} RESULT {}", "r".repeat(2000))), Value::Int(1));
+        Some(id)
+    };
+    // These results take a third of the disk.
+    let mut last = None;
+    for _ in 0..1300 {
+        last = finish_job(&mut client);
+        assert!(last.is_some(), "a job is refused");
+    }
+    let shown = client.run(&format!("WAITJOB {}", last.unwrap()));
+    assert!(crate::security::acl::all_text(&shown).contains("rrrr"), "{shown:?}");
+    wait_until("the results are named", || {
+        while finish_job(&mut client).is_some() {}
+        text(&client.run("ADDJOB other x 0")).contains("results of finished jobs")
+    });
+    let health = text(&client.run("INFO health"));
+    assert!(health.contains("QPURGE") && !health.contains("add workers"), "{health}");
+    assert_eq!(info(&mut client, "aof_last_write_status"), "ok");
+    client.run("QPURGE q");
+    wait_until("jobs are accepted", || finish_job(&mut client).is_some());
+}

@@ -32,6 +32,10 @@ const PERIOD_WHEN_LOW: Millis = Millis(100);
 /// From this length on, a spilled body shrinks the reserve by clearly more than it takes with its reference.
 const LONG_BODY: u64 = 512;
 
+/// Replaces `DISK_LOW` if workers cannot help, because the space is taken by what finished jobs have left.
+const RESULTS_FILL_DISK: &str = "No space left on device, except for the reserve that rewriting the results of finished \
+                                 jobs needs. Free some space, or use a shorter KEEP; QPURGE deletes a queue's results and jobs";
+
 /// The state of the disk that holds an open AOF.
 #[derive(Debug)]
 pub(super) struct Space {
@@ -44,6 +48,8 @@ pub(super) struct Space {
     /// How many rewrites have finished.
     rewrites: u64,
     level: Level,
+    /// Whether the results of finished jobs are the cause of a `Low` level.
+    is_filled_by_results: bool,
     /// How many bytes must stay free, as of the last measurement.
     reserve: u64,
     /// The part of `reserve` that finishing all jobs and one rewrite need.
@@ -86,6 +92,7 @@ impl Space {
             rewrites: 0,
             files,
             level: Level::Ample,
+            is_filled_by_results: false,
             reserve: 0,
             essential: 0,
             free: None,
@@ -219,6 +226,7 @@ impl OpenFile {
         }
         (self.space.level, self.space.reserve) = (level, usage.reserve());
         self.space.essential = usage.essential();
+        self.space.is_filled_by_results = level == Level::Low && usage.is_filled_by_outcomes();
         self.space.free = (usage.disk.total < u64::MAX).then_some(usage.disk.free);
         let urgency = if self.cannot_grow() { Level::Low } else { level };
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
@@ -306,7 +314,13 @@ impl Storage {
     /// Returns the reason for refusing new jobs when the disk is low on space, even though the AOF may be writable.
     #[inline]
     pub(in crate::net) fn lack_of_space(&self) -> Option<&'static str> {
-        self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| DISK_LOW)
+        let file = self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once)?;
+        Some(if file.space.is_filled_by_results { RESULTS_FILL_DISK } else { DISK_LOW })
+    }
+
+    /// Whether the disk is low on space because of the results of finished jobs.
+    pub(in crate::net) fn do_results_fill_disk(&self) -> bool {
+        self.aof.file.as_ref().is_some_and(|file| file.space.is_filled_by_results)
     }
 
     /// Returns the disk reserve's statistics for INFO and the metrics.
