@@ -9,6 +9,7 @@
 //! | `disque.aof.N.log`        | the changes since then; continued by log N+1                                |
 //! | `disque.aof.N.base.tmp`   | a base that is being written                                                |
 //! | `disque.aof.N.incomplete` | an empty marker: changes before log N were not logged, so base N is needed  |
+//! | `disque.aof.N.stale`      | an empty marker: the AOF was turned off before log N, and the node ran on   |
 //! | `disque.aof.N.bodies`     | a segment with spilled bodies; segments are numbered separately             |
 //! | `disque.aof`              | a file of Disque 1.0-rc1 (RC1), used as base 0; only a torn tail is removed |
 //! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again       |
@@ -19,6 +20,8 @@
 //!
 //! An AOF that is turned on while the server runs is *incomplete* until its first base is finished: it can be loaded,
 //! but lacks jobs. Its marker has the number of its first log, so the rename of a base makes that obsolete too.
+//! An AOF that is turned off is *stale*: it is whole up to that moment. Its marker ends in the same way, or when a
+//! server continues the AOF.
 
 use std::fmt;
 
@@ -40,6 +43,24 @@ pub enum Base {
     Framed(u64),
     /// A file of RC1.
     Rc1,
+}
+
+/// An empty file that says why the AOF differs from the node's jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Marker {
+    /// The AOF was turned on, and lacks the jobs from before.
+    Incomplete,
+    /// The AOF was turned off, and lacks the changes since.
+    Stale,
+}
+
+impl Marker {
+    const fn extension(self) -> &'static str {
+        match self {
+            Marker::Incomplete => "incomplete",
+            Marker::Stale => "stale",
+        }
+    }
 }
 
 /// The error for a gap in the chain of files.
@@ -90,15 +111,20 @@ impl Names {
         format!("{}.{number}.log", self.prefix)
     }
 
-    /// Returns the name of the marker which says that changes before the log with this number were not logged.
-    pub(crate) fn incomplete_marker(&self, number: u64) -> String {
-        format!("{}.{number}.incomplete", self.prefix)
+    /// Returns the name of a marker which says that changes before the log with this number were not logged.
+    pub(crate) fn marker(&self, marker: Marker, number: u64) -> String {
+        format!("{}.{number}.{}", self.prefix, marker.extension())
+    }
+
+    /// Returns the name of the marker of this kind that applies to `chain`, if a directory listing has one.
+    pub(crate) fn find_marker(&self, marker: Marker, names: &[String], chain: &Chain) -> Option<String> {
+        let is_marker = |name: &&String| self.parse(name).is_some_and(|(_, kind)| kind == marker.extension());
+        names.iter().filter(is_marker).find(|name| !chain.leftovers.contains(name)).cloned()
     }
 
     /// Returns whether the AOF in a directory listing, whose chain is `chain`, lacks jobs until it has a new base.
     pub(crate) fn is_incomplete(&self, names: &[String], chain: &Chain) -> bool {
-        let is_marker = |name: &&String| matches!(self.parse(name), Some((_, "incomplete")));
-        names.iter().filter(is_marker).any(|marker| !chain.leftovers.contains(marker))
+        self.find_marker(Marker::Incomplete, names, chain).is_some()
     }
 
     /// Returns the name of the segment with this number.
@@ -136,7 +162,7 @@ impl Names {
             match self.parse(name) {
                 Some((_, "base" | "base.tmp" | "bodies")) => found.push((0, name.clone())),
                 Some((number, "log")) => found.push((number, name.clone())),
-                Some((_, "incomplete")) => found.push((u64::MAX, name.clone())),
+                Some((_, "incomplete" | "stale")) => found.push((u64::MAX, name.clone())),
                 None if *name == self.rc1() => found.push((0, name.clone())),
                 _ => {}
             }
@@ -211,8 +237,11 @@ impl Names {
         // A marker applies from its log on, or just before that is created. Obsolete markers are removed last, so that no
         // listing has the logs of an incomplete AOF without their marker.
         let applying = newest.map_or(1, |base| base + 1)..=logs.last().map_or(1, |last| last + 1);
-        let markers = of_kind("incomplete").into_iter().filter(|number| !applying.contains(number));
-        leftovers.extend(markers.map(|number| self.incomplete_marker(number)));
+        for marker in [Marker::Incomplete, Marker::Stale] {
+            let obsolete =
+                of_kind(marker.extension()).into_iter().filter(|number| !applying.contains(number));
+            leftovers.extend(obsolete.map(|number| self.marker(marker, number)));
+        }
         let base = match newest {
             // A rewrite creates log N before base N, so a base always has its log.
             Some(number) if logs.is_empty() => {

@@ -11,7 +11,7 @@
 use std::fmt;
 use std::io;
 
-use super::chain::{Base, Chain, MissingFile, Names};
+use super::chain::{Base, Chain, Marker, MissingFile, Names};
 use super::frame::{FileHeader, FileKind};
 use super::layer::{FileLayer, uninterrupted};
 use super::overlap::Overlap;
@@ -29,6 +29,8 @@ pub struct Loader<L: FileLayer> {
     names: Names,
     chain: Chain,
     is_incomplete: bool,
+    /// The name of the marker which says that the AOF was turned off.
+    stale_marker: Option<String>,
     files: Vec<String>,
     /// The index in `files` of the file that is being read.
     index: usize,
@@ -188,6 +190,7 @@ impl<L: FileLayer> Loader<L> {
         }
         Ok(Loader {
             is_incomplete: names.is_incomplete(&listed, &chain),
+            stale_marker: names.find_marker(Marker::Stale, &listed, &chain),
             layer,
             names,
             chain,
@@ -218,6 +221,11 @@ impl<L: FileLayer> Loader<L> {
     /// Returns whether the AOF was turned on, and its first base was not finished. It then lacks jobs.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.is_incomplete
+    }
+
+    /// Returns whether the AOF was turned off while its node ran on. It then lacks the later changes.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.stale_marker.is_some()
     }
 
     /// Returns the statistics so far.
@@ -416,6 +424,8 @@ impl<L: FileLayer> Loader<L> {
                 uninterrupted(|| self.layer.open(name)).map_err(|error| io_error(name, "open", &error))?;
             overlap.clear(&mut self.layer, &file);
         }
+        // The node continues from these files, so they are current again.
+        self.chain.leftovers.extend(self.stale_marker);
         let mut rewriter = Rewriter::new(self.layer, self.names.clone(), &self.chain);
         rewriter.remove_leftovers(&self.chain);
         let (log, salt) = match (last, header) {

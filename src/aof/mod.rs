@@ -41,6 +41,7 @@ mod tests;
 mod window;
 mod writer;
 
+pub(crate) use chain::Marker;
 pub use chain::{Base, Chain, MissingFile, Names};
 pub use frame::{FRAME_HEADER_LEN, FileHeader, FileKind, Framer, HEADER_LEN, HeaderError};
 pub use journal::Journal;

@@ -24,8 +24,8 @@ use super::manifest::{Entry, MANIFEST, Manifest, Role};
 use super::report::Report;
 use super::segments::{self, Segments};
 use super::verify::{read_nodes, summary};
-use super::{INCOMPLETE, INVALID, Terminal, VALID, bytes, path_text, print_line};
-use crate::aof::{FileLayer as _, Names};
+use super::{INCOMPLETE, INVALID, STALE, Terminal, VALID, bytes, path_text, print_line};
+use crate::aof::{FileLayer as _, Marker, Names};
 use crate::bus::cluster_name_file;
 use crate::config::{self, Invocation};
 use crate::disk::{OsFiles, memory_limit};
@@ -209,6 +209,12 @@ fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
         let chain = names.chain(&listed);
         if chain.as_ref().is_ok_and(|chain| names.is_incomplete(&listed, chain)) {
             return Ok(Err(INCOMPLETE.to_owned()));
+        }
+        if let Some(marker) =
+            chain.as_ref().ok().and_then(|chain| names.find_marker(Marker::Stale, &listed, chain))
+        {
+            let remedy = "Turn it on again, or run BGREWRITEAOF. To copy the old jobs anyway, delete";
+            return Ok(Err(format!("{STALE}. {remedy} {}", path_text(&dir.join(marker)))));
         }
         let opened = chain.as_ref().map(|chain| {
             let files = names.files(chain).into_iter();

@@ -195,6 +195,7 @@ fn empty_report() -> Report {
         found: Summary::default(),
         error: None,
         is_incomplete: false,
+        is_stale: false,
         jobs: Jobs::new(),
         segments: Segments::default(),
         now: now(),
@@ -203,7 +204,8 @@ fn empty_report() -> Report {
 
 /// Reads an AOF as the server would load it, without changing anything.
 fn read_chain(mut loader: Loader<OsFiles>, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    let mut report = Report { jobs, is_incomplete: loader.is_incomplete(), ..empty_report() };
+    let mut report =
+        Report { jobs, is_incomplete: loader.is_incomplete(), is_stale: loader.is_stale(), ..empty_report() };
     let mut layer = loader.layer().clone();
     for file in loader.files() {
         let size = layer.open(file).and_then(|open| layer.size(&open)).unwrap_or(0);

@@ -45,6 +45,9 @@ const INVALID: u8 = 1;
 const INCOMPLETE: &str = "the AOF is incomplete: it was turned on, and the jobs that the node held then are not written yet. If the \
      node runs, try again when its rewrite has succeeded (INFO persistence). If it has stopped, these files lack them";
 
+/// Why an AOF that was turned off is not backed up. It is valid nevertheless.
+const STALE: &str = "the AOF is stale: it was turned off with CONFIG SET, and lacks all later changes";
+
 /// Runs the program with these arguments, the first of which is its name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal<'_>) -> ExitCode {
     let outcome = match options::parse(arguments) {

@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::jobs::{Counts, Jobs};
 use super::segments::Segments;
-use super::{INCOMPLETE, bytes};
+use super::{INCOMPLETE, STALE, bytes};
 use crate::aof::{Damage, Summary};
 use crate::types::{UnixMillis, counted};
 
@@ -19,6 +19,8 @@ pub(super) struct Report {
     pub(super) error: Option<String>,
     /// Whether the AOF still needs its first base. No repair changes that.
     pub(super) is_incomplete: bool,
+    /// Whether the AOF was turned off while its node ran on.
+    pub(super) is_stale: bool,
     pub(super) jobs: Jobs,
     /// The state of the files that hold spilled job bodies.
     pub(super) segments: Segments,
@@ -69,6 +71,7 @@ impl Report {
             lines.push(format!("DAMAGED: {file}: {} {fault}", counted(*bodies, "body is", "bodies are")));
         }
         lines.extend(self.summary());
+        lines.extend(self.is_stale.then(|| format!("WARNING: {STALE}")));
         lines.extend(self.error_text().map(|error| format!("ERROR: {error}")));
         lines.push(if self.is_valid() { "AOF is valid" } else { "AOF is not valid" }.to_owned());
         lines.join("\n")
@@ -138,6 +141,7 @@ impl Report {
         json!({
             "valid": self.is_valid(),
             "error": self.error_text(),
+            "stale": self.is_stale,
             "files": self.files.iter().map(|(file, size)| json!({"file": file, "bytes": size}))
                 .collect::<Vec<_>>(),
             "bytes": self.found.bytes,

@@ -236,7 +236,7 @@ fn the_aof_is_turned_on_and_off_at_run_time() {
     assert_eq!(client.run("CONFIG SET appendonly no"), Value::ok());
     client.run("ADDJOB q never 0");
     let written = files(dir.path());
-    assert_eq!(written, ["disque.aof.2.base", "disque.aof.2.log"]);
+    assert_eq!(written, ["disque.aof.2.base", "disque.aof.2.log", "disque.aof.3.stale"]);
     // What there is from before must not come back.
     client.run("DEBUG FLUSHALL");
     client.run("ADDJOB q later 0");

@@ -1,4 +1,4 @@
-//! An AOF that was turned on while the server ran, and does not have its first base yet.
+//! An AOF that was turned on while the server ran, and does not have its first base yet, or that was turned off.
 
 use std::fs;
 use std::path::Path;
@@ -157,4 +157,38 @@ fn a_member_that_restarts_with_an_incomplete_aof_gets_its_replicas_back() {
     let server = start(dir.path(), "");
     let mut client = server.connect();
     wait_until("it holds the shared jobs again", || info_number(&mut client, "registered_jobs") == 6);
+}
+
+#[test]
+fn a_backup_and_a_restart_say_that_the_aof_was_turned_off() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    let mut client = server.connect();
+    let ids = add(&mut client, "q", 0..10, "");
+    assert_eq!(client.run("CONFIG SET appendonly no"), Value::ok());
+    client.run(&format!("ACKJOB {}", ids.join(" ")));
+    assert_fails(dir.path(), BACKUP, "the AOF is stale");
+    assert!(succeed(dir.path(), "disque.aof").contains("WARNING: the AOF is stale"));
+    succeed(dir.path(), "--to-rc1 old disque.aof");
+    kill(server);
+    for warns in [true, false] {
+        assert_eq!(restart(dir.path()), (10, false));
+        let log = fs::read_to_string(dir.path().join("log")).expect("there is a log");
+        assert_eq!(log.contains("the append-only file is stale"), warns, "{log}");
+    }
+    succeed(dir.path(), BACKUP);
+}
+
+#[test]
+fn a_rewrite_makes_a_stale_aof_current() {
+    for (command, state) in [("CONFIG SET appendonly yes", "on"), ("BGREWRITEAOF", "off")] {
+        let dir = Scratch::new();
+        let server = start(dir.path(), "");
+        let mut client = server.connect();
+        assert_eq!(client.run("CONFIG SET appendonly no"), Value::ok());
+        add(&mut client, "q", 0..10, "");
+        client.run(command);
+        wait_until("it is rewritten", || info(&mut client, "aof_state") == state);
+        assert!(succeed(dir.path(), BACKUP).contains("10 jobs"), "{command}");
+    }
 }

@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use super::{AofError, Load, OpenFile, chain_and_next_number, lock, origin, place, policy};
-use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Names, Origin, Rewriter};
+use super::{AofError, Load, OpenFile, chain_and_next_number, lock, names, origin, place, policy};
+use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Marker, Names, Origin, Rewriter};
 use crate::config::{Configuration, Setting};
-use crate::disk::OsFiles;
+use crate::disk::{Lock, OsFiles};
 use crate::engine::internal::Engine;
 use crate::engine::{Persistence, Walk};
 use crate::net::reactor::Reactor;
@@ -109,11 +109,30 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        let (mut files, names) = self.aof_location(engine, config)?;
-        let _lock = lock(&files, &names)?;
+        let (mut files, names, _lock) = self.take_over_files(engine, config, now)?;
+        create_marker(&mut files, &names, Marker::Incomplete)
+    }
+
+    /// Locks the AOF while it is off, and sets aside the files that this process has not loaded.
+    fn take_over_files(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(OsFiles, Names, Lock), AofError> {
+        let (files, names) = self.aof_location(engine, config)?;
+        let lock = lock(&files, &names)?;
         self.set_unknown_files_aside(engine, config, now)?;
-        let (_, number) = chain_and_next_number(&mut files, &names)?;
-        files.create(&names.incomplete_marker(number)).and_then(|_| files.sync_dir()).map_err(AofError::Io)
+        Ok((files, names, lock))
+    }
+
+    /// Records in the directory that the AOF will lack all further changes. Call this before CONFIG SET turns it off. A
+    /// failure is only logged, because a broken disk is a reason to turn the AOF off.
+    pub(in crate::net) fn mark_as_stale(&self, config: &Configuration) {
+        let Some(file) = self.aof.file.as_ref().filter(|file| !file.once) else { return };
+        if let Err(error) = create_marker(&mut file.space.files().clone(), &names(config), Marker::Stale) {
+            tracing::error!(%error, "the append-only file cannot be marked as stale");
+        }
     }
 
     /// Writes and syncs the pending records and closes the AOF, blocking on the disk. Returns whether all records are
@@ -136,9 +155,7 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        let (mut files, names) = self.aof_location(engine, config)?;
-        let _lock = lock(&files, &names)?;
-        self.set_unknown_files_aside(engine, config, now)?;
+        let (mut files, names, _lock) = self.take_over_files(engine, config, now)?;
         let (chain, number) = chain_and_next_number(&mut files, &names)?;
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
         rewriter.allow_references(engine.segments().exist());
@@ -199,6 +216,12 @@ impl Storage {
             file.set_policy(policy);
         }
     }
+}
+
+/// Durably creates a marker with the number of the next log.
+fn create_marker(files: &mut OsFiles, names: &Names, marker: Marker) -> Result<(), AofError> {
+    let (_, number) = chain_and_next_number(files, names)?;
+    files.create(&names.marker(marker, number)).and_then(|_| files.sync_dir()).map_err(AofError::Io)
 }
 
 /// Writes an empty log and a base with all of the engine's jobs, both with this `number`.

@@ -133,6 +133,7 @@ impl Load {
             || !summary.tails.is_empty()
             || self.has_lost_bodies
             || self.loader.is_incomplete()
+            || self.loader.is_stale()
     }
 
     /// Fails if a segment to which the loaded jobs refer is missing or wrong.
@@ -157,6 +158,12 @@ impl Load {
         if self.loader.is_incomplete() {
             tracing::warn!(
                 "the append-only file is incomplete: jobs from before it was turned on may be missing"
+            );
+        }
+        if self.loader.is_stale() {
+            tracing::warn!(
+                "the append-only file is stale: jobs that were added after it was turned off are missing, and those that \
+                 were finished since may run again"
             );
         }
         if summary.unknown > 0 {

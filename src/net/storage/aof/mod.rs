@@ -136,9 +136,12 @@ impl std::error::Error for AofError {}
 
 /// Returns the directory and the file names that the configuration specifies.
 pub(in crate::net) fn place(config: &Configuration) -> Result<(OsFiles, Names), AofError> {
-    let name = config.appendfilename.path().to_string_lossy().into_owned();
     let dir = config.path_of(Path::new("."));
-    Ok((OsFiles::new(&dir).map_err(AofError::Io)?, Names::new(&name)))
+    Ok((OsFiles::new(&dir).map_err(AofError::Io)?, names(config)))
+}
+
+fn names(config: &Configuration) -> Names {
+    Names::new(&config.appendfilename.path().to_string_lossy())
 }
 
 pub(in crate::net) fn lock(files: &OsFiles, names: &Names) -> Result<Lock, AofError> {
