@@ -68,7 +68,8 @@ impl Server {
             self.storage.begin_incomplete_aof(&self.engine, &self.config, self.reactor.now())?;
         }
         self.turn_off_aof();
-        let result = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now());
+        let keep_alive = &mut || self.telemetry.send_keep_alive_if_due();
+        let result = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now(), keep_alive);
         if result.is_err()
             && self.config.appendonly
             && let Err(error) = self.turn_on_aof(Purpose::Resumed)
@@ -86,7 +87,8 @@ impl Server {
         let needs_rewrite = self.follow_wall_clock() || self.storage.awaits_base();
         self.turn_off_aof();
         if needs_rewrite
-            && let Err(error) = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now())
+            && let Err(error) =
+                self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now(), &mut || {})
         {
             tracing::error!(%error, "the append-only file could not be finished");
         }

@@ -153,6 +153,21 @@ fn an_idle_server_keeps_a_watchdog_satisfied_unless_that_watches_another_process
 }
 
 #[test]
+fn the_watchdog_gets_its_messages_during_the_rewrite_of_a_shutdown() {
+    let dir = Scratch::new();
+    let mut manager = Manager::at_path(dir.path());
+    manager.variables = vec![("WATCHDOG_USEC", "4000000")];
+    let (mut server, _) = manager.start(dir.path(), "");
+    let mut client = server.connect();
+    client.run("ADDJOB q kept 0");
+    assert_eq!(manager.hear(), "WATCHDOG=1");
+    // Both commands run in one iteration, so the next message falls due before the rewrite.
+    client.send_raw(b"DEBUG SLEEP 1\r\nSHUTDOWN REWRITE-AOF\r\n");
+    assert_eq!(manager.hear(), "WATCHDOG=1");
+    assert_eq!(server.wait(), Some(0));
+}
+
+#[test]
 fn a_missing_notify_socket_does_not_stop_startup() {
     let dir = Scratch::new();
     let port = free_port();

@@ -148,12 +148,14 @@ impl Storage {
         Some(all_written)
     }
 
-    /// Synchronously replaces the AOF with a new one that holds the current state. The AOF must be off.
+    /// Synchronously replaces the AOF with a new one that holds the current state. The AOF must be off. Calls
+    /// `on_progress` after each write.
     pub(in crate::net) fn rewrite_now(
         &mut self,
         engine: &Engine,
         config: &Configuration,
         now: UnixMillis,
+        on_progress: &mut dyn FnMut(),
     ) -> Result<(), AofError> {
         let (mut files, names, _lock) = self.take_over_files(engine, config, now)?;
         let (chain, number) = chain_and_next_number(&mut files, &names)?;
@@ -161,7 +163,7 @@ impl Storage {
         rewriter.allow_references(engine.segments().exist());
         // Each file gets its own header, with its own random salt.
         let (log, base) = (origin(engine.me(), now)?, origin(engine.me(), now)?);
-        if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base) {
+        if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base, on_progress) {
             // Remove the partial file: the disk may be full, and the AOF needs space when it is turned on again.
             rewriter.give_up();
             return Err(AofError::Load(LoadError::Io { file: names.base(number), failure }));
@@ -231,6 +233,7 @@ fn write_all_files(
     number: u64,
     log: Origin,
     base: Origin,
+    on_progress: &mut dyn FnMut(),
 ) -> Result<(), Failure> {
     let shares_bodies = engine.segments().are_bodies_worth_sharing();
     rewriter.share_bodies(shares_bodies);
@@ -242,6 +245,7 @@ fn write_all_files(
         walk = engine.walk_entries(walk, BATCH_SLOTS, |entry| frames.add_entry(entry, &mut bytes));
         rewriter.write(&bytes)?;
         bytes.clear();
+        on_progress();
     }
     frames.end(&mut bytes);
     rewriter.write(&bytes)?;
