@@ -11,7 +11,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
-use crate::support::{PATIENCE, Server, free_port, lacks, request};
+use crate::storage::aof_files::{set_clock, start_with_fake_clock};
+use crate::support::{PATIENCE, Scratch, Server, free_port, lacks, request};
 use crate::tools::{info_number, run_to_end, signal, wait_until};
 
 pub fn file(name: &str) -> String {
@@ -29,12 +30,20 @@ fn start(more: &[&str]) -> (Server, u16) {
 pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
 /// Connects, showing a certificate or none. What goes wrong is told by the first use.
-#[expect(deprecated, reason = "the cryptography is that of the server: see net/security/certificates")]
 pub fn connect_as(
     port: u16,
     certificate: Option<&str>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Encrypted {
+    connect_with(port, &client_config(certificate, versions))
+}
+
+/// Returns the settings of a client. Connections that share them try to resume their sessions.
+#[expect(deprecated, reason = "the cryptography is that of the server: see net/security/certificates")]
+fn client_config(
+    certificate: Option<&str>,
+    versions: &[&'static SupportedProtocolVersion],
+) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots
         .add(CertificateDer::from_pem_file(file("authority.crt")).expect("it is there"))
@@ -49,11 +58,15 @@ pub fn connect_as(
         }
         None => builder.with_no_client_auth(),
     };
+    Arc::new(config)
+}
+
+fn connect_with(port: u16, config: &Arc<ClientConfig>) -> Encrypted {
     let name = ServerName::try_from("localhost").expect("it is a name");
     let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("the server accepts connections");
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
     socket.set_nodelay(true).expect("an option can be set");
-    StreamOwned::new(ClientConnection::new(Arc::new(config), name).expect("the settings are right"), socket)
+    StreamOwned::new(ClientConnection::new(Arc::clone(config), name).expect("the settings are right"), socket)
 }
 
 fn connect(port: u16) -> Encrypted {
@@ -290,4 +303,43 @@ fn a_server_that_serves_tls_alone_says_what_it_needs() {
     let args = ["--port", "0", "--tls-port", &port, "--tls-cert-file", &certificate, "--tls-key-file", &key];
     let refused = run_to_end(dir.path(), &args, b"");
     assert!(refused.stderr.contains("tls-auth-clients no"), "{}", refused.stderr);
+}
+
+#[test]
+fn an_earlier_session_does_not_admit_a_certificate_that_has_expired() {
+    /// When the certificates of the tests expire, in Unix seconds.
+    const EXPIRY: i64 = 4_733_510_400;
+    if lacks("faketime") {
+        return;
+    }
+    let until_expiry = EXPIRY - std::time::UNIX_EPOCH.elapsed().expect("it is past").as_secs() as i64;
+    for auth in ["yes", "optional"] {
+        let (dir, port) = (Scratch::new(), free_port());
+        for name in ["server.crt", "server.key", "authority.crt"] {
+            std::fs::copy(file(name), dir.path().join(name)).expect("it is there");
+        }
+        let files = "--tls-cert-file server.crt --tls-key-file server.key --tls-ca-cert-file authority.crt";
+        set_clock(dir.path(), until_expiry - 600);
+        let _server = start_with_fake_clock(
+            dir.path(),
+            &format!("--tls-port {port} --tls-auth-clients {auth} {files}"),
+        );
+        let clients = [&rustls::version::TLS12, &rustls::version::TLS13]
+            .map(|version| client_config(Some("client"), &[version]));
+        let served = || clients.each_ref().map(|client| is_served(&mut connect_with(port, client)));
+        assert_eq!([served(), served()], [[true; 2]; 2], "{auth}");
+        set_clock(dir.path(), until_expiry + 600);
+        assert_eq!(served(), [false; 2], "{auth}");
+    }
+}
+
+#[test]
+fn sessions_are_resumed_where_no_certificate_is_checked() {
+    let (_server, port) = start(&["--tls-auth-clients", "no"]);
+    let client = client_config(None, rustls::ALL_VERSIONS);
+    for kind in [rustls::HandshakeKind::Full, rustls::HandshakeKind::Resumed] {
+        let mut connection = connect_with(port, &client);
+        assert!(is_served(&mut connection));
+        assert_eq!(connection.conn.handshake_kind(), Some(kind));
+    }
 }

@@ -12,8 +12,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use mio::Registry;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
@@ -163,8 +163,10 @@ fn for_clients_as(
         verifier.build().map_err(|error| format!("tls-ca-cert-file: {error}"))?
     };
     let mut server = server_config(config, own, verifier)?;
-    // Session tickets let returning clients resume without a new signature.
-    server.ticketer = ring::Ticketer::new().map_err(|error| error.to_string())?;
+    if auth == TlsAuthClients::No {
+        // Session tickets let returning clients resume without a new signature.
+        server.ticketer = ring::Ticketer::new().map_err(|error| error.to_string())?;
+    }
     Ok(Arc::new(server))
 }
 
@@ -218,11 +220,18 @@ fn server_config(
     (chain, key): &Identity,
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, String> {
+    let checks_certificates = verifier.offer_client_auth();
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
     let builder = builder.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
-    builder
+    let mut server = builder
         .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(|error| format!("tls-cert-file and tls-key-file do not fit together: {error}"))
+        .map_err(|error| format!("tls-cert-file and tls-key-file do not fit together: {error}"))?;
+    if checks_certificates {
+        // A resumed session skips the verifier, and can be renewed for ever, so it would outlive its certificate.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+    }
+    Ok(server)
 }
 
 fn versions(config: &Configuration) -> Vec<&'static SupportedProtocolVersion> {
