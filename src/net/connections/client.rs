@@ -353,6 +353,17 @@ impl Client {
         input + output + answers + begun + delivered + self.details.held_bytes()
     }
 
+    /// Frees the capacity that empty buffers keep for the next request and reply.
+    pub(super) fn free_empty_buffers(&mut self) {
+        self.output.shrink();
+        if self.input.is_empty() {
+            self.input = Vec::new();
+        }
+        if self.awaiting.is_empty() {
+            self.awaiting = VecDeque::new();
+        }
+    }
+
     pub(super) fn is_draining(&self) -> bool {
         self.output_state == OutputState::Draining
     }

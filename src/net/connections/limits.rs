@@ -25,6 +25,9 @@ pub(super) const ANONYMOUS_BUFFER_LIMIT: usize = 64 * 1024;
 /// How often idle clients and soft limits are checked, if either is configured.
 const IDLE_CHECK: Millis = Millis(1000);
 
+/// How long an idle client keeps its empty buffers for the next request.
+const KEEP_EMPTY_BUFFERS: Millis = Millis(100);
+
 /// The error for remote clients in protected mode.
 const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine only, since it has neither a password nor an \
     address in bind. On that machine, set one of: requirepass, a long random password; bind, the addresses to listen on; \
@@ -99,9 +102,17 @@ impl Connections {
         Action::Close
     }
 
-    /// Recounts the memory use of every connection.
+    /// Recounts the memory use of every connection. Frees the empty buffers of idle ones, which nothing accounts for,
+    /// so that they would count as fragmentation against `maxmemory`.
     pub(in crate::net) fn count_all_held(&mut self) {
-        self.slots().into_iter().for_each(|slot| self.count_held(slot));
+        let now = self.now;
+        for slot in self.slots() {
+            let client = self.client_mut(slot);
+            if now.since(client.last_interaction) >= KEEP_EMPTY_BUFFERS {
+                client.free_empty_buffers();
+            }
+            self.count_held(slot);
+        }
     }
 
     pub(super) fn log_eviction(&mut self, slot: u32) {

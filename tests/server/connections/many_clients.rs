@@ -4,9 +4,10 @@ use std::time::Instant;
 
 use disque::resp::Value;
 
+use crate::limits::memory_relief::{ids_of, is_oom};
 use crate::support::{Connection, Server, descriptor_limit};
 use crate::tools::{
-    alone, bodies, freeze, idle_second, info, launch_after, rss_kib, wait_blocked, wait_until,
+    alone, bodies, freeze, idle_second, info, info_number, launch_after, rss_kib, wait_blocked, wait_until,
 };
 
 /// Returns how many connections a test may open: ten thousand, if that leaves half of the descriptors to other tests.
@@ -144,4 +145,26 @@ fn clients_above_the_limit_are_told_so_and_counted() {
     assert_eq!(first.run("CONFIG SET maxclients 2"), Value::ok());
     assert_eq!(server.connect().rest(), b"-ERR max number of clients reached\r\n");
     assert_eq!(third.run("PING"), Value::status("PONG"), "lowering the limit closes nobody");
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "needs the allocator of glibc")]
+fn idle_workers_that_once_fetched_many_jobs_leave_the_memory_to_jobs() {
+    let _turn = alone();
+    let server = Server::start(&["--maxmemory", "16mb"]);
+    let mut producer = server.connect();
+    let add = format!("ADDJOBS q 0 BODIES{}", format!(" {:01000}", 0).repeat(50));
+    let fetch_once = |_| {
+        let mut worker = server.connect();
+        producer.run(&add);
+        let ids = ids_of(&worker.run("GETJOB COUNT 50 FROM q"));
+        assert_eq!(worker.run(&format!("ACKJOB {}", ids.join(" "))), Value::Int(50));
+        worker
+    };
+    let _workers = Vec::from_iter((0..crowd_size().min(1000)).map(fetch_once));
+    // A node without workers has room for about 14,000.
+    wait_until("the jobs have the memory", || {
+        while !is_oom(&producer.run(&add)) {}
+        info_number(&mut producer, "registered_jobs") > 13_000
+    });
 }
