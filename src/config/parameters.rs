@@ -52,7 +52,8 @@ parameters! {
 
         /// Seconds of silence before TCP keepalive probes start; 0 or no disables them, and yes means 300.
         /// An unreachable client is closed after twice this time. Until then it may receive a job, which stays
-        /// leased for its retry time.
+        /// leased for its retry time. A client that only stops reading stays connected. If it then becomes unreachable,
+        /// noticing that can take six minutes.
         TcpKeepalive = "tcp-keepalive", tcp_keepalive: KeepAlive = KeepAlive(Seconds(60)), AtRunTime,
             in 0..=MAX_INTEGER;
 

@@ -16,6 +16,7 @@ pub(crate) enum LogTopic {
     WrongPassword,
     HttpDenied,
     ClientMemory,
+    UnreachableClient,
     Denied,
     OtherCluster,
     Uncertified,

@@ -75,6 +75,8 @@ impl Connections {
         tracing::debug!(%peer, "Accepted");
         traffic.count_connection();
         let slot = self.insert(stream, peer, self.now);
+        // A TLS handshake writes before there is a reply.
+        self.schedule_check(slot, config);
         let registered = self.client_mut(slot).stream.register(registry, tokens::client(slot));
         if let Err(error) = registered {
             tracing::warn!(%error, "cannot watch a connection");

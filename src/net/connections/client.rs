@@ -60,6 +60,8 @@ pub(crate) struct Client {
     pub(super) dirty: bool,
     /// Whether the client is in the list to continue reading in the next iteration.
     pub(super) resuming: bool,
+    /// Whether the next write must schedule a check that its bytes are acknowledged (`unreachable.rs`).
+    pub(super) needs_check: bool,
     pub(super) last_interaction: UnixMillis,
     /// Since when its output has been over the soft limit.
     pub(super) over_soft_limit: Option<UnixMillis>,
@@ -219,6 +221,7 @@ impl Client {
             output_state: OutputState::Open,
             dirty: false,
             resuming: false,
+            needs_check: true,
             last_interaction: now,
             over_soft_limit: None,
             last_command: None,

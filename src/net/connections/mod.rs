@@ -4,7 +4,7 @@
 //! * `client.rs` holds the state of one connection;
 //! * `commands.rs`, `transaction.rs` and `monitor.rs` implement CLIENT, MULTI, MONITOR and similar commands;
 //! * `sentinel.rs`, `subscriptions.rs` and `addresses.rs` tell clients which node to use;
-//! * `limits.rs` and `pause.rs` close clients or make them wait;
+//! * `limits.rs`, `unreachable.rs` and `pause.rs` close clients or make them wait;
 //! * `unsaved.rs` turns success replies into errors when a disk write fails;
 //! * `unconfirmed.rs` and `deliveries.rs` track the jobs that may not have reached their worker.
 //!
@@ -29,6 +29,7 @@ mod subscriptions;
 mod teardown;
 mod transaction;
 mod unconfirmed;
+mod unreachable;
 mod unsaved;
 
 use std::collections::BTreeSet;
@@ -114,6 +115,7 @@ pub(crate) struct Connections {
     /// Whether the start barrier was closed when it was last checked (see `pause.rs`).
     is_barrier_closed: bool,
     next_idle_check: UnixMillis,
+    checks: unreachable::Checks,
     log: LogLimit,
     /// Slots of MONITOR connections.
     monitors: Vec<u32>,
@@ -184,6 +186,7 @@ impl Connections {
             over_budget,
             self.paused_until,
             self.next_idle_check(config),
+            self.checks.next_deadline(),
             self.next_renewal(),
             self.failover.next_deadline(),
         ]

@@ -51,6 +51,9 @@ impl Connections {
                 client.delivered.wrote(written);
                 client.last_interaction = now;
                 traffic.count_output(written);
+                if client.needs_check {
+                    self.schedule_check(slot, config);
+                }
             }
             Err(error) => {
                 tracing::debug!(%error, peer = client.details.peer, "Writing to client");
@@ -58,6 +61,7 @@ impl Connections {
                 return Action::Close;
             }
         }
+        let client = self.client_mut(slot);
         let done = client.output.is_empty() && !client.stream.has_unsent();
         // The next spilled body in the output. If reading it has failed, the reply cannot be completed.
         let unread = client.output.next_spilled();

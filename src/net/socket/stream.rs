@@ -10,7 +10,16 @@ use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 use socket2::{SockRef, TcpKeepalive};
 
+use super::diagnostics::{self, SendState};
 use super::tls::TlsStream;
+
+/// How many probes a peer may leave unanswered.
+pub(crate) const PROBES: u8 = 3;
+
+/// Returns the time between the keep-alive probes that begin after `idle`.
+pub(crate) fn probe_interval(idle: Duration) -> Duration {
+    (idle / u32::from(PROBES)).max(Duration::from_secs(1))
+}
 
 /// A connected socket.
 #[derive(Debug)]
@@ -44,19 +53,17 @@ impl Stream {
         }
     }
 
-    /// Enables TCP keep-alive: three probes, the first after `idle` and the others at a third of that interval. On
-    /// Linux, unacknowledged output ends the connection after the same total time, since the kernel sends no probes
-    /// while output is in flight.
+    /// Enables TCP keep-alive, with the first probe after `idle`. The kernel sends none while output is unacknowledged.
     pub(crate) fn keep_alive(&self, idle: Duration) -> io::Result<()> {
         let Some(stream) = self.tcp() else { return Ok(()) };
-        let interval = (idle / 3).max(Duration::from_secs(1));
-        let probes = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);
-        let fd = stream.as_fd();
-        let socket = SockRef::from(&fd);
-        socket.set_tcp_keepalive(&probes)?;
-        #[cfg(target_os = "linux")]
-        socket.set_tcp_user_timeout(Some(idle + interval * 3))?;
-        Ok(())
+        let probes = TcpKeepalive::new().with_time(idle).with_interval(probe_interval(idle));
+        SockRef::from(&stream.as_fd()).set_tcp_keepalive(&probes.with_retries(PROBES.into()))
+    }
+
+    /// Returns what the kernel knows of the peer's answers. Fails for a Unix socket.
+    pub(crate) fn send_state(&self) -> io::Result<SendState> {
+        let stream = self.tcp().ok_or(io::ErrorKind::Unsupported)?;
+        diagnostics::send_state(stream.local_addr()?, stream.peer_addr()?)
     }
 
     /// Whether the client connected over TCP from a non-loopback address.

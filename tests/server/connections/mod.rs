@@ -4,6 +4,7 @@ pub mod commands;
 pub mod disconnects;
 pub mod interleaving;
 pub mod isolation;
+pub mod keepalive;
 pub mod large_requests;
 pub mod many_clients;
 pub mod protocol;
