@@ -13,9 +13,8 @@
 //! fit into a small part of that limit, it reads the copy several times, for one partition of the jobs each time.
 
 use std::collections::BTreeSet;
-use std::fs::{File, Permissions};
-use std::io::{self, Read as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::files::{self, split, truncate};
@@ -23,6 +22,7 @@ use super::jobs::Jobs;
 use super::manifest::{Entry, MANIFEST, Manifest, Role};
 use super::report::Report;
 use super::segments::{self, Segments};
+use super::unfinished::Unfinished;
 use super::verify::{read_nodes, summary};
 use super::{INCOMPLETE, INVALID, STALE, Terminal, VALID, bytes, path_text, print_line};
 use crate::aof::{FileLayer as _, Marker, Names};
@@ -82,7 +82,8 @@ impl Locations {
     }
 }
 
-/// Copies the files of a node into a directory, reads the copy as a server would, and writes the manifest.
+/// Copies the files of a node into a directory, reads the copy as a server would, and writes the manifest. A backup
+/// that does not get as far as the manifest is removed.
 pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let (path, others) = locations.resolve()?;
     let (dir, name) = split(&path);
@@ -90,8 +91,8 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     if !dir.is_dir() {
         return print_line(terminal, &locations.not_found(&path)).map(|()| INVALID);
     }
-    // Other users must not read the jobs and password hashes.
-    files::create_dir_durably(to, 0o700)?;
+    let mut output = Unfinished::default();
+    output.create_dir(to)?;
     if !names.all(&OsFiles::new(to)?.list()?).is_empty() || to.join(MANIFEST).exists() {
         print_line(
             terminal,
@@ -109,31 +110,15 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         Err(reason) => return print_line(terminal, &format!("ERROR: {reason}")).map(|()| INVALID),
     };
     for (role, path) in others {
-        let file =
-            File::open(&path).map_err(|error| io::Error::other(format!("{}: {error}", path_text(&path))))?;
-        // Scripts for earlier releases copy the node table themselves, perhaps beforehand.
-        let target = to.join(split(&path).1);
-        if target.exists() {
-            if std::fs::read(&target)? != std::fs::read(&path)?
-                || target.canonicalize()? == path.canonicalize()?
-            {
-                return Err(io::Error::other(format!(
-                    "{} exists already; name an empty directory",
-                    path_text(&target)
-                )));
-            }
-            std::fs::remove_file(target)?;
-        }
-        // `u64::MAX` copies the whole file.
-        sources.push((role, (split(&path).1, file, u64::MAX)));
+        sources.push((role, open_other(&path, to)?));
     }
     let mut total = 0;
     for (_, (name, file, size)) in &sources {
-        total += copy(file, *size, &to.join(name))?;
+        total += output.copy(file, *size, &to.join(name))?;
     }
     let mut copied: Vec<(Role, String)> =
         sources.into_iter().map(|(role, (name, ..))| (role, name)).collect();
-    let (report, segments) = read_and_copy_segments(&to.join(&name), &dir, terminal)?;
+    let (report, segments) = read_and_copy_segments(&to.join(&name), &dir, &mut output, terminal)?;
     for segment in segments {
         total += to.join(&segment).metadata()?.len();
         copied.push((Role::Aof, segment));
@@ -148,7 +133,28 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     }
     let outcome = conclude(report, to, terminal)?;
     let files = copied.iter().map(|(role, name)| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
-    Manifest { created, aof_name: name, files }.write(to).map(|()| outcome)
+    output.add(to.join(MANIFEST));
+    Manifest { created, aof_name: name, files }.write(to)?;
+    output.keep();
+    Ok(outcome)
+}
+
+/// Opens a file that is not part of the AOF, and makes way for its copy in the directory `to`.
+fn open_other(path: &Path, to: &Path) -> io::Result<Source> {
+    let file = File::open(path).map_err(|error| io::Error::other(format!("{}: {error}", path_text(path))))?;
+    // Scripts for earlier releases copy the node table themselves, perhaps beforehand.
+    let target = to.join(split(path).1);
+    if target.exists() {
+        if std::fs::read(&target)? != std::fs::read(path)? || target.canonicalize()? == path.canonicalize()? {
+            return Err(io::Error::other(format!(
+                "{} exists already; name an empty directory",
+                path_text(&target)
+            )));
+        }
+        std::fs::remove_file(target)?;
+    }
+    // `u64::MAX` copies the whole file.
+    Ok((split(path).1, file, u64::MAX))
 }
 
 /// Reads the copied AOF at `path`, and copies and verifies the segments in `dir` that it refers to. Returns the report, and
@@ -156,6 +162,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
 fn read_and_copy_segments(
     path: &Path,
     dir: &Path,
+    output: &mut Unfinished,
     terminal: &mut Terminal<'_>,
 ) -> io::Result<(Report, BTreeSet<String>)> {
     let (to, name) = split(path);
@@ -172,7 +179,7 @@ fn read_and_copy_segments(
         numbers.extend(report.jobs.references(UnixMillis(0)).map(|reference| reference.at.segment));
         for segment in numbers.into_iter().map(|number| names.segment(number)) {
             if listed.contains(&segment) && !copied.contains(&segment) {
-                copy(&File::open(dir.join(&segment))?, u64::MAX, &to.join(&segment))?;
+                output.copy(&File::open(dir.join(&segment))?, u64::MAX, &to.join(&segment))?;
                 copied.insert(segment);
             }
         }
@@ -243,15 +250,6 @@ fn with_sizes(files: Vec<(String, File)>) -> io::Result<Vec<Source>> {
     }
     sources.reverse();
     Ok(sources)
-}
-
-/// Copies up to `size` bytes into a new file, which has the permissions of the old one and is writable by its owner.
-pub(super) fn copy(from: &File, size: u64, to: &Path) -> io::Result<u64> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(to)?;
-    file.set_permissions(Permissions::from_mode(from.metadata()?.permissions().mode() | 0o200))?;
-    let copied = io::copy(&mut from.take(size), &mut file)?;
-    file.sync_all()?;
-    Ok(copied)
 }
 
 /// Prints the report on the copy, and returns the exit status. Truncates a record that was being written when its file was

@@ -16,6 +16,7 @@ use rand::rngs::SysRng;
 
 use super::files::{self, append, split};
 use super::segments::{self, Inliner};
+use super::unfinished::Unfinished;
 use super::{INVALID, Terminal, VALID, path_text, print_line};
 use crate::aof::{
     BaseFrames, Chain, FileLayer as _, JobRecord, Names, Origin, Record, Rewriter, Standing, encode_rc1,
@@ -165,6 +166,8 @@ pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
             .map(|()| INVALID);
     }
     let temp_name = format!("{name}.tmp");
+    let mut temp = Unfinished::default();
+    temp.add(dir.join(&temp_name));
     let file = layer.create(&temp_name)?;
     let (mut bytes, mut at) = (Vec::new(), 0);
     let outcome = convert(source, terminal, |record| {
@@ -175,12 +178,12 @@ pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
         Ok(())
     })?;
     if outcome.is_err() {
-        layer.remove(&temp_name)?;
         return report_outcome(outcome, output, terminal);
     }
     append(&mut layer, &file, at, &mut bytes)?;
     layer.sync(&file)?;
     layer.rename(&temp_name, &name)?;
+    temp.keep();
     layer.sync_dir()?;
     report_outcome(outcome, output, terminal)
 }
@@ -237,6 +240,10 @@ fn write_base(
         let text = format!("there are files of {} already; choose another name", path_text(output));
         return print_line(terminal, &text).map(|()| INVALID);
     }
+    let mut written = Unfinished::default();
+    [names.base(1), names.unfinished_base(1), names.log(1)]
+        .into_iter()
+        .for_each(|name| written.add(dir.join(name)));
     let mut rewriter = Rewriter::new(layer, names, &Chain::default());
     rewriter.make_log(1, origin()?).map_err(failed)?;
     let base = origin()?;
@@ -251,12 +258,12 @@ fn write_base(
         Ok(())
     })?;
     if outcome.is_err() {
-        rewriter.give_up();
         return report_outcome(outcome, output, terminal);
     }
     frames.end(&mut bytes);
     rewriter.write(&bytes).map_err(failed)?;
     rewriter.finish().map_err(failed)?;
+    written.keep();
     report_outcome(outcome, output, terminal)
 }
 

@@ -18,6 +18,7 @@ use super::options::Options;
 use super::progress::Progress;
 use super::report::Report;
 use super::segments::{self, Segments};
+use super::unfinished::Unfinished;
 use super::{INCOMPLETE, INVALID, Terminal, VALID, bytes, confirmed, path_text, print_line};
 use crate::aof::{
     Damage, Entry, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader,
@@ -371,6 +372,8 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let (dir, name) = split(path);
     let mut layer = OsFiles::new(&dir)?.with_access(access_of(path));
     let temp_name = format!("{name}.repaired");
+    let mut temp = Unfinished::default();
+    temp.add(dir.join(&temp_name));
     let file = layer.create(&temp_name)?;
     let mut bytes = Vec::new();
     let mut payload = Vec::new();
@@ -414,6 +417,7 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     append(&mut layer, &file, written, &mut bytes)?;
     layer.sync(&file)?;
     layer.rename(&temp_name, &name)?;
+    temp.keep();
     layer.sync_dir()
 }
 

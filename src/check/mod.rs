@@ -17,6 +17,7 @@ mod rc1;
 mod report;
 mod restore;
 mod segments;
+mod unfinished;
 mod verify;
 
 use std::ffi::OsString;

@@ -9,15 +9,15 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
 use std::path::Path;
 
-use super::backup::copy;
 use super::extend::extend_ttls;
 use super::manifest::Role;
+use super::unfinished::Unfinished;
 use super::verify::Backup;
 use super::{Terminal, VALID, path_text, print_line};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file, restored_file};
 use crate::disk::OsFiles;
-use crate::types::counted;
+use crate::types::{UnixMillis, counted};
 
 /// The directory inside the target in which the files are prepared.
 const STAGING: &str = "restore.tmp";
@@ -53,23 +53,10 @@ pub(super) fn restore(
     let staging = to.join(STAGING);
     // An interrupted restore may have left it.
     let _ = fs::remove_dir_all(&staging);
-    fs::create_dir(&staging)?;
-    for entry in &backup.manifest.files {
-        copy(&File::open(from.join(&entry.name))?, u64::MAX, &staging.join(&entry.name))?;
-        entry.check(&staging).map_err(io::Error::other)?;
-    }
-    if let Some(name) = &cluster_name {
-        write(&staging.join(&backup.nodes_name), &without_addresses(&backup.nodes).to_string())?;
-        write(&staging.join(&name_file), &format!("{name}\n"))?;
-    } else if backup.nodes.nodes.len() > 1 {
-        // Marks the node as restored from a backup, until its cluster has accepted it.
-        write(&restored_file(&staging.join(&backup.nodes_name)), "")?;
-    }
     let now = super::files::now();
     let age = now.since(backup.manifest.created);
-    if changes.extends_ttl {
-        extend_ttls(&staging, &backup.manifest.aof_name, age, now)?;
-    }
+    prepare(from, &staging, &backup, cluster_name.as_deref(), changes.extends_ttl.then_some(now))
+        .inspect_err(|_| _ = fs::remove_dir_all(&staging))?;
     install(&staging, to, &backup.nodes_name)?;
     print_line(terminal, &advice(&backup, to, cluster_name.as_deref()))?;
     let expired = counted(backup.expired_jobs, "job", "jobs");
@@ -91,6 +78,34 @@ pub(super) fn restore(
         )?;
     }
     Ok(VALID)
+}
+
+/// Creates the directory `staging` with the files of the restored node. `extend_until` is the end of the time in the
+/// backup, if that is not to count.
+fn prepare(
+    from: &Path,
+    staging: &Path,
+    backup: &Backup,
+    cluster_name: Option<&str>,
+    extend_until: Option<UnixMillis>,
+) -> io::Result<()> {
+    fs::create_dir(staging)?;
+    let mut copies = Unfinished::default();
+    for entry in &backup.manifest.files {
+        copies.copy(&File::open(from.join(&entry.name))?, u64::MAX, &staging.join(&entry.name))?;
+        entry.check(staging).map_err(io::Error::other)?;
+    }
+    copies.keep();
+    let nodes_path = staging.join(&backup.nodes_name);
+    if let Some(name) = cluster_name {
+        write(&nodes_path, &without_addresses(&backup.nodes).to_string())?;
+        write(&cluster_name_file(&nodes_path), &format!("{name}\n"))?;
+    } else if backup.nodes.nodes.len() > 1 {
+        // Marks the node as restored from a backup, until its cluster has accepted it.
+        write(&restored_file(&nodes_path), "")?;
+    }
+    let Some(now) = extend_until else { return Ok(()) };
+    extend_ttls(staging, &backup.manifest.aof_name, now.since(backup.manifest.created), now)
 }
 
 /// Refuses a directory that holds the data of a node. An ACL file that equals the backup's may be there.

@@ -2,15 +2,19 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use disque::resp::Value;
 
 use crate::limits::memory_relief::ids_of;
-use crate::storage::aof::kill;
+use crate::storage::aof::{kill, start};
 use crate::storage::aof_files::{set_clock, start_with_fake_clock};
-use crate::storage::backup::succeed;
+use crate::storage::backup::{assert_fails, succeed};
+use crate::storage::full_disk::SmallDisk;
+use crate::storage::spill::add;
 use crate::support::{Scratch, lacks};
-use crate::tools::{bodies, text};
+use crate::tools::{bodies, finish, text};
 
 const DAY: i64 = 86_400;
 
@@ -68,4 +72,69 @@ fn the_time_in_a_backup_does_not_count_towards_the_limits_of_working() {
             assert!(text(&server.connect().run(&format!("WORKING {id}"))).starts_with("TOOLATE"));
         }
     }
+}
+
+fn names_in(dir: &Path) -> Vec<String> {
+    let mut names = Vec::from_iter(
+        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()),
+    );
+    names.sort();
+    names
+}
+
+#[test]
+fn commands_that_meet_a_full_disk_give_its_space_back() {
+    let Some(disk) = SmallDisk::mount("512k") else { return };
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    add(&mut server.connect(), "q", 0..1000, "");
+    succeed(dir.path(), "--backup whole disque.aof");
+    let small = disk.path().display();
+    for args in [
+        format!("--backup {small}/new disque.aof"),
+        format!("--backup {small} disque.aof"),
+        format!("--restore whole {small}"),
+        format!("--to-rc1 {small}/old.aof disque.aof"),
+        format!("--inline {small}/inlined.aof disque.aof"),
+    ] {
+        assert_fails(dir.path(), &args, "No space left");
+        let left = names_in(disk.path());
+        assert!(left.iter().all(|name| name.ends_with(".lock")), "{args}: {left:?}");
+    }
+}
+
+#[test]
+fn the_cron_line_of_the_manual_recovers_from_a_full_disk_and_keeps_the_newest_backup() {
+    let Some(disk) = SmallDisk::mount("3m") else { return };
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    add(&mut server.connect(), "q", 0..1000, "");
+    fs::write(dir.path().join("disque.conf"), "appendonly yes\n").unwrap();
+    let manual = include_str!("../../../docs/operations/backup.md");
+    let line = manual.lines().find_map(|line| line.strip_prefix("0 * * * * disque ")).unwrap();
+    let line = line
+        .replace("\\%", "%")
+        .replace(" /backup", " \"$BACKUPS\"")
+        .replace("/var/lib/disque", "\"$DATA\"")
+        .replace("/etc/disque/", "")
+        .replace("disque-check-aof", "\"$0\"");
+    let run = || {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &line, env!("CARGO_BIN_EXE_disque-check-aof")]);
+        shell.env("BACKUPS", disk.path()).env("DATA", dir.path());
+        finish(shell, b"").code
+    };
+    let old = ["2001-01-01T00", "2001-01-01T01"];
+    old.iter().for_each(|name| {
+        _ = succeed(dir.path(), &format!("--backup {}/{name} disque.aof", disk.path().display()))
+    });
+    assert_eq!((run(), names_in(disk.path())), (Some(1), old.map(String::from).to_vec()), "both are recent");
+    for name in old {
+        let time = SystemTime::now() - Duration::from_secs(3 * DAY as u64);
+        fs::File::open(disk.path().join(name)).unwrap().set_modified(time).unwrap();
+    }
+    assert_eq!(run(), Some(0));
+    let left = names_in(disk.path());
+    assert!(left.len() == 2 && left[0] == old[1], "{left:?}");
+    assert!(succeed(disk.path(), &format!("--verify {}", left[1])).contains("1000 jobs"));
 }
