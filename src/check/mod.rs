@@ -14,6 +14,7 @@ mod manifest;
 mod options;
 mod progress;
 mod rc1;
+mod repair;
 mod report;
 mod restore;
 mod segments;
