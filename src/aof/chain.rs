@@ -25,6 +25,8 @@
 
 use std::fmt;
 
+use super::frame::FileKind;
+
 /// The files that make up the AOF, in the order in which they are loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chain {
@@ -192,6 +194,15 @@ impl Names {
         let kinds = [".base", ".base.tmp", ".log", ".bodies"];
         let (prefix, _) = kinds.iter().find_map(|kind| name.strip_suffix(kind))?.rsplit_once('.')?;
         Some(Names::new(prefix)).filter(|names| names.parse(name).is_some())
+    }
+
+    /// Returns the kind and number that the name of a base or log of any AOF gives.
+    pub(crate) fn kind_and_number(name: &str) -> Option<(FileKind, u64)> {
+        match Names::of_file(name)?.parse(name)? {
+            (number, "base") => Some((FileKind::Base, number)),
+            (number, "log") => Some((FileKind::Log, number)),
+            _ => None,
+        }
     }
 
     /// Returns whether `name` is a base, a log or the RC1 file of this AOF.

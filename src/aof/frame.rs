@@ -50,7 +50,7 @@ const MAJOR: u16 = 1;
 const MAJOR_WITH_REFERENCES: u16 = 3;
 /// The version of files with shared bodies. Earlier releases would skip the records of jobs that share a
 /// body.
-pub(super) const MAJOR_WITH_SHARED_BODIES: u16 = 4;
+pub(crate) const MAJOR_WITH_SHARED_BODIES: u16 = 4;
 const MINOR: u16 = 0;
 
 /// The role of a file in the AOF.
@@ -289,6 +289,44 @@ impl FrameHeader {
     pub(crate) fn matches_payload(&self, salt: u64, offset: u64, payload: &[u8]) -> bool {
         crc32c::crc32c_append(seed(salt, offset) as u32, payload) == self.sum
     }
+
+    /// Returns the header and the payload that `bytes` would begin with if they were a frame. Verifies no checksum.
+    pub(super) fn split_unchecked(bytes: &[u8]) -> Option<(&[u8; FRAME_HEADER_LEN], &[u8])> {
+        let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_LEN>()?;
+        let payload = rest.get(..u32::from_le_bytes(array_at(header, 4)) as usize)?;
+        (header[8] != 0).then_some((header, payload))
+    }
+
+    /// Returns the 256 salts with which this frame is valid at `offset`. The frame stores all but one byte of its
+    /// checksums.
+    pub(super) fn possible_salts(
+        offset: u64,
+        header: &[u8; FRAME_HEADER_LEN],
+        payload: &[u8],
+    ) -> impl Iterator<Item = u64> {
+        let low = seed_of_crc(u32::from_le_bytes(array_at(header, 0)), payload);
+        (0..=u8::MAX).map(move |missing| {
+            let high =
+                seed_of_crc(u32::from_le_bytes([header[9], header[10], header[11], missing]), &header[..9]);
+            salt_of_seed(u64::from(high) << 32 | u64::from(low), offset)
+        })
+    }
+}
+
+/// Returns the seed with which `bytes` have the CRC-32C `sum`, by running its shift register backwards.
+fn seed_of_crc(sum: u32, bytes: &[u8]) -> u32 {
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    // The highest bit shows whether the forward step has added the polynomial.
+    let step_back = |state: u32, _| if state >> 31 == 1 { (state ^ POLYNOMIAL) << 1 | 1 } else { state << 1 };
+    !bytes.iter().rfold(!sum, |state, byte| (0..8).fold(state, step_back) ^ u32::from(*byte))
+}
+
+/// Inverts [`seed`]. The factors are the inverses of its factors, modulo 2^64.
+fn salt_of_seed(seed: u64, offset: u64) -> u64 {
+    let unshift = |mixed: u64, bits: u32| mixed ^ (mixed >> bits) ^ (mixed >> (2 * bits));
+    let mixed = unshift(seed, 31).wrapping_mul(0x3196_42b2_d24d_8ec3);
+    let mixed = unshift(mixed, 27).wrapping_mul(0x96de_1b17_3f11_9089);
+    unshift(mixed, 30).wrapping_sub(offset.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// Computes the 24-bit checksum of a frame header. It uses the high half of the seed, and the payload's
@@ -339,6 +377,16 @@ mod tests {
         }
         assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 5 }));
         assert_eq!(FileHeader::decode(&[0; HEADER_LEN]), Err(HeaderError::NotOurs));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_salt_of_a_frame_is_among_its_possible_salts(salt: u64, offset: u32, payload: Vec<u8>) {
+            let mut out = Vec::new();
+            Framer::new(salt, offset.into()).frame(1, &payload, &mut out);
+            let (header, payload) = FrameHeader::split_unchecked(&out).expect("a whole frame");
+            assert!(FrameHeader::possible_salts(offset.into(), header, payload).any(|found| found == salt));
+        }
     }
 
     #[test]

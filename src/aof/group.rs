@@ -57,7 +57,7 @@ impl Frames<'_> {
     }
 
     /// Returns the header of the frame at `next`, if the frame is complete and both its checksums match.
-    fn valid(self, next: usize) -> Option<FrameHeader> {
+    pub(super) fn valid(self, next: usize) -> Option<FrameHeader> {
         self.header(next).filter(|header| {
             let payload = self.bytes[next + FRAME_HEADER_LEN..].get(..header.len as usize);
             payload.is_some_and(|payload| header.matches_payload(self.salt, self.at + next as u64, payload))

@@ -1,7 +1,7 @@
 //! Loads the append-only file (AOF) at startup: reads the base and the logs record by record, and then
 //! prepares the last log for appending.
 //!
-//! The loader skips and counts damaged ranges, even a whole log. It truncates an incomplete record at the
+//! The loader skips and counts damaged ranges, even a whole log whose header cannot be recovered. It truncates an incomplete record at the
 //! end, if that is allowed. It fails only where the result would be meaningless: a missing file, a base that
 //! is unreadable or in an unknown format, or an I/O error.
 //!
@@ -12,8 +12,9 @@ use std::fmt;
 use std::io;
 
 use super::chain::{Base, Chain, Marker, MissingFile, Names};
-use super::frame::{FileHeader, FileKind};
+use super::frame::{FileHeader, FileKind, HEADER_LEN};
 use super::layer::{FileLayer, uninterrupted};
+use super::lost_header::recover_header;
 use super::overlap::Overlap;
 use super::owner::Entry;
 use super::reader::{Format, Next, ReadError, Reader};
@@ -53,6 +54,22 @@ struct Current<F> {
     records: u64,
     /// Whether the last record was the `End` that marks a base as complete.
     is_complete: bool,
+    /// Whether the file has lost its header, and is read with a recovered one.
+    is_recovered: bool,
+}
+
+impl<F> Current<F> {
+    fn new(file: F, recovered: Option<FileHeader>) -> Current<F> {
+        let reader = recovered.map_or_else(Reader::new, Reader::with_recovered_header);
+        Current {
+            file,
+            reader,
+            position: 0,
+            records: 0,
+            is_complete: false,
+            is_recovered: recovered.is_some(),
+        }
+    }
 }
 
 /// Statistics about the loaded files, and the damage in them.
@@ -95,6 +112,9 @@ impl fmt::Display for Damage {
         match (at, len) {
             (0, 0) => {
                 write!(f, "{file}: one of the two copies of its header is damaged; the other one is used")
+            }
+            (0, len) if *len == HEADER_LEN as u64 => {
+                write!(f, "{file}: it has lost its header, and may have lost records too")
             }
             (at, 0) => write!(f, "{file}: it ends at offset {at}, and its last part is missing"),
             (at, len) => {
@@ -254,8 +274,7 @@ impl<L: FileLayer> Loader<L> {
             if self.current.is_none() {
                 let file = uninterrupted(|| self.layer.open(&name))
                     .map_err(|error| io_error(&name, "open", &error))?;
-                let reader = Reader::new();
-                self.current = Some(Current { file, reader, position: 0, records: 0, is_complete: false });
+                self.current = Some(Current::new(file, None));
             }
             if self.records(&name, restore)? {
                 continue;
@@ -270,12 +289,19 @@ impl<L: FileLayer> Loader<L> {
     /// Passes the buffered records to `restore`. Returns true if the file is finished.
     fn records(&mut self, name: &str, restore: &mut impl FnMut(Entry<'_>)) -> Result<bool, LoadError> {
         let is_log = self.expected(self.index).0 == FileKind::Log;
+        let needs_header = is_log || self.is_base(self.index);
         let current = self.current.as_mut().expect("a file is being read");
         let summary = &mut self.summary;
         loop {
             let next = match current.reader.advance() {
                 Ok(next) => next,
-                Err(error) if is_log && error.is_damage() => return self.skip_file(name),
+                Err(error) if needs_header && error.is_damage() => {
+                    return match self.restart_with_recovered_header(name)? {
+                        true => Ok(false),
+                        false if is_log => self.skip_file(name),
+                        false => Err(LoadError::Read { file: name.to_owned(), error }),
+                    };
+                }
                 Err(error) => return Err(LoadError::Read { file: name.to_owned(), error }),
             };
             match next {
@@ -314,13 +340,26 @@ impl<L: FileLayer> Loader<L> {
                 Next::End { at, tail } => {
                     // A log that begins with `*` looks like an RC1 file, but only a base can be one.
                     if is_log && tail > 0 && current.reader.format() == Some(Format::Rc1) {
-                        return self.skip_file(name);
+                        return Ok(!self.restart_with_recovered_header(name)? && self.skip_file(name)?);
                     }
                     self.end_of_file(name, at, tail)?;
                     return Ok(true);
                 }
             }
         }
+    }
+
+    /// Reads the current file again from its start, if its lost header can be recovered. Returns whether it can.
+    fn restart_with_recovered_header(&mut self, name: &str) -> Result<bool, LoadError> {
+        let expected = self.expected(self.index);
+        let Current { file, position, .. } = self.current.take().expect("a file is being read");
+        let header = recover_header(&mut self.layer, &file, expected)
+            .map_err(|error| io_error(name, "read", &error))?;
+        if header.is_some() {
+            self.summary.bytes_read -= position;
+            self.current = Some(Current::new(file, header));
+        }
+        Ok(header.is_some())
     }
 
     /// Skips a log without a valid header, and counts it as damaged. A power loss can leave such a file if
@@ -355,7 +394,8 @@ impl<L: FileLayer> Loader<L> {
                 if self.expected(self.index) != (header.kind, header.number) {
                     return Err(LoadError::WrongName { file: name.to_owned() });
                 }
-                self.summary.header = Some(header);
+                // Nothing is appended to a log whose header is not on disk.
+                self.summary.header = Some(header).filter(|_| !current.is_recovered);
                 if damaged {
                     // An empty range at offset 0 stands for a damaged copy of the header.
                     self.summary.add(Damage { file: name.to_owned(), at: 0, len: 0 });
@@ -370,8 +410,13 @@ impl<L: FileLayer> Loader<L> {
             }
             // A base had at least a header when it was renamed.
             _ if self.is_base(self.index) => return Err(LoadError::NoBase { file: name.to_owned() }),
-            Some(Format::Rc1) | None if tail > 0 => self.summary.tails.push(rest),
-            Some(Format::Rc1) | None => {}
+            Some(Format::Rc1) | None => {
+                // A crash can leave a new log empty. But the header of a base's own log was durable before that base.
+                if self.index == 1 && self.is_base(0) {
+                    self.summary.add(Damage { file: name.to_owned(), at: 0, len: HEADER_LEN as u64 });
+                }
+                self.summary.tails.extend(Some(rest).filter(|_| tail > 0));
+            }
         }
         // Records in this file show that the tails of earlier files were damage, not the end of the AOF.
         if current.records > 0 {

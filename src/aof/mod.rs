@@ -13,6 +13,7 @@
 //! * `record.rs`, `owner.rs`: the kinds of records and their encoding;
 //! * `frame.rs`: the file header, and the checksummed frame around each record;
 //! * `reader.rs`, `window.rs`, `rc1.rs`: parsing a file, which may be damaged, into records;
+//! * `lost_header.rs`: reading a file whose header is destroyed;
 //! * `segment.rs`, `segment_header.rs`: the files of bodies that do not fit in memory;
 //! * `shared_bodies.rs`: deduplication of equal bodies;
 //! * `group.rs`: records that are loaded atomically;
@@ -27,6 +28,7 @@ pub(crate) mod group;
 mod journal;
 mod layer;
 mod load;
+mod lost_header;
 mod overlap;
 mod owner;
 mod rc1;
@@ -43,10 +45,12 @@ mod writer;
 
 pub(crate) use chain::Marker;
 pub use chain::{Base, Chain, MissingFile, Names};
+pub(crate) use frame::MAJOR_WITH_SHARED_BODIES;
 pub use frame::{FRAME_HEADER_LEN, FileHeader, FileKind, Framer, HEADER_LEN, HeaderError};
 pub use journal::Journal;
 pub use layer::FileLayer;
 pub use load::{Damage, LoadError, Loader, MAX_DAMAGES, Ready, Step, Summary};
+pub(crate) use lost_header::recover_header;
 #[doc(hidden)]
 pub use overlap::Overlap;
 pub(crate) use owner::{Entry, OwnerRecord};

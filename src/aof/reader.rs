@@ -138,6 +138,19 @@ impl Reader {
         Reader::default()
     }
 
+    /// Creates a reader at the beginning of a file whose header is lost, and was recovered (`lost_header.rs`). The
+    /// bytes before the first valid frame are damage.
+    pub(crate) fn with_recovered_header(header: FileHeader) -> Reader {
+        Reader {
+            format: Some(Format::Framed { header, damaged: false }),
+            damage: Some(0),
+            is_searching: true,
+            // The version is lost too, and the latest one includes all kinds of frames.
+            recent_bodies: Some(RecentBodies::default()),
+            ..Reader::default()
+        }
+    }
+
     /// Calls `read` to add bytes to the reader's buffer. As with `Read::read`, 0 means the end of the file.
     pub fn fill(&mut self, read: impl FnOnce(&mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
         self.window.fill(read)

@@ -18,8 +18,8 @@ use super::report::Report;
 use super::segments::{self, Segments};
 use super::{INCOMPLETE, INVALID, Terminal, VALID, path_text, print_line};
 use crate::aof::{
-    Damage, FileHeader, FileKind, FileLayer as _, Format, LoadError, Loader, Names, Next, OwnerRecord,
-    Reader, Record, Step, Summary,
+    Damage, FileHeader, FileKind, FileLayer as _, Format, HEADER_LEN, HeaderError, LoadError, Loader, Names,
+    Next, OwnerRecord, Reader, Record, Step, Summary, recover_header,
 };
 use crate::disk::{Access, OsFiles};
 use crate::types::UnixMillis;
@@ -287,7 +287,7 @@ pub(super) fn walk(
     mut visit: impl FnMut(u64, Item<'_>) -> io::Result<()>,
 ) -> io::Result<Header> {
     let mut file = File::open(path)?;
-    let mut reader = Reader::new();
+    let mut reader = recovered_header(path)?.map_or_else(Reader::new, Reader::with_recovered_header);
     loop {
         match reader.advance() {
             Err(error) => return Ok(Err(error.to_string())),
@@ -308,6 +308,24 @@ pub(super) fn walk(
             }
         }
     }
+}
+
+/// Returns the header of a file and its major version, if one copy of it is intact.
+pub(super) fn stored_header(path: &Path) -> io::Result<Result<(FileHeader, u16), HeaderError>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(HEADER_LEN as u64).read_to_end(&mut bytes)?;
+    let Some(bytes) = bytes.first_chunk() else { return Ok(Err(HeaderError::Damaged)) };
+    Ok(FileHeader::decode(bytes).map(|(header, _)| (header, FileHeader::major_version(bytes))))
+}
+
+/// Returns a replacement for the header of a base or log that has lost its own, if its frames yield one.
+pub(super) fn recovered_header(path: &Path) -> io::Result<Option<FileHeader>> {
+    let (dir, name) = split(path);
+    let Some(expected) = Names::kind_and_number(&name) else { return Ok(None) };
+    let Err(HeaderError::Damaged | HeaderError::NotOurs) = stored_header(path)? else { return Ok(None) };
+    let mut layer = OsFiles::new(&dir)?.read_only();
+    let file = layer.open(&name)?;
+    recover_header(&mut layer, &file, expected)
 }
 
 pub(super) fn truncate(path: &Path, at: u64) -> io::Result<()> {

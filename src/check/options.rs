@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::backup::Locations;
 use super::restore::Changes;
+use crate::aof::Names;
 
 /// The parsed command line.
 #[derive(Debug, PartialEq, Eq)]
@@ -151,13 +152,16 @@ fn usage(program: &str) -> String {
 }
 
 /// Returns whether `path` is an RC1 file: it exists, and is empty or begins with neither this server's magic
-/// nor zeros.
+/// nor zeros. A base or log with a destroyed header is not one, because that repair would empty it.
 pub(super) fn is_rc1(path: &Path) -> io::Result<bool> {
     let Ok(file) = File::open(path) else { return Ok(false) };
     let mut magic = Vec::new();
     file.take(5).read_to_end(&mut magic)?;
     let is_ours = magic == b"DQAOF" || magic.iter().all(|byte| *byte == 0);
-    Ok(magic.is_empty() || !is_ours)
+    let has_our_name = Names::kind_and_number(&super::files::split(path).1).is_some();
+    let is_damaged =
+        has_our_name && (!magic.starts_with(b"*") || super::files::recovered_header(path)?.is_some());
+    Ok(magic.is_empty() || !(is_ours || is_damaged))
 }
 
 #[cfg(test)]

@@ -4,22 +4,35 @@
 //! The rewritten file replaces the original by a rename once it is durable.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, BufReader, Read as _};
 use std::path::Path;
 
-use super::files::{Item, access_of, append, is_single, split, truncate, walk};
+use super::files::{
+    Item, access_of, append, is_single, recovered_header, split, stored_header, truncate, walk,
+};
 use super::report::Report;
 use super::unfinished::Unfinished;
-use super::{INVALID, Terminal, VALID, bytes, confirmed, print_line, segments};
-use crate::aof::{Entry, FileHeader, FileKind, FileLayer as _, Framer, HEADER_LEN, Names, Record, Summary};
+use super::{INVALID, Terminal, VALID, bytes, confirmed, convert, print_line, segments};
+use crate::aof::{
+    Entry, FileHeader, FileKind, FileLayer as _, Framer, HEADER_LEN, MAJOR_WITH_SHARED_BODIES, Names, Origin,
+    Record, Summary,
+};
 use crate::disk::{Lock, OsFiles};
 use crate::types::counted;
 
 /// Asks for confirmation, then removes damage and tails, and drops the jobs whose bodies are lost.
 pub(super) fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let Summary { damaged_files, tails, .. } = &report.found;
-    let damaged = damaged_files.iter().map(|(_, bytes)| bytes);
-    let lost: u64 = damaged.chain(tails.iter().map(|tail| &tail.len)).sum();
+    let (dir, name) = split(path);
+    let one_file = is_single(path);
+    if !one_file && damaged_files.iter().any(|(file, _)| *file == name) {
+        return Err(io::Error::other(format!(
+            "{name} is a file of Disque 1.0, from which damage cannot be removed; the server's next rewrite leaves it out"
+        )));
+    }
+    let headers = damaged_files.iter().map(|(file, _)| header_for(&dir.join(file)));
+    let headers = headers.collect::<io::Result<Vec<_>>>()?;
+    let lost = bytes_to_remove(report);
     let jobs = &report.segments.lost;
     if jobs.is_empty() || !damaged_files.is_empty() || !tails.is_empty() {
         print_line(terminal, &format!("This will remove {} that are not a record", bytes(lost)))?;
@@ -33,26 +46,14 @@ pub(super) fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) 
     if !confirmed(terminal)? {
         return Ok(INVALID);
     }
-    let (dir, name) = split(path);
-    let one_file = is_single(path);
-    if !one_file && damaged_files.iter().any(|(file, _)| *file == name) {
-        return Err(io::Error::other(format!(
-            "{name} is a file of Disque 1.0, from which damage cannot be removed; the server's next rewrite leaves it out"
-        )));
-    }
     // A running server would keep appending at an offset that is no longer the end of the file.
     let lock =
         dir.join(Names::of_file(&name).filter(|_| one_file).unwrap_or_else(|| Names::new(&name)).lock());
     // A file that was copied elsewhere has no lock beside it, and gets none.
     let _lock =
         (!one_file || lock.exists()).then(|| Lock::take(&lock)).transpose().map_err(io::Error::other)?;
-    for (file, _) in damaged_files {
-        let path = dir.join(file);
-        match header_of(&path) {
-            Ok(header) => rewrite(&path, header)?,
-            // Without the salt in the header, no frame can be validated. An empty file is a valid log.
-            Err(_) => truncate(&path, 0)?,
-        }
+    for ((file, _), header) in damaged_files.iter().zip(headers) {
+        rewrite(&dir.join(file), header)?;
     }
     // Rewriting a file has already removed its tail.
     for tail in tails.iter().filter(|tail| damaged_files.iter().all(|(file, _)| *file != tail.file)) {
@@ -63,6 +64,17 @@ pub(super) fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) 
     }
     print_line(terminal, "Successfully repaired AOF")?;
     Ok(VALID)
+}
+
+/// Returns the bytes of damage and tails. The damage of a file that has lost its header can exceed its size.
+fn bytes_to_remove(report: &Report) -> u64 {
+    let Summary { damaged_files, tails, .. } = &report.found;
+    let of_file = |(name, size): &(String, u64)| {
+        let damaged = damaged_files.iter().filter(|(file, _)| file == name).map(|(_, bytes)| bytes);
+        let cut = tails.iter().filter(|tail| tail.file == *name).map(|tail| &tail.len);
+        damaged.chain(cut).sum::<u64>().min(*size)
+    };
+    report.files.iter().map(of_file).sum()
 }
 
 /// Rewrites a file with only its readable records. Fails if it has records of a later version, which would be
@@ -96,12 +108,17 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
         let kind = entry.encode(&mut payload);
         framer.frame(kind, &payload, &mut bytes);
         records += 1;
-        if bytes.len() > super::convert::BATCH_BYTES {
+        if bytes.len() > convert::BATCH_BYTES {
             written = append(&mut layer, &file, written, &mut bytes)?;
         }
         Ok(())
     })?;
-    outcome.map_err(io::Error::other)?;
+    // A blank file may begin with garbage, which cannot be read.
+    if let Err(error) = outcome
+        && !is_blank(path)?
+    {
+        return Err(io::Error::other(error));
+    }
     if unknown > 0 {
         return Err(io::Error::other(format!(
             "{name} has {unknown} records of a later version; use the disque-check-aof of that version"
@@ -120,9 +137,32 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     layer.sync_dir()
 }
 
-/// Reads the header of a file, and its major version.
-fn header_of(path: &Path) -> io::Result<(FileHeader, u16)> {
-    let mut bytes = [0; HEADER_LEN];
-    File::open(path)?.read_exact(&mut bytes)?;
-    Ok((FileHeader::decode(&bytes).map_err(io::Error::other)?.0, FileHeader::major_version(&bytes)))
+/// Returns the header for the repaired version of a damaged file, and its major version. Fails if the file may hold
+/// records that cannot be read without the lost header.
+fn header_for(path: &Path) -> io::Result<(FileHeader, u16)> {
+    if let Ok(stored) = stored_header(path)? {
+        return Ok(stored);
+    }
+    if let Some(header) = recovered_header(path)? {
+        return Ok((header, MAJOR_WITH_SHARED_BODIES));
+    }
+    let name = split(path).1;
+    let (kind, number) = match Names::kind_and_number(&name) {
+        Some(expected) if is_blank(path)? => expected,
+        _ => {
+            return Err(io::Error::other(format!(
+                "{name} is left as it is: its header is lost, and the checksums of its records cannot be verified without \
+                 that. To give these records up, save a copy of the file, empty it, and run --fix again"
+            )));
+        }
+    };
+    let Origin { created, node, salt } = convert::origin()?;
+    let header = FileHeader::new(kind, number, created, salt, node);
+    Ok((header, FileHeader::major_version(&header.encode())))
+}
+
+/// Returns whether a file has nothing but zeros after the place of its header.
+fn is_blank(path: &Path) -> io::Result<bool> {
+    let mut rest = BufReader::new(File::open(path)?).bytes().skip(HEADER_LEN);
+    Ok(rest.find(|byte| !matches!(byte, Ok(0))).transpose()?.is_none())
 }
