@@ -160,7 +160,7 @@ fn report_outcome(
 pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let (dir, name) = split(output);
     files::create_dir_durably(&dir, 0o700)?;
-    let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
+    let mut layer = OsFiles::new(&dir)?.with_access(files::access_in(&dir, source));
     if output.exists() {
         return print_line(terminal, &format!("{} exists; choose another name", path_text(output)))
             .map(|()| INVALID);
@@ -234,8 +234,9 @@ fn write_base(
     let (dir, name) = split(output);
     let names = Names::new(&name);
     files::create_dir_durably(&dir, 0o700)?;
-    let _lock = Lock::take(&dir.join(names.lock())).map_err(io::Error::other)?;
-    let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
+    let _lock = Lock::take_with_access(&dir.join(names.lock()), files::access_in(&dir, source))
+        .map_err(io::Error::other)?;
+    let mut layer = OsFiles::new(&dir)?.with_access(files::access_in(&dir, source));
     if names.chain(&layer.list()?) != Ok(Chain::default()) {
         let text = format!("there are files of {} already; choose another name", path_text(output));
         return print_line(terminal, &text).map(|()| INVALID);

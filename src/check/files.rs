@@ -152,10 +152,10 @@ pub(super) fn split(path: &Path) -> (PathBuf, String) {
     (dir.to_owned(), path.file_name().unwrap_or_default().to_string_lossy().into_owned())
 }
 
-/// Returns the permissions of a file or an AOF, for the files that are derived from it.
-pub(super) fn access_of(path: &Path) -> Option<Access> {
-    let (dir, name) = split(path);
-    Access::of_log(&dir, &Names::new(&name))
+/// Returns the permissions for new files in `dir` that are derived from the file or AOF `source`.
+pub(super) fn access_in(dir: &Path, source: &Path) -> Option<Access> {
+    let (source_dir, name) = split(source);
+    Access::of_log(&source_dir, &Names::new(&name)).map(|access| access.in_directory(dir))
 }
 
 /// Creates a directory and its missing parents, so that they survive a power loss.

@@ -8,7 +8,7 @@ use std::io::{self, BufReader, Read as _};
 use std::path::Path;
 
 use super::files::{
-    Item, access_of, append, is_single, recovered_header, split, stored_header, truncate, walk,
+    Item, access_in, append, is_single, recovered_header, split, stored_header, truncate, walk,
 };
 use super::report::Report;
 use super::unfinished::Unfinished;
@@ -50,8 +50,10 @@ pub(super) fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) 
     let lock =
         dir.join(Names::of_file(&name).filter(|_| one_file).unwrap_or_else(|| Names::new(&name)).lock());
     // A file that was copied elsewhere has no lock beside it, and gets none.
-    let _lock =
-        (!one_file || lock.exists()).then(|| Lock::take(&lock)).transpose().map_err(io::Error::other)?;
+    let _lock = (!one_file || lock.exists())
+        .then(|| Lock::take_with_access(&lock, access_in(&dir, path)))
+        .transpose()
+        .map_err(io::Error::other)?;
     for ((file, _), header) in damaged_files.iter().zip(headers) {
         rewrite(&dir.join(file), header)?;
     }
@@ -81,7 +83,7 @@ fn bytes_to_remove(report: &Report) -> u64 {
 /// lost.
 fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let (dir, name) = split(path);
-    let mut layer = OsFiles::new(&dir)?.with_access(access_of(path));
+    let mut layer = OsFiles::new(&dir)?.with_access(access_in(&dir, path));
     let temp_name = format!("{name}.repaired");
     let mut temp = Unfinished::default();
     temp.add(dir.join(&temp_name));

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use super::files::{append, split};
+use super::files::{access_in, append, split};
 use super::jobs::Jobs;
 use super::progress::Progress;
 use super::{Terminal, convert};
@@ -111,7 +111,7 @@ impl Segments {
 
 /// Appends a log that removes these jobs and outcomes.
 pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> io::Result<()> {
-    let mut layer = OsFiles::new(dir)?;
+    let mut layer = OsFiles::new(dir)?.with_access(access_in(dir, &dir.join(names.rc1())));
     let chain = names.chain(&layer.list()?).map_err(io::Error::other)?;
     let (number, origin) = (chain.logs.last().map_or(1, |last| last + 1), convert::origin()?);
     let mut rewriter = Rewriter::new(layer.clone(), names.clone(), &Chain::default());

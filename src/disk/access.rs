@@ -28,6 +28,16 @@ impl Access {
             .reduce(|first, next| Access { mode: first.mode & next.mode, ..first })
     }
 
+    /// Replaces root as the owner by the owner and group of `dir`, whose user runs the server.
+    pub(crate) fn in_directory(self, dir: &Path) -> Access {
+        match fs::metadata(dir) {
+            Ok(dir) if self.owner == 0 && dir.uid() != 0 => {
+                Access { owner: dir.uid(), group: dir.gid(), ..self }
+            }
+            _ => self,
+        }
+    }
+
     /// Applies the owner, group and mode to a file that only its owner can read so far. If the system refuses
     /// the group, the file's group gets only the permissions of other users. Errors are ignored.
     pub(super) fn grant(self, file: &File) {

@@ -5,6 +5,8 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::Access;
+
 /// An exclusive lock on an AOF. It is released when it is dropped, or when the process ends for any reason.
 #[derive(Debug)]
 pub struct Lock {
@@ -49,6 +51,16 @@ impl Lock {
             Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
             Err(TryLockError::Error(error)) => Err(io(error)),
         }
+    }
+
+    /// Like `take`, but a new file gets these permissions. A server cannot open a lock file that root has created for itself.
+    pub(crate) fn take_with_access(path: &Path, access: Option<Access>) -> Result<Lock, LockError> {
+        if let Some(access) = access
+            && let Ok(file) = File::create_new(path)
+        {
+            access.grant(&file);
+        }
+        Lock::take(path)
     }
 
     /// Reserves disk space in the lock file, whose length stays 0. Returns false if the system cannot.

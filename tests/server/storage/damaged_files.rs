@@ -1,6 +1,7 @@
 //! Logs and bases that have lost their first sector, or everything.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
 use disque::aof::Framer;
@@ -10,7 +11,7 @@ use crate::storage::aof::{kill, start};
 use crate::storage::backup::{assert_fails, succeed};
 use crate::storage::spill::{self, add, rewrite, take};
 use crate::storage::spill_faults::tool;
-use crate::support::Scratch;
+use crate::support::{Scratch, skip_without};
 use crate::tools::info_number;
 
 const BASE: &str = "disque.aof.2.base";
@@ -123,5 +124,22 @@ fn frames_in_a_body_are_not_taken_for_the_records_of_a_file_without_a_header() {
         kill(server);
         overwrite(&dir.path().join(LOG), 512, 0);
         assert_fails(dir.path(), "disque.aof", expected);
+    }
+}
+
+#[test]
+fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
+    const USER: u32 = 4711;
+    let (dir, restored, converted) = (base_and_log(), Scratch::new(), Scratch::new());
+    if [&restored, &converted].iter().any(|dir| chown(dir.path(), Some(USER), Some(USER)).is_err()) {
+        return skip_without("root");
+    }
+    succeed(dir.path(), "--backup copy disque.aof");
+    succeed(dir.path(), &format!("--restore copy {}", restored.path().display()));
+    overwrite(&restored.path().join(LOG), 10, 0);
+    fix(restored.path(), "disque.aof");
+    succeed(dir.path(), &format!("--inline {}/disque.aof disque.aof", converted.path().display()));
+    for file in [&restored, &converted].iter().flat_map(|dir| fs::read_dir(dir.path()).unwrap().flatten()) {
+        assert_eq!(file.metadata().unwrap().uid(), USER, "{file:?}");
     }
 }
