@@ -27,10 +27,11 @@ pub(crate) enum ConditionCode {
     CertificateExpired,
     NotReady,
     NotJoined,
+    AofDamaged,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 17] = [
+    pub(crate) const ALL: [ConditionCode; 18] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -48,6 +49,7 @@ impl ConditionCode {
         ConditionCode::CertificateExpired,
         ConditionCode::NotReady,
         ConditionCode::NotJoined,
+        ConditionCode::AofDamaged,
     ];
 
     /// The name that operators and scripts see.
@@ -70,6 +72,7 @@ impl ConditionCode {
             ConditionCode::CertificateExpired => "certificate-expired",
             ConditionCode::NotReady => "not-ready",
             ConditionCode::NotJoined => "not-joined",
+            ConditionCode::AofDamaged => "aof-damaged",
         }
     }
 }

@@ -24,7 +24,7 @@ use super::report::Report;
 use super::segments::{self, Segments};
 use super::unfinished::Unfinished;
 use super::verify::{read_nodes, summary};
-use super::{INCOMPLETE, INVALID, STALE, Terminal, VALID, bytes, path_text, print_line};
+use super::{INCOMPLETE, INVALID, STALE, Terminal, VALID, bytes, path_text, print_line, repair_advice};
 use crate::aof::{FileLayer as _, Marker, Names};
 use crate::bus::cluster_name_file;
 use crate::config::{self, Invocation};
@@ -131,11 +131,20 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         Some((_, name)) => print_line(terminal, &summary(&read_nodes(&to.join(name))?))?,
         None => print_line(terminal, NO_NODE_TABLE)?,
     }
+    let is_readable = report.error.is_none();
     let outcome = conclude(report, to, terminal)?;
+    if !is_readable {
+        return Ok(outcome);
+    }
     let files = copied.iter().map(|(role, name)| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
+    let advice = repair_advice(&to.join(&name));
     output.add(to.join(MANIFEST));
     Manifest { created, aof_name: name, files }.write(to)?;
     output.keep();
+    if outcome == INVALID {
+        // The copy stays, because it may be the only one with the other jobs.
+        print_line(terminal, &format!("{DAMAGED_SOURCE}\n{advice}"))?;
+    }
     Ok(outcome)
 }
 
@@ -197,6 +206,8 @@ fn read_and_copy_segments(
         jobs = report.jobs;
     }
 }
+
+const DAMAGED_SOURCE: &str = "The node's files are damaged. Run BGREWRITEAOF on it, and make another backup.";
 
 const RELATIVE_DIR: &str = "\nIf the configuration has a relative dir or none, run this in the server's working directory, or \
      name the AOF as well";

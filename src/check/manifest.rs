@@ -88,16 +88,30 @@ impl Manifest {
 
     /// Creates the manifest in `dir`, and makes the file and its name durable.
     pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
+        let mut file = File::create_new(dir.join(MANIFEST))?;
+        file.write_all(self.text().as_bytes())?;
+        file.sync_all()?;
+        File::open(dir)?.sync_all()
+    }
+
+    /// Formats the manifest as JSON.
+    pub(super) fn text(&self) -> String {
         let entry = |entry: &Entry| {
             let role = ROLES.iter().find(|(role, _)| *role == entry.role).map(|(_, name)| name);
             json!({"role": role, "name": entry.name, "bytes": entry.bytes, "sha256": entry.sha256})
         };
         let files: Vec<Value> = self.files.iter().map(entry).collect();
         let manifest = json!({"format": FORMAT, "created_ms": self.created.0, "appendfilename": self.aof_name, "files": files});
-        let mut file = File::create_new(dir.join(MANIFEST))?;
-        file.write_all(format!("{manifest:#}\n").as_bytes())?;
-        file.sync_all()?;
-        File::open(dir)?.sync_all()
+        format!("{manifest:#}\n")
+    }
+
+    /// Accepts the current state of a file of the AOF in `dir`, which may be new or missing.
+    pub(super) fn accept(&mut self, dir: &Path, name: &str) -> io::Result<()> {
+        self.files.retain(|entry| entry.name != name);
+        if dir.join(name).exists() {
+            self.files.push(Entry::of(dir, Role::Aof, name)?);
+        }
+        Ok(())
     }
 
     pub(super) fn read(dir: &Path) -> Result<Manifest, String> {

@@ -86,6 +86,12 @@ fn print_line(terminal: &mut Terminal<'_>, text: &str) -> io::Result<()> {
     writeln!(terminal.output, "{text}")
 }
 
+/// Says how to restore a backup with damage, whose AOF is at `path`.
+fn repair_advice(path: &Path) -> String {
+    let path = crate::types::quoting::shell_word(path.as_os_str().as_encoded_bytes());
+    format!("To restore this backup without the damaged records, first run: disque-check-aof --fix {path}")
+}
+
 /// Asks the user to confirm a change. The end of input counts as no.
 fn confirmed(terminal: &mut Terminal<'_>) -> io::Result<bool> {
     write!(terminal.output, "Continue? [y/N]: ")?;

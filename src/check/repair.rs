@@ -3,13 +3,16 @@
 //! A repair truncates torn tails, and rewrites a file with damage in the middle without the damaged bytes.
 //! The rewritten file replaces the original by a rename once it is durable.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::files::{
     Item, access_in, append, is_single, recovered_header, split, stored_header, truncate, walk,
 };
+use super::manifest::{MANIFEST, Manifest};
 use super::report::Report;
 use super::unfinished::Unfinished;
 use super::{INVALID, Terminal, VALID, bytes, confirmed, convert, print_line, segments};
@@ -47,25 +50,56 @@ pub(super) fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) 
         return Ok(INVALID);
     }
     // A running server would keep appending at an offset that is no longer the end of the file.
-    let lock =
-        dir.join(Names::of_file(&name).filter(|_| one_file).unwrap_or_else(|| Names::new(&name)).lock());
+    let names = Names::of_file(&name).filter(|_| one_file).unwrap_or_else(|| Names::new(&name));
+    let lock = dir.join(names.lock());
     // A file that was copied elsewhere has no lock beside it, and gets none.
     let _lock = (!one_file || lock.exists())
         .then(|| Lock::take_with_access(&lock, access_in(&dir, path)))
         .transpose()
         .map_err(io::Error::other)?;
     for ((file, _), header) in damaged_files.iter().zip(headers) {
-        rewrite(&dir.join(file), header)?;
+        let path = dir.join(file);
+        replace(&path, |layer, new| copy_records(&path, header, layer, new))?;
     }
     // Rewriting a file has already removed its tail.
     for tail in tails.iter().filter(|tail| damaged_files.iter().all(|(file, _)| *file != tail.file)) {
         truncate(&dir.join(&tail.file), tail.at)?;
     }
+    let mut repaired = BTreeSet::from_iter(damaged_files.iter().map(|(file, _)| file.clone()));
+    repaired.extend(tails.iter().map(|tail| tail.file.clone()));
     if !jobs.is_empty() {
-        segments::drop_lost_jobs(&dir, &Names::new(&name), jobs)?;
+        repaired.insert(segments::drop_lost_jobs(&dir, &names, jobs)?);
+        repaired.extend(report.segments.damaged.keys().map(|(file, _)| file.clone()));
     }
+    update_manifest(&dir, &names, &repaired)?;
     print_line(terminal, "Successfully repaired AOF")?;
     Ok(VALID)
+}
+
+/// Gives the repaired files their new checksums if `dir` is a backup of this AOF, so that it can be restored.
+fn update_manifest(dir: &Path, names: &Names, repaired: &BTreeSet<String>) -> io::Result<()> {
+    let Some(mut manifest) = Manifest::read(dir).ok().filter(|manifest| manifest.aof_name == names.rc1())
+    else {
+        return Ok(());
+    };
+    repaired.iter().try_for_each(|name| manifest.accept(dir, name))?;
+    replace(&dir.join(MANIFEST), |layer, file| {
+        append(layer, file, 0, &mut manifest.text().into_bytes()).map(drop)
+    })
+}
+
+/// Atomically replaces a file with one that `write` fills, and that has its permissions.
+fn replace(path: &Path, write: impl FnOnce(&mut OsFiles, &Arc<File>) -> io::Result<()>) -> io::Result<()> {
+    let (dir, name) = split(path);
+    let mut layer = OsFiles::new(&dir)?.with_access(access_in(&dir, path));
+    let (temp_name, mut temp) = (format!("{name}.repaired"), Unfinished::default());
+    temp.add(dir.join(&temp_name));
+    let file = layer.create(&temp_name)?;
+    write(&mut layer, &file)?;
+    layer.sync(&file)?;
+    layer.rename(&temp_name, &name)?;
+    temp.keep();
+    layer.sync_dir()
 }
 
 /// Returns the bytes of damage and tails. The damage of a file that has lost its header can exceed its size.
@@ -79,15 +113,15 @@ fn bytes_to_remove(report: &Report) -> u64 {
     report.files.iter().map(of_file).sum()
 }
 
-/// Rewrites a file with only its readable records. Fails if it has records of a later version, which would be
-/// lost.
-fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
-    let (dir, name) = split(path);
-    let mut layer = OsFiles::new(&dir)?.with_access(access_in(&dir, path));
-    let temp_name = format!("{name}.repaired");
-    let mut temp = Unfinished::default();
-    temp.add(dir.join(&temp_name));
-    let file = layer.create(&temp_name)?;
+/// Writes the readable records of the file at `path` into `file`. Fails if it has records of a later version, which
+/// would be lost.
+fn copy_records(
+    path: &Path,
+    (header, major): (FileHeader, u16),
+    layer: &mut OsFiles,
+    file: &Arc<File>,
+) -> io::Result<()> {
+    let name = split(path).1;
     let mut bytes = Vec::new();
     let mut payload = Vec::new();
     let mut written = 0;
@@ -111,7 +145,7 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
         framer.frame(kind, &payload, &mut bytes);
         records += 1;
         if bytes.len() > convert::BATCH_BYTES {
-            written = append(&mut layer, &file, written, &mut bytes)?;
+            written = append(layer, file, written, &mut bytes)?;
         }
         Ok(())
     })?;
@@ -132,11 +166,7 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
         end.encode(&mut payload);
         framer.frame(end.kind(), &payload, &mut bytes);
     }
-    append(&mut layer, &file, written, &mut bytes)?;
-    layer.sync(&file)?;
-    layer.rename(&temp_name, &name)?;
-    temp.keep();
-    layer.sync_dir()
+    append(layer, file, written, &mut bytes).map(drop)
 }
 
 /// Returns the header for the repaired version of a damaged file, and its major version. Fails if the file may hold

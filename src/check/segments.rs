@@ -109,8 +109,8 @@ impl Segments {
     }
 }
 
-/// Appends a log that removes these jobs and outcomes.
-pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> io::Result<()> {
+/// Appends a log that removes these jobs and outcomes, and returns its name.
+pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> io::Result<String> {
     let mut layer = OsFiles::new(dir)?.with_access(access_in(dir, &dir.join(names.rc1())));
     let chain = names.chain(&layer.list()?).map_err(io::Error::other)?;
     let (number, origin) = (chain.logs.last().map_or(1, |last| last + 1), convert::origin()?);
@@ -130,7 +130,7 @@ pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> i
         framer.frame(record.kind(), &payload, &mut bytes);
     }
     append(&mut layer, &log.file, log.size, &mut bytes)?;
-    layer.sync(&log.file)
+    layer.sync(&log.file).map(|()| names.log(number))
 }
 
 /// Puts spilled bodies back into their records.

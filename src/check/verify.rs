@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::manifest::{Manifest, Role};
-use super::{INVALID, Terminal, VALID, files, path_text, print_line};
+use super::{INVALID, Terminal, VALID, files, path_text, print_line, repair_advice};
 use crate::bus::NodesConf;
 use crate::types::{NodeId, PolicyRow, counted};
 
@@ -35,6 +35,10 @@ impl Backup {
             Some(report) if report.is_valid() => {
                 print_line(terminal, &report.summary().join("\n"))?;
                 report.jobs.expiring_between(manifest.created, report.now)
+            }
+            Some(report) if report.error.is_none() => {
+                let advice = repair_advice(&dir.join(&manifest.aof_name));
+                return Err(io::Error::other(format!("{}\n{advice}", report.text())));
             }
             Some(report) => return Err(io::Error::other(report.text())),
             None => return Err(io::Error::other(format!("{} has no append-only file", path_text(dir)))),

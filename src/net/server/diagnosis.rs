@@ -164,6 +164,13 @@ impl Node<'_> {
                 remedy,
             );
         }
+        if storage.is_aof_damaged() {
+            findings.add(
+                ConditionCode::AofDamaged,
+                "has skipped damage in its AOF, so jobs may be missing and backups fail",
+                "Save its files and check the disk, then remove the damage with BGREWRITEAOF",
+            );
+        }
         let (reason, remedy) = match storage.spill_state(self.engine, self.config) {
             SpillState::Off | SpillState::Ok => return,
             SpillState::Full => {

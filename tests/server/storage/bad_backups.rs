@@ -12,9 +12,10 @@ use crate::storage::aof::{kill, start};
 use crate::storage::aof_files::{set_clock, start_with_fake_clock};
 use crate::storage::backup::{assert_fails, succeed};
 use crate::storage::full_disk::SmallDisk;
-use crate::storage::spill::add;
+use crate::storage::spill::{self, add, body, rewrite, take};
+use crate::storage::spill_faults::{place_of, tool};
 use crate::support::{Scratch, lacks};
-use crate::tools::{bodies, finish, text};
+use crate::tools::{bodies, finish, info_number, text, wait_until};
 
 const DAY: i64 = 86_400;
 
@@ -137,4 +138,47 @@ fn the_cron_line_of_the_manual_recovers_from_a_full_disk_and_keeps_the_newest_ba
     let left = names_in(disk.path());
     assert!(left.len() == 2 && left[0] == old[1], "{left:?}");
     assert!(succeed(disk.path(), &format!("--verify {}", left[1])).contains("1000 jobs"));
+}
+
+#[test]
+fn a_skipped_record_is_a_condition_and_its_backup_can_be_restored_after_a_repair() {
+    let (dir, restored) = (Scratch::new(), Scratch::new());
+    let (server, mut client) = spill::start(dir.path(), "");
+    add(&mut client, "q", 0..10, "");
+    kill(server);
+    let mut log = fs::read(dir.path().join("disque.aof.1.log")).unwrap();
+    let at = log.windows(20).position(|bytes| bytes == &body(4).as_bytes()[..20]).unwrap();
+    log[at] ^= 1;
+    fs::write(dir.path().join("disque.aof.1.log"), log).unwrap();
+    let (_server, mut client) = spill::start(dir.path(), "");
+    assert!(text(&client.run("INFO health")).contains("condition_aof_damaged"));
+
+    assert_fails(dir.path(), "--backup copy disque.aof", "Run BGREWRITEAOF");
+    let restore = format!("--restore copy {}", restored.path().display());
+    assert_fails(dir.path(), &restore, "--fix copy/disque.aof");
+    assert_eq!(tool(dir.path(), "--fix copy/disque.aof", "y\n").code, Some(0));
+    succeed(dir.path(), &restore);
+    let (_restored, mut worker) = spill::start(restored.path(), "");
+    assert_eq!(take(&mut worker, "q", 9), [0, 1, 2, 3, 5, 6, 7, 8, 9]);
+
+    rewrite(&mut client);
+    assert!(!text(&client.run("INFO health")).contains("condition_aof_damaged"));
+    succeed(dir.path(), "--backup next disque.aof");
+    succeed(dir.path(), "--verify next");
+}
+
+#[test]
+fn a_backup_that_has_lost_a_segment_can_be_restored_after_a_repair() {
+    let dir = Scratch::new();
+    let (_server, mut client) = spill::start(dir.path(), "");
+    add(&mut client, "q", 0..2500, "");
+    wait_until("the first bodies spill", || info_number(&mut client, "spill_bodies") > 1400);
+    rewrite(&mut client);
+    succeed(dir.path(), "--backup copy disque.aof");
+    fs::remove_file(place_of(&dir.path().join("copy"), 0).0).unwrap();
+    assert_fails(dir.path(), "--verify copy", "cannot be read");
+    assert_eq!(tool(dir.path(), "--fix copy/disque.aof", "y\n").code, Some(0));
+    succeed(dir.path(), "--restore copy restored");
+    let (_restored, mut worker) = spill::start(&dir.path().join("restored"), "");
+    assert!((1..2500).contains(&info_number(&mut worker, "registered_jobs")));
 }

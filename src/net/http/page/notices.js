@@ -13,6 +13,7 @@ import { count, counted, make, size, timeOfDay } from './words.js';
 const WARNINGS = [
   'refusing-replicas',
   'rewrite-failing',
+  'aof-damaged',
   'spill-failing',
   'peer-lagging',
   'peer-unstable',

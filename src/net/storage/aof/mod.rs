@@ -99,6 +99,8 @@ pub(in crate::net) struct OpenFile {
     /// The number of damaged regions found when loading, and the bytes cut from truncated files.
     load_damages: u64,
     load_cut_bytes: u64,
+    /// Whether those regions are still in the files, because no rewrite has finished since.
+    is_damaged: bool,
     /// The free space of the disk, as last measured.
     space: Space,
 }
@@ -220,6 +222,7 @@ impl OpenFile {
             earlier_bytes: total.saturating_sub(size),
             load_damages: ready.summary.damage_count,
             load_cut_bytes,
+            is_damaged: ready.summary.damage_count > 0,
             space,
         })
     }
@@ -332,6 +335,11 @@ impl Storage {
     /// Whether the last rewrite of the AOF has failed.
     pub(in crate::net) fn has_rewrite_failed(&self) -> bool {
         self.aof.file.as_ref().is_some_and(|file| file.rewrites.has_failed())
+    }
+
+    /// Whether the files still have damage that loading has skipped.
+    pub(in crate::net) fn is_aof_damaged(&self) -> bool {
+        self.aof.file.as_ref().is_some_and(|file| file.is_damaged)
     }
 
     /// Returns when a rewrite is next considered.

@@ -330,7 +330,7 @@ impl OpenFile {
         let took = now.since(running.began);
         self.earlier_bytes = size;
         self.space.note_rewrite(size, self.journal.seq());
-        (self.awaits_base, self.keeps_segments) = (false, false);
+        (self.awaits_base, self.keeps_segments, self.is_damaged) = (false, false, false);
         let rewrites = &mut self.rewrites;
         rewrites.base_size = size + self.journal.log_size();
         rewrites.calibration = (size, live.max(running.live_before));
