@@ -12,7 +12,7 @@ use std::path::Path;
 use super::extend::extend_ttls;
 use super::manifest::Role;
 use super::unfinished::Unfinished;
-use super::verify::Backup;
+use super::verify::{Backup, own_id};
 use super::{Terminal, VALID, path_text, print_line};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file, restored_file};
@@ -98,9 +98,12 @@ fn prepare(
     copies.keep();
     let nodes_path = staging.join(&backup.nodes_name);
     if let Some(name) = cluster_name {
-        write(&nodes_path, &without_addresses(&backup.nodes).to_string())?;
+        backup
+            .nodes
+            .iter()
+            .try_for_each(|nodes| write(&nodes_path, &without_addresses(nodes).to_string()))?;
         write(&cluster_name_file(&nodes_path), &format!("{name}\n"))?;
-    } else if backup.nodes.nodes.len() > 1 {
+    } else if backup.nodes.as_ref().is_some_and(|nodes| nodes.nodes.len() > 1) {
         // Marks the node as restored from a backup, until its cluster has accepted it.
         write(&restored_file(&nodes_path), "")?;
     }
@@ -173,6 +176,14 @@ fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
     if backup.nodes_name != "nodes.conf" {
         options += &format!(" --cluster-config-file {}", word(&backup.nodes_name));
     }
+    let acl = backup.manifest.file(Role::Acl);
+    options.extend(acl.map(|name| format!(" --aclfile {}", word(name))));
+    let Some(nodes) = &backup.nodes else {
+        return format!(
+            "Restored the jobs. Start the node with: {options}\nWARNING: the backup has no node table, so the node gets a \
+             new ID, and has no policies, pauses, schedules, bindings or users."
+        );
+    };
     let mut notes = vec![match cluster_name {
         Some(name) => format!(
             "It belongs to the separate cluster {name}. Restore the other nodes with the same name, and connect them with \
@@ -184,12 +195,10 @@ fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
                 .to_owned()
         }
     }];
-    match backup.manifest.file(Role::Acl) {
-        Some(name) => options += &format!(" --aclfile {}", word(name)),
-        None if backup.nodes.policies.iter().any(|row| row.is_of_user() && row.stamp.is_none()) => notes.push(
+    if acl.is_none() && nodes.policies.iter().any(|row| row.is_of_user() && row.stamp.is_none()) {
+        notes.push(
             "The node had an aclfile, which the backup lacks. Start it with that file or with none: an empty one deletes its users.".to_owned(),
-        ),
-        None => {}
+        );
     }
-    format!("Restored node {}. Start it with: {options}\n{}", backup.id(), notes.join("\n"))
+    format!("Restored node {}. Start it with: {options}\n{}", own_id(nodes), notes.join("\n"))
 }

@@ -14,7 +14,8 @@ use crate::types::{NodeId, PolicyRow, counted};
 pub(super) struct Backup {
     pub(super) manifest: Manifest,
     pub(super) nodes_name: String,
-    pub(super) nodes: NodesConf,
+    /// `None` if the backup was made without the node table.
+    pub(super) nodes: Option<NodesConf>,
     /// The unfinished jobs whose TTL has ended since the backup was made.
     pub(super) expired_jobs: u64,
 }
@@ -24,13 +25,11 @@ impl Backup {
     pub(super) fn open(dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Backup> {
         let manifest = Manifest::read(dir).map_err(io::Error::other)?;
         manifest.files.iter().try_for_each(|entry| entry.check(dir)).map_err(io::Error::other)?;
-        let incomplete = || {
-            io::Error::other(format!("{} is incomplete: it was made without the node table", path_text(dir)))
-        };
-        let nodes_name = manifest.file(Role::Nodes).ok_or_else(incomplete)?.to_owned();
-        let nodes = read_nodes(&dir.join(&nodes_name))?;
+        let nodes_name = manifest.file(Role::Nodes).unwrap_or("nodes.conf").to_owned();
+        let nodes = manifest.file(Role::Nodes).map(|name| read_nodes(&dir.join(name))).transpose()?;
         let age = files::now().since(manifest.created).0 / 1000;
-        print_line(terminal, &format!("{}: made {age} s ago\n{}", path_text(dir), summary(&nodes)))?;
+        print_line(terminal, &format!("{}: made {age} s ago", path_text(dir)))?;
+        nodes.iter().try_for_each(|nodes| print_line(terminal, &summary(nodes)))?;
         let expired_jobs = match files::read(&dir.join(&manifest.aof_name), terminal)? {
             Some(report) if report.is_valid() => {
                 print_line(terminal, &report.summary().join("\n"))?;
@@ -45,10 +44,11 @@ impl Backup {
         };
         Ok(Backup { manifest, nodes_name, nodes, expired_jobs })
     }
+}
 
-    pub(super) fn id(&self) -> NodeId {
-        self.nodes.myself().expect("a node table that was parsed names its owner").id
-    }
+/// Returns the ID of the node that has written a node table.
+pub(super) fn own_id(nodes: &NodesConf) -> NodeId {
+    nodes.myself().expect("a node table that was parsed names its owner").id
 }
 
 pub(super) fn read_nodes(path: &Path) -> io::Result<NodesConf> {
@@ -87,7 +87,10 @@ pub(super) fn verify(dirs: &[PathBuf], terminal: &mut Terminal<'_>) -> io::Resul
     let (mut backups, mut problems) = (Vec::new(), Vec::new());
     for dir in dirs {
         match Backup::open(dir, terminal) {
-            Ok(backup) => backups.push(backup),
+            Ok(Backup { nodes: Some(nodes), .. }) => backups.push(nodes),
+            Ok(_) => {
+                problems.push(format!("{} is incomplete: it was made without the node table", path_text(dir)))
+            }
             Err(error) => problems.push(error.to_string()),
         }
     }
@@ -101,15 +104,15 @@ pub(super) fn verify(dirs: &[PathBuf], terminal: &mut Terminal<'_>) -> io::Resul
     Ok(if problems.is_empty() { VALID } else { INVALID })
 }
 
-/// Lists the reasons why the backups do not cover exactly one cluster.
-fn gaps(backups: &[Backup]) -> Vec<String> {
-    let members = |backup: &Backup| backup.nodes.nodes.iter().map(|line| line.id).collect::<BTreeSet<_>>();
+/// Lists the reasons why the backups with these node tables do not cover exactly one cluster.
+fn gaps(backups: &[NodesConf]) -> Vec<String> {
+    let members = |backup: &NodesConf| backup.nodes.iter().map(|line| line.id).collect::<BTreeSet<_>>();
     let first = members(&backups[0]);
     let all: BTreeSet<NodeId> = backups.iter().flat_map(members).collect();
-    let problem = |id: NodeId| match backups.iter().filter(|backup| backup.id() == id).count() {
+    let problem = |id: NodeId| match backups.iter().filter(|backup| own_id(backup) == id).count() {
         0 => Some(format!("node {id} is a member, but its backup is not among these")),
         1 if first.contains(&id) => None,
-        1 => Some(format!("node {id} is not in the cluster of node {}", backups[0].id())),
+        1 => Some(format!("node {id} is not in the cluster of node {}", own_id(&backups[0]))),
         count => Some(format!("node {id} has {count} backups among these")),
     };
     all.into_iter().filter_map(problem).collect()

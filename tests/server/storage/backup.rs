@@ -385,6 +385,9 @@ fn a_damaged_or_incomplete_backup_is_not_restored_and_nothing_is_overwritten() {
     fs::rename(root.join("a/nodes.conf"), root.join("table")).unwrap();
     assert!(succeed(root, "--backup partial a/disque.aof").contains("WARNING"));
     assert_fails(root, "--verify partial", "incomplete");
+    assert!(succeed(root, "--restore partial anonymous").contains("WARNING: the backup has no node table"));
+    let anonymous = start(&root.join("anonymous"), "");
+    wait_until("it has the job", || info_number(&mut anonymous.connect(), "registered_jobs") == 1);
     succeed(root, "--backup whole a/disque.aof --nodes table");
     assert!(succeed(root, "--restore whole new").contains("--cluster-config-file table"));
 }
