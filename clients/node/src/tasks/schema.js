@@ -7,18 +7,20 @@ const { isDeepStrictEqual, types } = require('node:util');
 const { isPlain } = require('../json.js');
 const { parseData } = require('../markers.js');
 const { describePath, isInvalidTime, valueAt } = require('./data.js');
+const { runSteps } = require('./steps.js');
 const { findShadowedField, findUnknownFields, readDeeply } = require('./unknown-fields.js');
 
 /**
  * @typedef {import('../index.d.ts').Schema} Schema
+ * @typedef {Awaited<ReturnType<Schema['~standard']['validate']>>} Validation
  * @typedef {import('./data.js').Path} Path
  * @typedef {import('./data.js').Change} Change
  * @typedef {object} Reading What a schema makes of a task's JSON.
  * @property {unknown} [value] The schema's output.
  * @property {string} [problem] Why the schema rejects the data.
  * @property {Path[]} [unknown] The fields that the schema drops, because it does not know them.
- * @property {() => Promise<Path | undefined>} [findShadowed] Finds one of those that a later member of a union would keep.
- * @property {(changes: Change[]) => Promise<Change | undefined>} [findMisread] Finds a value that the schema accepts only as its JSON, which means something else.
+ * @property {() => Path | undefined | Promise<Path | undefined>} [findShadowed] Finds one of those that a later member of a union would keep.
+ * @property {(changes: Change[]) => Change | undefined | Promise<Change | undefined>} [findMisread] Finds a value that the schema accepts only as its JSON, which means something else.
  * @property {Path[]} [guessedDates] Where text became a `Date` although the schema did not ask for one at that very path.
  */
 
@@ -35,14 +37,21 @@ function checkSchema(schema) {
 }
 
 /**
- * Validates the data. JSON has no dates, so where the schema rejects an ISO 8601 time as text, it is offered the same time as a `Date`.
+ * Validates the data. It returns a promise only if the schema does, and so do the functions of its result.
+ *
+ * @type {(...args: Parameters<typeof read>) => Reading | Promise<Reading>}
+ */
+const applySchema = (schema, json, side) => runSteps(read(schema, json, side));
+
+/**
+ * JSON has no dates, so where the schema rejects an ISO 8601 time as text, it is offered the same time as a `Date`.
  *
  * @param {Schema} schema
  * @param {string} json
  * @param {'producer' | 'worker'} side A worker offers `null` for a missing field, because Python leaves out a `None` that was never set.
- * @returns {Promise<Reading>}
+ * @returns {import('./steps.js').Steps<Reading>}
  */
-async function applySchema(schema, json, side) {
+function* read(schema, json, side) {
   /** @type {Path[]} */
   const nulls = [];
   /** @type {Path[]} */
@@ -58,18 +67,18 @@ async function applySchema(schema, json, side) {
     );
   let firstProblem;
   for (;;) {
-    const result = await schema['~standard'].validate(parse());
+    /** @type {Validation} */
+    const result = yield schema['~standard'].validate(parse());
     if (!result.issues) {
       const { value } = result;
-      if (nulls.length > 0 && (await coercesNull(schema, parse, nulls, value))) return { problem: firstProblem };
-      const unknown = await findUnknownFields(schema, parse(), value);
+      if (nulls.length > 0 && (yield* coercesNull(schema, parse, nulls, value))) return { problem: firstProblem };
+      const unknown = yield* findUnknownFields(schema, parse(), value);
       return {
         value,
         guessedDates,
         unknown,
-        findShadowed: () => findShadowedField(schema, parse, unknown),
-        findMisread: async (changes) =>
-          (await findMisreadNull(schema, parse, value, changes)) ?? findRejectedOpaque(schema, parse, changes),
+        findShadowed: () => runSteps(findShadowedField(schema, parse, unknown)),
+        findMisread: (changes) => runSteps(findMisread(schema, parse, value, changes)),
       };
     }
     const [data, known] = [parse(), dates.length + nulls.length];
@@ -97,19 +106,27 @@ async function applySchema(schema, json, side) {
  * @param {() => unknown} parse
  * @param {Path[]} nulls
  * @param {unknown} output
+ * @returns {import('./steps.js').Steps<boolean>}
  */
-async function coercesNull(schema, parse, nulls, output) {
+function* coercesNull(schema, parse, nulls, output) {
   const changed = nulls.filter((path) => valueAt(output, path) !== null);
   for (const path of new Map(changed.map((each) => [each.at(-1), each])).values()) {
-    const accepts = async (/** @type {unknown} */ value) =>
-      !(await schema['~standard'].validate(replaceAt(parse(), [path], () => value))).issues;
-    if ((await accepts(false)) && (await accepts(0))) return true;
+    const validate = (/** @type {unknown} */ value) =>
+      schema['~standard'].validate(replaceAt(parse(), [path], () => value));
+    if (!(yield validate(false)).issues && !(yield validate(0)).issues) return true;
   }
   return false;
 }
 
+/** @type {(...args: Parameters<typeof findMisreadNull>) => import('./steps.js').Steps<Change | undefined>} */
+function* findMisread(schema, parse, output, changes) {
+  return (
+    (yield* findMisreadNull(schema, parse, output, changes)) ?? (yield* findRejectedOpaque(schema, parse, changes))
+  );
+}
+
 /**
- * JSON writes an invalid time, and `undefined` in an array, as null. Resolves to such a value if the schema accepts the null
+ * JSON writes an invalid time, and `undefined` in an array, as null. Returns such a value if the schema accepts the null
  * but not the value, or coerces the null to another value. A schema may also drop the value, or replace it with a fallback.
  *
  * @param {Schema} schema
@@ -117,12 +134,12 @@ async function coercesNull(schema, parse, nulls, output) {
  * @param {unknown} output
  * @param {Change[]} changes
  */
-async function findMisreadNull(schema, parse, output, changes) {
+function* findMisreadNull(schema, parse, output, changes) {
   const times = changes.filter(({ invalid }) => invalid);
   const holes = changes.filter(({ kind, path }) => kind === 'undefined' && isCoercedNull(valueAt(output, path)));
   for (const suspects of [times, holes].filter(({ length }) => length > 0)) {
     const data = suspects.reduce((all, { path, invalid }) => replaceAt(all, [path], () => invalid), parse());
-    const meant = await outputOf(schema, data);
+    const meant = yield* outputOf(schema, data);
     const parts = new Set();
     readDeeply(meant?.value, parts);
     const isRejected = !meant || (suspects === times && [...parts].some(isInvalidTime));
@@ -136,23 +153,23 @@ async function findMisreadNull(schema, parse, output, changes) {
 }
 
 /**
- * JSON writes a value such as `Headers` as `{}`. Resolves to such a value if the schema accepts only that, and not the value.
+ * JSON writes a value such as `Headers` as `{}`. Returns such a value if the schema accepts only that, and not the value.
  *
  * @param {Schema} schema
  * @param {() => unknown} parse
  * @param {Change[]} changes
  */
-async function findRejectedOpaque(schema, parse, changes) {
-  const rejects = async (/** @type {Change[]} */ some) => {
+function* findRejectedOpaque(schema, parse, changes) {
+  const rejects = function* (/** @type {Change[]} */ some) {
     const data = some.reduce((all, { path, opaque }) => replaceAt(all, [path], () => opaque), parse());
-    return !(await outputOf(schema, data));
+    return !(yield* outputOf(schema, data));
   };
   let suspects = changes.filter(({ opaque }) => opaque);
-  if (suspects.length === 0 || !(await rejects(suspects))) return undefined;
+  if (suspects.length === 0 || !(yield* rejects(suspects))) return undefined;
   // A binary search names the right one with few validations.
   while (suspects.length > 1) {
     const half = suspects.splice(0, suspects.length >> 1);
-    if (await rejects(half)) suspects = half;
+    if (yield* rejects(half)) suspects = half;
   }
   return suspects[0];
 }
@@ -161,14 +178,15 @@ async function findRejectedOpaque(schema, parse, changes) {
 const isCoercedNull = (value) => value === 0 || value === 'null' || (types.isDate(value) && value.getTime() === 0);
 
 /**
- * Resolves to nothing if the schema rejects the data, or if one of its transforms throws.
+ * Returns nothing if the schema rejects the data, or if one of its transforms throws.
  *
  * @param {Schema} schema
  * @param {unknown} data
+ * @returns {import('./steps.js').Steps<{ value: unknown } | undefined>}
  */
-async function outputOf(schema, data) {
+function* outputOf(schema, data) {
   try {
-    const result = await schema['~standard'].validate(data);
+    const result = yield schema['~standard'].validate(data);
     return result.issues ? undefined : result;
   } catch {
     return undefined;

@@ -25,16 +25,16 @@ const MAX_SHAPES = 16;
 const UNDECLARED = 'undeclared key';
 
 /**
- * Resolves to the paths of the fields that the schema drops without reading them. A field that a transform renames or removes
+ * Returns the paths of the fields that the schema drops without reading them. A field that a transform renames or removes
  * is missing from the output too, but the schema has read it. A field that its sender never set is no loss.
  *
  * @param {Schema} schema
  * @param {unknown} data
  * @param {unknown} output
  */
-async function findUnknownFields(schema, data, output) {
+function* findUnknownFields(schema, data, output) {
   const missing = findMissing(data, output, []);
-  const watched = missing.length > 0 ? await validateWatched(schema, data) : undefined;
+  const watched = missing.length > 0 ? yield* validateWatched(schema, data) : undefined;
   if (!watched) return [];
   const unknown = missing.filter(({ parent, path, isOutputEmpty }) => {
     const [reads, key] = [watched.reads.get(parent), path[path.length - 1]];
@@ -45,13 +45,13 @@ async function findUnknownFields(schema, data, output) {
 }
 
 /**
- * Resolves to one of the unknown fields if it is dropped only because an earlier, narrower member of a union fits too.
+ * Returns one of the unknown fields if it is dropped only because an earlier, narrower member of a union fits too.
  *
  * @param {Schema} schema
  * @param {() => unknown} parse Returns a fresh copy of the data.
  * @param {Path[]} unknown
  */
-async function findShadowedField(schema, parse, unknown) {
+function* findShadowedField(schema, parse, unknown) {
   if (unknown.length === 0) return undefined;
   const data = parse();
   // One object stands for all that have the same keys, and lose the same one.
@@ -60,7 +60,7 @@ async function findShadowedField(schema, parse, unknown) {
   const samples = new Map(unknown.map((path) => [shapeOf(path), path.slice(0, -1)]));
   const parents = new Map([...samples.values()].map((path) => [describePath(path), path]));
   for (const path of [...parents.values()].slice(0, MAX_SHAPES)) {
-    const key = await findKeyOfWiderMember(schema, parse, path);
+    const key = yield* findKeyOfWiderMember(schema, parse, path);
     if (key !== undefined) return [...path, key];
   }
   return undefined;
@@ -73,22 +73,22 @@ async function findShadowedField(schema, parse, unknown) {
  * @param {() => unknown} parse
  * @param {Path} path That of an object.
  */
-async function findKeyOfWiderMember(schema, parse, path) {
-  /** @type {(invalidReads?: Reads, added?: object) => Promise<{ kept: string[], reads?: Reads } | undefined>} */
-  const validate = async (invalidReads = new Map(), added = {}) => {
+function* findKeyOfWiderMember(schema, parse, path) {
+  /** @type {(invalidReads?: Reads, added?: object) => import('./steps.js').Steps<{ kept: string[], reads?: Reads } | undefined>} */
+  const validate = function* (invalidReads = new Map(), added = {}) {
     const data = parse();
     const object = Object.assign(valueAt(data, path), added);
-    const watched = await validateWatched(schema, data, new Map([[object, invalidReads]]));
+    const watched = yield* validateWatched(schema, data, new Map([[object, invalidReads]]));
     // A transform may have wrapped the object, so its keys are also looked for further down.
     const found = new Set(keysWithin(valueAt(watched?.value, path) ?? watched?.value));
     return watched && { kept: Object.keys(object).filter((key) => found.has(key)), reads: watched.reads.get(object) };
   };
-  const first = await validate();
+  const first = yield* validate();
   for (let member = 0, last = first; first && last && member < MAX_UNION_MEMBERS; member++) {
-    const next = await validate(last.reads);
+    const next = yield* validate(last.reads);
     const gained = next?.kept.find((key) => !first.kept.includes(key));
     if (gained !== undefined && first.kept.every((key) => next?.kept.includes(key)))
-      return (await validate(last.reads, { [UNDECLARED]: '' }))?.kept.includes(UNDECLARED) ? undefined : gained;
+      return (yield* validate(last.reads, { [UNDECLARED]: '' }))?.kept.includes(UNDECLARED) ? undefined : gained;
     last = next;
   }
   return undefined;
@@ -124,13 +124,14 @@ function findMissing(data, output, path, missing = []) {
 }
 
 /**
- * Resolves to the schema's output and to its reads of each object, or to nothing if it rejects the data or the proxies.
+ * Returns the schema's output and its reads of each object, or nothing if it rejects the data or the proxies.
  *
  * @param {Schema} schema
  * @param {unknown} data
  * @param {Map<object, Reads>} [invalidReads] So many of the first reads get an invalid value.
+ * @returns {import('./steps.js').Steps<{ value: unknown, reads: Map<object, Reads> } | undefined>}
  */
-async function validateWatched(schema, data, invalidReads) {
+function* validateWatched(schema, data, invalidReads) {
   /** @type {Map<object, Reads>} */
   const reads = new Map();
   /** @type {Map<object, object>} */
@@ -164,7 +165,7 @@ async function validateWatched(schema, data, invalidReads) {
     return Reflect.getOwnPropertyDescriptor(target, key);
   };
   try {
-    const result = await schema['~standard'].validate(watch(data));
+    const result = yield schema['~standard'].validate(watch(data));
     if (result.issues) return undefined;
     readDeeply(result.value, new Set());
     return { value: result.value, reads };
