@@ -22,7 +22,7 @@ const PREPARE = Symbol('prepare');
 const SUPERVISOR = Symbol('supervisor');
 /** A method of `Worker` that returns the functions to run a task's job without a server. */
 const RUN_HERE = Symbol('runHere');
-/** A method of a task that resolves to the body and the stated options of a job, without a server. */
+/** A method of a task whose steps, for `runSteps`, return the body and the stated options of a job, without a server. */
 const SERIALIZE = Symbol('serialize');
 /** The functions that a `Worker` calls after its start hooks. Each returns one that it awaits before its stop hooks. */
 const SERVICES = Symbol('services');

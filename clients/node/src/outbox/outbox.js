@@ -6,6 +6,7 @@ const { DisqueError } = require('../errors.js');
 const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { withPlainDefaults } = require('../tasks/options.js');
+const { runSteps } = require('../tasks/steps.js');
 const { Task } = require('../tasks/task.js');
 const { atMost, sleep } = require('../timing.js');
 const { tracing } = require('../tracing.js');
@@ -54,7 +55,7 @@ class Outbox {
     const table = OutboxTable.inTransaction(client);
     if (!(task instanceof Task)) throw new TypeError('the outbox needs a task, as worker.task returns it');
     const queue = String(task.queue);
-    const job = await task[SERIALIZE](data, options);
+    const job = await runSteps(task[SERIALIZE](data, options));
     await tracing.tracer.send({ queue, attributes: job.options.attributes }, (attributes) =>
       table.insert(queue, encodeJob(queue, { ...job, options: { ...job.options, attributes } })),
     );

@@ -19,6 +19,7 @@ const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
 const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
+const { runSteps } = require('./steps.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -111,10 +112,10 @@ class Task {
    * @param {unknown} data
    * @param {Options} [given]
    */
-  async [SERIALIZE](data, given) {
+  *[SERIALIZE](data, given) {
     const { jsons, changes, options, batch } = this.#request([data], given);
     if (options.rerun) checkRerun(options, batch !== undefined);
-    const json = await this.#check(jsons[0], changes[0]);
+    const json = yield* this.#check(jsons[0], changes[0]);
     const marker = this.#schema && options.key != null ? TYPED : '';
     return { body: encodeBody(json + marker, batch), options, members: batch?.members.map(([, id]) => id) };
   }
@@ -166,7 +167,7 @@ class Task {
    */
   async #prepare({ jsons, changes, options, batch, deadline, isResent }, predecessorQueue) {
     for (const [at, json] of jsons.entries())
-      if (this.#schema || changes[at].length > 0) jsons[at] = await this.#check(json, changes[at]);
+      if (this.#schema || changes[at].length > 0) jsons[at] = await runSteps(this.#check(json, changes[at]));
     if (CAPTURE.current)
       return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
     const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
@@ -195,22 +196,23 @@ class Task {
   }
 
   /**
-   * Reads the data as a worker will. Resolves to its JSON without the fields that the schema drops, and warns if a value
+   * Reads the data as a worker will. Returns its JSON without the fields that the schema drops, and warns if a value
    * would arrive as another type.
    *
    * @param {string} json
    * @param {Change[]} changes
+   * @returns {import('./steps.js').Steps<string>}
    */
-  async #check(json, changes) {
+  *#check(json, changes) {
     // The worker's schema, or a Python task, may restore the type.
     if (!this.#schema && this.#origin === 'producer') return json;
     /** @type {import('./schema.js').Reading} */
-    const reading = this.#schema ? await applySchema(this.#schema, json, 'producer') : { value: JSON.parse(json) };
+    const reading = this.#schema ? yield applySchema(this.#schema, json, 'producer') : { value: JSON.parse(json) };
     const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
     if (reading.problem) throw misfit(reading.problem);
-    const misread = changes.length > 0 && (await reading.findMisread?.(changes));
+    const misread = changes.length > 0 && (yield reading.findMisread?.(changes));
     if (misread) refuseLoss({ loss: 'is undefined, and would arrive as a coerced null', ...misread });
-    const shadowed = await reading.findShadowed?.();
+    const shadowed = yield reading.findShadowed?.();
     if (shadowed) throw misfit(`${describeLoss([shadowed])}. Give each member of the union a literal field`);
     const warn = (/** @type {string} */ text) =>
       warnOnce('DISQUE_TYPE_CHANGED', `task ${this.queue}: ${text}`, `changed ${this.queue}`);
