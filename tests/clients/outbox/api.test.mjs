@@ -3,11 +3,13 @@
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { after, beforeEach, test } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 
 const require = createRequire(`${process.env.DISQUE_NODE_PACKAGE}/`);
 const { Outbox, Worker } = require('disque-client');
 const { capture, startServer } = require('disque-client/testing');
 const { sql } = require('drizzle-orm');
+const kysely = require('kysely');
 const { Pool } = require('pg');
 const { z } = require('zod');
 
@@ -15,6 +17,7 @@ const connection = { connectionString: process.env.DATABASE_URL };
 const pool = new Pool(connection);
 const drizzle = require('drizzle-orm/node-postgres').drizzle(pool);
 const knex = require('knex')({ client: 'pg', connection });
+const database = new kysely.Kysely({ dialect: new kysely.PostgresDialect({ pool }) });
 const server = await startServer();
 const worker = new Worker(server.address);
 const ship = worker.task('ship', () => {}, { schema: z.object({ name: z.string() }) });
@@ -32,8 +35,11 @@ async function transaction(run) {
     await client.query('BEGIN');
     await run(client);
     await client.query('COMMIT');
+  } catch (error) {
+    await client.query('ROLLBACK');
+    throw error;
   } finally {
-    client.release(true);
+    client.release();
   }
 }
 
@@ -47,7 +53,27 @@ const libraries = {
   'node-postgres': transaction,
   Drizzle: (run) => drizzle.transaction((tx) => run({ sql: (...query) => tx.execute(sql(...query)) })),
   Knex: (run) => knex.transaction((trx) => run({ sql: (parts, ...values) => trx.raw(parts.join('?'), values) })),
+  Kysely: (run) =>
+    database.transaction().execute((trx) => run({ sql: (...query) => kysely.sql(...query).execute(trx) })),
 };
+
+const dated = z.object({ n: z.number(), at: z.date().optional() });
+/** A date takes a second validation, and the asynchronous schema takes longer for the earlier items. */
+const mails = {
+  'a date': worker.disque.task('mail', { schema: dated }),
+  'an asynchronous schema': worker.disque.task('mail', {
+    schema: dated.refine(({ n }) => setTimeout(20 - 4 * n, true)),
+  }),
+};
+const items = [{ n: 1, at: new Date() }, { n: 2 }, { n: 3, at: new Date(), dropped: 1 }, { n: 4 }];
+const numbers = async () => (await rows()).map(({ job }) => JSON.parse(JSON.parse(job).body).n);
+
+/** Returns a task whose validation waits until `resume` is called. */
+function waitingTask() {
+  let resume;
+  const resumed = new Promise((resolve) => (resume = () => resolve(true)));
+  return { task: worker.disque.task('mail', { schema: dated.refine(() => resumed) }), resume };
+}
 
 for (const [library, inTransaction] of Object.entries(libraries)) {
   test(`${library}: a row follows its transaction`, async (t) => {
@@ -58,6 +84,41 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
     await outbox.flush();
     assert.deepEqual([jobs.dataOf(ship), await rows()], [[data], []]);
   });
+
+  for (const [kind, mail] of Object.entries(mails)) {
+    test(`${library}: with ${kind}, no statement follows the rollback for an invalid item`, async (t) => {
+      const { mock } = t.mock.method(require('pg').Client.prototype, 'query');
+      const calls = [];
+      const enqueueAll = (client) => {
+        // Applications write a new adapter in each call.
+        const own = () => (client.sql ? { ...client } : client);
+        calls.push(...items.toSpliced(1, 0, { n: 'invalid' }).map((item) => outbox.enqueue(own(), mail, item)));
+        return Promise.all(calls);
+      };
+      await assert.rejects(inTransaction(enqueueAll), /does not fit/);
+      await Promise.allSettled(calls);
+      const [last] = mock.calls.at(-1).arguments;
+      assert.match(last.text ?? last, /^rollback/i);
+      assert.deepEqual(await rows(), []);
+    });
+
+    test(`${library}: with ${kind}, concurrent calls keep their order`, async () => {
+      const taskOf = ({ n }) => (n === 2 ? worker.disque.task('mail') : mail);
+      await inTransaction((client) => Promise.all(items.map((item) => outbox.enqueue(client, taskOf(item), item))));
+      assert.deepEqual(await numbers(), [1, 2, 3, 4]);
+    });
+
+    test(`${library}: with ${kind}, a rollback for another error leaves no row`, async () => {
+      const calls = [];
+      const fail = (client) => {
+        calls.push(...items.map((item) => outbox.enqueue(client, mail, item)));
+        return Promise.all([...calls, Promise.reject(new Error('out of stock'))]);
+      };
+      await assert.rejects(inTransaction(fail), /out of stock/);
+      await Promise.allSettled(calls);
+      assert.deepEqual(await rows(), []);
+    });
+  }
 
   test(`${library}: a capture reads through the test's transaction`, async (t) => {
     const jobs = captured(t, { worker, eager: true });
@@ -73,6 +134,38 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
     assert.equal((await ship.handle(moved.id).status()).state, 'succeeded');
   });
 }
+
+test('a validation that outlasts its savepoint or its transaction adds no row to what follows', async () => {
+  for (const end of ['ROLLBACK TO inner_part', 'ROLLBACK; BEGIN']) {
+    await transaction(async (client) => {
+      const { task, resume } = waitingTask();
+      await outbox.enqueue(client, mails['an asynchronous schema'], { n: 1 });
+      await client.query('SAVEPOINT inner_part');
+      const late = outbox.enqueue(client, task, { n: 2 });
+      await client.query(end);
+      resume();
+      await assert.rejects(late, /its transaction ended/);
+    });
+  }
+  assert.deepEqual(await numbers(), [1]);
+});
+
+test('an asynchronous schema works without a transaction, and with an adapter that returns no rows', async () => {
+  const mail = mails['an asynchronous schema'];
+  await outbox.enqueue({ sql: (...query) => drizzle.execute(sql(...query)) }, mail, { n: 1 });
+  await drizzle.transaction((tx) =>
+    outbox.enqueue({ sql: async (...query) => void (await tx.execute(sql(...query))) }, mail, { n: 2 }),
+  );
+  assert.deepEqual(await numbers(), [1, 2]);
+});
+
+test('an asynchronous schema may query in the transaction of its call', async () => {
+  await transaction((client) => {
+    const schema = dated.refine(() => client.query('SELECT 1'));
+    return outbox.enqueue(client, worker.disque.task('mail', { schema }), { n: 1 });
+  });
+  assert.deepEqual(await numbers(), [1]);
+});
 
 test('a COMMIT that resolves after a failed statement leaves no row', async () => {
   await transaction(async (client) => {

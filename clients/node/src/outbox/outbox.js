@@ -18,6 +18,8 @@ const { SCHEMA, OutboxTable } = require('./table.js');
 const LOG_INTERVAL = 10_000;
 /** How long a stopping worker waits for its sender to release the lock. */
 const STOP_TIME = 3000;
+/** How long a call that has failed waits for those that were made together with it. */
+const CONCURRENT_CALLS_TIME = 30_000;
 
 class Outbox {
   static schema = SCHEMA;
@@ -27,6 +29,8 @@ class Outbox {
   #table;
   /** @type {Map<string, number>} */
   #silentUntil = new Map();
+  /** @type {Promise<void>[] | undefined} The calls of `enqueue` since the program last awaited something. */
+  #concurrentCalls;
 
   /**
    * @param {Worker} worker
@@ -52,13 +56,36 @@ class Outbox {
    * @param {import('../tasks/options.js').Options} [options]
    */
   async enqueue(client, task, data, options) {
+    if (!this.#concurrentCalls) Promise.resolve().then(() => (this.#concurrentCalls = undefined));
+    const calls = (this.#concurrentCalls ??= []);
+    const call = this.#insert(client, task, data, options);
+    calls.push(call);
+    try {
+      await call;
+    } catch (error) {
+      // `Promise.all` rejects at the first error, and the application's ROLLBACK would overtake the other calls.
+      await atMost(Promise.allSettled(calls), CONCURRENT_CALLS_TIME);
+      throw error;
+    }
+  }
+
+  /**
+   * Starts a statement before its first pause, so that each row gets the transaction and the order of its call.
+   *
+   * @type {(...call: Parameters<Outbox['enqueue']>) => Promise<void>}
+   */
+  async #insert(client, task, data, options) {
     const table = OutboxTable.inTransaction(client);
     if (!(task instanceof Task)) throw new TypeError('the outbox needs a task, as worker.task returns it');
     const queue = String(task.queue);
-    const job = await runSteps(task[SERIALIZE](data, options));
-    await tracing.tracer.send({ queue, attributes: job.options.attributes }, (attributes) =>
-      table.insert(queue, encodeJob(queue, { ...job, options: { ...job.options, attributes } })),
-    );
+    const checked = runSteps(task[SERIALIZE](data, options));
+    const [job, reservation] = checked instanceof Promise ? await reserveDuring(checked, table) : [checked];
+    await tracing.tracer.send({ queue, attributes: job.options.attributes }, async (attributes) => {
+      const text = encodeJob(queue, { ...job, options: { ...job.options, attributes } });
+      if (!reservation) return table.insert(queue, text);
+      if (!(await table.insertReserved(reservation, queue, text)))
+        throw new DisqueError(`the task ${queue} is not enqueued: its transaction ended while its schema was running`);
+    });
   }
 
   /** @param {unknown} [client] */
@@ -108,6 +135,18 @@ class Outbox {
     this.#silentUntil.set(subject, performance.now() + LOG_INTERVAL);
     this.#worker[REPORT](new DisqueError(`disque_outbox: ${subject}: ${text}`, { cause }));
   };
+}
+
+/**
+ * Reserves a row while an asynchronous schema validates its data.
+ *
+ * @template Job
+ * @param {Promise<Job>} checked
+ * @param {OutboxTable} table
+ */
+function reserveDuring(checked, table) {
+  const reserved = table.reserve();
+  return Promise.allSettled([checked, reserved]).then(() => Promise.all([checked, reserved]));
 }
 
 module.exports = { Outbox };

@@ -6,6 +6,7 @@
 
 /**
  * @typedef {(parts: TemplateStringsArray, ...values: any[]) => PromiseLike<any>} Sql Runs a statement, with its values as parameters.
+ * @typedef {{ id: string, mark: string }} Reservation `mark` is empty outside a transaction.
  * @typedef {{ id: string, queue: string, job: string, age: string }} Row `age` is in milliseconds.
  */
 
@@ -77,13 +78,40 @@ class OutboxTable {
       const result = client.sql(...query);
       // Drizzle and Knex run a query only when it is awaited.
       if (typeof result?.then !== 'function') throw new TypeError("the adapter's sql must return its query's promise");
-      return result;
+      return new Promise((resolve, reject) => void result.then(resolve, reject));
     });
   }
 
   /** `now()` would be the start of the transaction. @param {string} queue @param {string} job */
   async insert(queue, job) {
     await this.#sql`INSERT INTO disque_outbox (queue, job, created) VALUES (${queue}, ${job}, statement_timestamp())`;
+  }
+
+  /**
+   * Reserves the ID of a row that is inserted later, and marks the transaction with it. The mark is a local setting, so
+   * PostgreSQL drops it when the transaction ends or its savepoint is rolled back.
+   *
+   * The statement has no parameters, because only then are both times equal outside a transaction.
+   *
+   * @returns {Promise<Reservation | undefined>} Nothing if the adapter returns no rows, or the sequence may not be used.
+   */
+  async reserve() {
+    const result = await this.#sql`
+      SELECT id::text, CASE WHEN now() = statement_timestamp() THEN '' ELSE mark END AS mark,
+        set_config('disque.outbox', concat(current_setting('disque.outbox', true), mark), true) IS NULL
+      FROM pg_get_serial_sequence('disque_outbox', 'id') AS name,
+        LATERAL (SELECT CASE WHEN has_sequence_privilege(name, 'USAGE') THEN nextval(name) END AS id) AS reserved,
+        concat('(', id, ')') AS mark`;
+    return result?.rows?.[0]?.id ? result.rows[0] : undefined;
+  }
+
+  /** Resolves to false, and inserts nothing, if the mark is gone. @type {(reservation: Reservation, queue: string, job: string) => Promise<boolean>} */
+  async insertReserved({ id, mark }, queue, job) {
+    const { rows } = await this.#sql`
+      INSERT INTO disque_outbox (id, queue, job, created) OVERRIDING SYSTEM VALUE
+      SELECT ${id}::bigint, ${queue}, ${job}, statement_timestamp()
+      WHERE strpos(concat(current_setting('disque.outbox', true)), ${mark}) > 0 RETURNING 1`;
+    return rows.length > 0;
   }
 
   /** Resolves to whether a row is due, and no sender has the lock. @param {string[]} skipped */
