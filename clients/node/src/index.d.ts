@@ -512,6 +512,8 @@ export class CommitUnconfirmed extends DisqueError {
 export class Outbox {
   /** The SQL that creates the table `disque_outbox`, for a migration. */
   static readonly schema: string;
+  /** The same SQL for a table in this PostgreSQL schema, which must exist. */
+  static schemaIn(schema: string): string;
   constructor(worker: Worker, pool: OutboxPool, options?: OutboxOptions);
   /** Inserts the task's job in the client's transaction. This needs no connection to disque. */
   enqueue<T extends Task<never, unknown>>(

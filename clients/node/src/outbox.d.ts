@@ -23,6 +23,8 @@ export interface OutboxAdapter {
 export interface OutboxOptions {
   /** How often each worker process looks for committed rows; every 250 milliseconds by default. */
   poll?: number;
+  /** The PostgreSQL schema of the table. By default, each connection's `search_path` decides. */
+  schema?: string;
 }
 
 export type OutboxEnqueueOptions = Omit<EnqueueOptions, 'prepared' | 'asynchronous' | 'barrier'>;

@@ -10,7 +10,7 @@ const { Outbox, Worker } = require('disque-client');
 const { capture, startServer } = require('disque-client/testing');
 const { sql } = require('drizzle-orm');
 const kysely = require('kysely');
-const { Pool } = require('pg');
+const { Client, Pool, escapeIdentifier } = require('pg');
 const { z } = require('zod');
 
 const connection = { connectionString: process.env.DATABASE_URL };
@@ -23,6 +23,8 @@ const worker = new Worker(server.address);
 const ship = worker.task('ship', () => {}, { schema: z.object({ name: z.string() }) });
 const outbox = new Outbox(worker, pool);
 await pool.query(Outbox.schema);
+const SCHEMA = String.raw`Our "jobs'.\$1`;
+await pool.query(`CREATE SCHEMA ${escapeIdentifier(SCHEMA)}; ${Outbox.schemaIn(SCHEMA)}`);
 
 beforeEach(() => pool.query('DELETE FROM disque_outbox'));
 after(() => Promise.all([pool.end(), knex.destroy(), worker.disque.close(), server.stop()]));
@@ -87,7 +89,7 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
 
   for (const [kind, mail] of Object.entries(mails)) {
     test(`${library}: with ${kind}, no statement follows the rollback for an invalid item`, async (t) => {
-      const { mock } = t.mock.method(require('pg').Client.prototype, 'query');
+      const { mock } = t.mock.method(Client.prototype, 'query');
       const calls = [];
       const enqueueAll = (client) => {
         // Applications write a new adapter in each call.
@@ -119,6 +121,17 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
       assert.deepEqual(await rows(), []);
     });
   }
+
+  test(`${library}: a named schema wins over the table on the search path`, async () => {
+    const named = new Outbox(worker, pool, { schema: SCHEMA });
+    await inTransaction(async (client) => {
+      for (const schema of [dated, dated.refine(async () => true)])
+        await named.enqueue(client, worker.disque.task(library, { schema }), { n: 1 });
+    });
+    assert.deepEqual(await rows(), []);
+    await named.flush();
+    assert.equal(await worker.disque.length(library), 2);
+  });
 
   test(`${library}: a capture reads through the test's transaction`, async (t) => {
     const jobs = captured(t, { worker, eager: true });
@@ -206,6 +219,7 @@ test('what is neither a client nor an adapter is refused', async () => {
 
 test('the constructor checks its arguments', () => {
   const options = [{ poll: 0 }, { poll: -1 }, { poll: NaN }, { poll: 'often' }, { interval: 1 }];
+  options.push({ schema: '' }, { schema: 1 }, { schema: 'a\0' });
   for (const args of [[pool, worker], [worker], [worker, knex], ...options.map((each) => [worker, pool, each])])
     assert.throws(() => new Outbox(...args), TypeError);
 });

@@ -13,7 +13,7 @@ const { tracing } = require('../tracing.js');
 const { Worker } = require('../worker.js');
 const { decodeJob, encodeJob } = require('./format.js');
 const { Sender } = require('./sender.js');
-const { SCHEMA, OutboxTable } = require('./table.js');
+const { OutboxTable, createTableSql, tableName } = require('./table.js');
 
 const LOG_INTERVAL = 10_000;
 /** How long a stopping worker waits for its sender to release the lock. */
@@ -22,9 +22,15 @@ const STOP_TIME = 3000;
 const CONCURRENT_CALLS_TIME = 30_000;
 
 class Outbox {
-  static schema = SCHEMA;
+  static schema = createTableSql(tableName());
+
+  /** @param {string} schema */
+  static schemaIn(schema) {
+    return createTableSql(tableName(schema ?? ''));
+  }
 
   #worker;
+  #name;
   #pool;
   #table;
   /** @type {Map<string, number>} */
@@ -39,13 +45,14 @@ class Outbox {
    */
   constructor(worker, pool, options) {
     if (!(worker instanceof Worker)) throw new TypeError('the outbox needs a Worker');
-    refuseUnknown(options, ['poll']);
-    const { poll = 250 } = given(options);
+    refuseUnknown(options, ['poll', 'schema']);
+    const { poll = 250, schema } = given(options);
     if (!(Number.isFinite(poll) && poll > 0))
       throw new TypeError(`poll must be a positive number of milliseconds, not ${poll}`);
     this.#worker = worker;
+    this.#name = tableName(schema);
     this.#pool = pool;
-    this.#table = OutboxTable.inPool(pool);
+    this.#table = OutboxTable.inPool(this.#name, pool);
     worker[SERVICES].push(() => this.#start(pool, poll));
   }
 
@@ -75,7 +82,7 @@ class Outbox {
    * @type {(...call: Parameters<Outbox['enqueue']>) => Promise<void>}
    */
   async #insert(client, task, data, options) {
-    const table = OutboxTable.inTransaction(client);
+    const table = OutboxTable.inTransaction(this.#name, client);
     if (!(task instanceof Task)) throw new TypeError('the outbox needs a task, as worker.task returns it');
     const queue = String(task.queue);
     const checked = runSteps(task[SERIALIZE](data, options));
@@ -93,8 +100,8 @@ class Outbox {
     const capture = CAPTURE.current;
     if (!capture && client != null)
       throw new TypeError('flush takes a client only within capture, since it would send uncommitted rows');
-    if (!capture) return new Sender(this.#pool, this.#worker.disque, this.#warn).flush();
-    const table = client == null ? this.#table : OutboxTable.inTransaction(client);
+    if (!capture) return new Sender(this.#name, this.#pool, this.#worker.disque, this.#warn).flush();
+    const table = client == null ? this.#table : OutboxTable.inTransaction(this.#name, client);
     // Rows move one at a time, because an eager capture runs their tasks, which may throw, enqueue or flush.
     for (let row; (row = await table.first());) {
       const { body, options } = decodeJob(row.job);
@@ -111,7 +118,7 @@ class Outbox {
    */
   #start(pool, interval) {
     const stopping = new AbortController();
-    const sender = new Sender(pool, this.#worker.disque, this.#warn, stopping.signal);
+    const sender = new Sender(this.#name, pool, this.#worker.disque, this.#warn, stopping.signal);
     /** @param {NodeJS.ErrnoException} error */
     const onError = (error) => this.#warn('the table cannot be used', error.message || String(error.code), error);
     // Without a listener, the loss of the sender's idle connection would end the process.

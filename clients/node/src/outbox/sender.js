@@ -36,6 +36,7 @@ const WINDOW = 3_600_000;
 const REPLACE_TIME = 1000;
 
 class Sender {
+  #name;
   #pool;
   #table;
   #disque;
@@ -46,14 +47,16 @@ class Sender {
   #limit = BATCH_ROWS;
 
   /**
+   * @param {string} name That of the table.
    * @param {import('../outbox.d.ts').OutboxPool} pool
    * @param {import('../client.js').Disque} disque
    * @param {(subject: string, text: string, cause: unknown) => void} warn
    * @param {AbortSignal} [stopping]
    */
-  constructor(pool, disque, warn, stopping) {
+  constructor(name, pool, disque, warn, stopping) {
+    this.#name = name;
     this.#pool = pool;
-    this.#table = OutboxTable.inPool(pool);
+    this.#table = OutboxTable.inPool(name, pool);
     this.#disque = disque;
     this.#warn = warn;
     this.#stopping = stopping;
@@ -74,7 +77,7 @@ class Sender {
 
   /** These statements share a connection, because waiting for a busy pool would use up the round's time. @param {Round} round */
   #lockAndRead(round) {
-    return OutboxTable.withConnection(this.#pool, async (table) => {
+    return OutboxTable.withConnection(this.#name, this.#pool, async (table) => {
       const [skipped, owner] = [[...this.#skippedUntil.keys()], randomUUID()];
       if (!(await table.probe(skipped))) return [];
       round.sendsUntil = performance.now() + SEND_TIME;

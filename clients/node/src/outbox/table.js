@@ -10,7 +10,23 @@
  * @typedef {{ id: string, queue: string, job: string, age: string }} Row `age` is in milliseconds.
  */
 
-const SCHEMA = `CREATE TABLE IF NOT EXISTS disque_outbox (
+/** In a statement, these stand for the table's name, and for a text constant with that name. */
+const TABLE = Symbol('table');
+const TABLE_AS_TEXT = Symbol('table as text');
+
+/** Returns the table's name in SQL. Without a schema, the connection's `search_path` finds it. @param {unknown} [schema] */
+function tableName(schema) {
+  if (schema === undefined) return 'disque_outbox';
+  if (typeof schema !== 'string' || !/^[^\0]+$/.test(schema))
+    throw new TypeError(`schema must be the name of a PostgreSQL schema, not '${String(schema)}'`);
+  return `"${schema.replaceAll('"', '""')}".disque_outbox`;
+}
+
+/** @param {string} text */
+const literal = (text) => `E'${text.replace(/['\\]/g, '$&$&')}'`;
+
+/** @param {string} name */
+const createTableSql = (name) => `CREATE TABLE IF NOT EXISTS ${name} (
   id bigserial PRIMARY KEY,
   queue text NOT NULL,
   job text NOT NULL,
@@ -31,34 +47,45 @@ function sqlOf(client) {
 }
 
 class OutboxTable {
+  /** @type {Sql} */
   #sql;
 
-  /** @param {Sql} sql */
-  constructor(sql) {
-    this.#sql = sql;
+  /** @param {string} name From `tableName`. @param {Sql} sql */
+  constructor(name, sql) {
+    // A name cannot be a parameter, so it becomes part of the statement's text.
+    this.#sql = (parts, ...values) => {
+      const [texts, parameters] = [[parts[0]], /** @type {unknown[]} */ ([])];
+      for (const [at, value] of values.entries()) {
+        if (value === TABLE) texts[texts.length - 1] += name + parts[at + 1];
+        else if (value === TABLE_AS_TEXT) texts[texts.length - 1] += literal(name) + parts[at + 1];
+        else texts[parameters.push(value)] = parts[at + 1];
+      }
+      return sql(Object.assign(texts, { raw: [...texts] }), ...parameters);
+    };
   }
 
-  /** Each statement commits by itself, so a frozen sender holds no lock of the database. @param {any} pool */
-  static inPool(pool) {
+  /** Each statement commits by itself, so a frozen sender holds no lock of the database. @param {string} name @param {any} pool */
+  static inPool(name, pool) {
     if (!isPool(pool)) throw new TypeError('the outbox needs a Pool of node-postgres');
-    return new OutboxTable(sqlOf(pool));
+    return new OutboxTable(name, sqlOf(pool));
   }
 
   /**
    * Like `inPool`, but all statements of `use` run on one connection.
    *
    * @template T
+   * @param {string} name
    * @param {any} pool
    * @param {(table: OutboxTable) => Promise<T>} use
    */
-  static async withConnection(pool, use) {
+  static async withConnection(name, pool, use) {
     const client = await pool.connect();
     // A lost connection rejects the query, and also emits an error that would end the process.
     const ignore = () => {};
     client.on('error', ignore);
     let isBroken = true;
     try {
-      const result = await use(new OutboxTable(sqlOf(client)));
+      const result = await use(new OutboxTable(name, sqlOf(client)));
       isBroken = false;
       return result;
     } finally {
@@ -67,14 +94,14 @@ class OutboxTable {
     }
   }
 
-  /** @param {any} client A client of node-postgres, or an adapter. */
-  static inTransaction(client) {
+  /** @param {string} name @param {any} client A client of node-postgres, or an adapter. */
+  static inTransaction(name, client) {
     if (isPool(client)) throw new TypeError('the outbox needs the client of a transaction, not a pool');
-    if (['query', 'connect', 'end'].every((name) => typeof client?.[name] === 'function'))
-      return new OutboxTable(sqlOf(client));
+    if (['query', 'connect', 'end'].every((method) => typeof client?.[method] === 'function'))
+      return new OutboxTable(name, sqlOf(client));
     if (typeof client?.sql !== 'function')
       throw new TypeError('the outbox needs a client of node-postgres, or an adapter { sql } for another library');
-    return new OutboxTable((...query) => {
+    return new OutboxTable(name, (...query) => {
       const result = client.sql(...query);
       // Drizzle and Knex run a query only when it is awaited.
       if (typeof result?.then !== 'function') throw new TypeError("the adapter's sql must return its query's promise");
@@ -84,7 +111,7 @@ class OutboxTable {
 
   /** `now()` would be the start of the transaction. @param {string} queue @param {string} job */
   async insert(queue, job) {
-    await this.#sql`INSERT INTO disque_outbox (queue, job, created) VALUES (${queue}, ${job}, statement_timestamp())`;
+    await this.#sql`INSERT INTO ${TABLE} (queue, job, created) VALUES (${queue}, ${job}, statement_timestamp())`;
   }
 
   /**
@@ -99,7 +126,7 @@ class OutboxTable {
     const result = await this.#sql`
       SELECT id::text, CASE WHEN now() = statement_timestamp() THEN '' ELSE mark END AS mark,
         set_config('disque.outbox', concat(current_setting('disque.outbox', true), mark), true) IS NULL
-      FROM pg_get_serial_sequence('disque_outbox', 'id') AS name,
+      FROM pg_get_serial_sequence(${TABLE_AS_TEXT}, 'id') AS name,
         LATERAL (SELECT CASE WHEN has_sequence_privilege(name, 'USAGE') THEN nextval(name) END AS id) AS reserved,
         concat('(', id, ')') AS mark`;
     return result?.rows?.[0]?.id ? result.rows[0] : undefined;
@@ -108,7 +135,7 @@ class OutboxTable {
   /** Resolves to false, and inserts nothing, if the mark is gone. @type {(reservation: Reservation, queue: string, job: string) => Promise<boolean>} */
   async insertReserved({ id, mark }, queue, job) {
     const { rows } = await this.#sql`
-      INSERT INTO disque_outbox (id, queue, job, created) OVERRIDING SYSTEM VALUE
+      INSERT INTO ${TABLE} (id, queue, job, created) OVERRIDING SYSTEM VALUE
       SELECT ${id}::bigint, ${queue}, ${job}, statement_timestamp()
       WHERE strpos(concat(current_setting('disque.outbox', true)), ${mark}) > 0 RETURNING 1`;
     return rows.length > 0;
@@ -117,9 +144,9 @@ class OutboxTable {
   /** Resolves to whether a row is due, and no sender has the lock. @param {string[]} skipped */
   async probe(skipped) {
     const { rows } = await this.#sql`
-      SELECT id FROM disque_outbox
+      SELECT id FROM ${TABLE}
       WHERE id > 0 AND (due IS NULL OR due <= now()) AND queue <> ALL(${skipped})
-        AND NOT EXISTS (SELECT FROM disque_outbox WHERE id = -1 AND due > now())
+        AND NOT EXISTS (SELECT FROM ${TABLE} WHERE id = -1 AND due > now())
       ORDER BY id LIMIT 1`;
     return rows.length > 0;
   }
@@ -127,7 +154,7 @@ class OutboxTable {
   /** Resolves to whether `owner` has got the lock. @param {string} owner */
   async lock(owner) {
     const { rowCount } = await this.#sql`
-      INSERT INTO disque_outbox (id, queue, job, created, due)
+      INSERT INTO ${TABLE} (id, queue, job, created, due)
       VALUES (-1, '', ${owner}, now(), now() + interval '10 seconds')
       ON CONFLICT (id) DO UPDATE SET job = excluded.job, created = excluded.created, due = excluded.due
       WHERE disque_outbox.due <= now()`;
@@ -143,7 +170,7 @@ class OutboxTable {
    */
   async read(skipped, limit) {
     const { rows } = await this.#sql`
-      SELECT id, queue, job, 1000 * extract(epoch FROM now() - created) AS age FROM disque_outbox
+      SELECT id, queue, job, 1000 * extract(epoch FROM now() - created) AS age FROM ${TABLE}
       WHERE id > 0 AND (due IS NULL OR due <= now()) AND queue <> ALL(${skipped})
       ORDER BY id LIMIT ${limit}`;
     return rows;
@@ -152,7 +179,7 @@ class OutboxTable {
   /** @param {{ id: string, error: string, postpone: boolean }[]} failures */
   async recordErrors(failures) {
     await this.#sql`
-      UPDATE disque_outbox SET error = failure.error, due = CASE WHEN postpone THEN now() + interval '1 minute' END
+      UPDATE ${TABLE} SET error = failure.error, due = CASE WHEN postpone THEN now() + interval '1 minute' END
       FROM json_to_recordset(${JSON.stringify(failures)}) AS failure (id bigint, error text, postpone boolean)
       WHERE disque_outbox.id = failure.id AND (postpone OR disque_outbox.error IS DISTINCT FROM failure.error)`;
   }
@@ -160,13 +187,13 @@ class OutboxTable {
   /** Deletes rows, and releases the lock if `owner` still has it. @param {string[]} ids @param {string} [owner] */
   async delete(ids, owner = '') {
     // The array is one text, because Drizzle would make a parameter of each element.
-    await this.#sql`DELETE FROM disque_outbox WHERE id = ANY(${`{${ids}}`}) OR (id = -1 AND job = ${owner})`;
+    await this.#sql`DELETE FROM ${TABLE} WHERE id = ANY(${`{${ids}}`}) OR (id = -1 AND job = ${owner})`;
   }
 
   /** @returns {Promise<Omit<Row, 'age'> | undefined>} */
   async first() {
-    return (await this.#sql`SELECT id, queue, job FROM disque_outbox WHERE id > 0 ORDER BY id LIMIT 1`).rows[0];
+    return (await this.#sql`SELECT id, queue, job FROM ${TABLE} WHERE id > 0 ORDER BY id LIMIT 1`).rows[0];
   }
 }
 
-module.exports = { SCHEMA, OutboxTable };
+module.exports = { OutboxTable, createTableSql, tableName };
