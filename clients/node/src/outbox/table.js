@@ -38,11 +38,28 @@ const createTableSql = (name) => `CREATE TABLE IF NOT EXISTS ${name} (
 /** @param {any} value */
 const isPool = (value) => typeof value?.query === 'function' && typeof value.totalCount === 'number';
 
-/** @type {(client: import('../outbox.d.ts').OutboxClient | import('../outbox.d.ts').OutboxPool) => Sql} */
+/** @type {(client: import('../outbox.d.ts').OutboxClient) => Sql} */
 function sqlOf(client) {
   return (parts, ...values) => {
     const text = parts.reduce((start, part, number) => `${start}$${number}${part}`);
     return client.query(text, values);
+  };
+}
+
+/**
+ * Runs each statement as a transaction of its own, which reads committed rows whatever the database's default is.
+ *
+ * The transaction is one message, so a frozen sender holds no lock of the database. Such a message takes no parameters.
+ *
+ * @type {(client: import('../outbox.d.ts').OutboxClient | import('../outbox.d.ts').OutboxPool) => Sql}
+ */
+function readCommittedSqlOf(client) {
+  /** @type {(value: unknown) => string} */
+  const constant = (value) => (Array.isArray(value) ? `ARRAY[${value.map(constant)}]::text[]` : literal(String(value)));
+  return async (parts, ...values) => {
+    const text = parts.reduce((start, part, number) => start + constant(values[number - 1]) + part);
+    const results = await client.query(`SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ${text}`, []);
+    return [results].flat().at(-1);
   };
 }
 
@@ -64,10 +81,10 @@ class OutboxTable {
     };
   }
 
-  /** Each statement commits by itself, so a frozen sender holds no lock of the database. @param {string} name @param {any} pool */
+  /** Each statement commits by itself. @param {string} name @param {any} pool */
   static inPool(name, pool) {
     if (!isPool(pool)) throw new TypeError('the outbox needs a Pool of node-postgres');
-    return new OutboxTable(name, sqlOf(pool));
+    return new OutboxTable(name, readCommittedSqlOf(pool));
   }
 
   /**
@@ -85,7 +102,7 @@ class OutboxTable {
     client.on('error', ignore);
     let isBroken = true;
     try {
-      const result = await use(new OutboxTable(name, sqlOf(client)));
+      const result = await use(new OutboxTable(name, readCommittedSqlOf(client)));
       isBroken = false;
       return result;
     } finally {
