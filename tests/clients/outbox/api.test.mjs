@@ -133,6 +133,17 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
     assert.equal(await worker.disque.length(library), 2);
   });
 
+  test(`${library}: a capture gets a row once, although a rollback brings it back`, async (t) => {
+    const jobs = captured(t);
+    await inTransaction((client) => outbox.enqueue(client, ship, { name: 'a' }));
+    await assert.rejects(
+      inTransaction((client) => outbox.flush(client).then(() => assert.fail('roll back'))),
+      /roll back/,
+    );
+    await outbox.flush();
+    assert.deepEqual([jobs.dataOf(ship), await rows()], [[{ name: 'a' }], []]);
+  });
+
   test(`${library}: a capture reads through the test's transaction`, async (t) => {
     const jobs = captured(t, { worker, eager: true });
     await inTransaction(async (client) => {

@@ -21,6 +21,9 @@ const STOP_TIME = 3000;
 /** How long a call that has failed waits for those that were made together with it. */
 const CONCURRENT_CALLS_TIME = 30_000;
 
+/** @type {WeakMap<object, Set<string>>} The tokens of the rows that each capture has. A rollback brings such rows back. */
+const capturedTokens = new WeakMap();
+
 class Outbox {
   static schema = createTableSql(tableName());
 
@@ -102,10 +105,14 @@ class Outbox {
       throw new TypeError('flush takes a client only within capture, since it would send uncommitted rows');
     if (!capture) return new Sender(this.#name, this.#pool, this.#worker.disque, this.#warn).flush();
     const table = client == null ? this.#table : OutboxTable.inTransaction(this.#name, client);
+    const tokens = capturedTokens.get(capture) ?? new Set();
+    capturedTokens.set(capture, tokens);
     // Rows move one at a time, because an eager capture runs their tasks, which may throw, enqueue or flush.
     for (let row; (row = await table.first());) {
-      const { body, options } = decodeJob(row.job);
+      const { token, body, options } = decodeJob(row.job);
       await table.delete([row.id]);
+      if (tokens.has(token)) continue;
+      tokens.add(token);
       await capture.add(row.queue, [body], withPlainDefaults(options));
     }
   }
