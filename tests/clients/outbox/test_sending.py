@@ -48,6 +48,12 @@ def set_policy(shop, queue, *words):
         node.ask("QCONF", "SET", queue, *words)
 
 
+def insert_unchecked(shop, queue, name, **options):
+    """Insert a row as 0.10.0 does, which leaves these options for the server to refuse."""
+    job = {"version": 1, "token": uuid.uuid4().hex, "body": json.dumps({"name": name}), "options": options}
+    shop.insert(queue, json.dumps(job))
+
+
 def test_only_committed_rows_are_sent(shop, queue):
     shop.order(call("rolled back", queue), end="rollback")
     shop.order(call("committed", queue))
@@ -162,7 +168,9 @@ def test_a_callback_waits_for_its_members(shop, queue):
 
 @pytest.mark.parametrize(("options", "code"), [({"priority": 99_999}, "ERR"), ({"replicate": 9}, "NOREPL")])
 def test_a_refused_row_waits_and_its_group_continues(shop, queue, options, code):
-    shop.order(call("a", queue, group="g"), call("bad", queue, group="g", **options), call("c", queue, group="g"))
+    shop.order(call("a", queue, group="g"))
+    insert_unchecked(shop, queue, "bad", group="g", **options)
+    shop.order(call("c", queue, group="g"))
     shop.flush()
     assert shop.take(queue, 2) == ["a", "c"]
     [row] = shop.rows()
@@ -177,9 +185,10 @@ def test_a_refused_row_waits_and_its_group_continues(shop, queue, options, code)
 
 
 def test_each_invalid_option_counts_as_err(shop, queue):
-    cases = [{"max_len": -1}, {"replicate": 0}, {"ttl": 0}, {"group": ""}, {"key": "k" * 2000}, {"max_attempts": -1}]
-    cases += [{"backoff": [2, 1]}, {"attributes": {"a": "x" * 5000}}]
-    shop.order(*(call(number, queue, **options) for number, options in enumerate(cases)))
+    cases = [{"max_len": -1}, {"replicate": 0}, {"ttl": 0}, {"group": ""}, {"key": "k" * 2000}, {"max_deliveries": -1}]
+    cases += [{"backoff": "2..1"}, {"attributes": {"a": "x" * 5000}}]
+    for options in cases:
+        insert_unchecked(shop, queue, "bad", **options)
     shop.flush()
     assert [row.due and row.error[:4] for row in shop.rows()] == ["ERR "] * len(cases)
 
@@ -227,7 +236,7 @@ def test_a_slow_sender_deletes_neither_a_new_row_nor_the_lock_of_its_successor(s
         flush = threads.submit(shop.flush)
         wait_until(shop.is_locked, "the sender has the lock")
         shop.sql("DELETE FROM disque_outbox")
-        shop.order(call("refused", queue, priority=99_999))
+        insert_unchecked(shop, queue, "refused", priority=99_999)
         shop.sql("INSERT INTO disque_outbox VALUES (-1, '', 'other', CURRENT_TIMESTAMP, '2999-01-01 00:00:00', NULL)")
     flush.result()
     assert shop.rows()[0].id > old.id and shop.is_locked()

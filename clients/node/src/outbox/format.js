@@ -6,6 +6,7 @@ const { isUtf8 } = require('node:buffer');
 const { randomBytes } = require('node:crypto');
 
 const { jobOptions, textOrBytes } = require('../words.js');
+const { unmetRequirement } = require('./limits.js');
 
 /**
  * @typedef {import('../tasks/options.js').Options} Options
@@ -29,12 +30,15 @@ const areTexts = (values) => Array.isArray(values) && values.every(isText);
 /** @param {unknown} value */
 const isObject = (value) => Object(value) === value && !Array.isArray(value);
 
+/** The server takes 64 bits, and JSON keeps 53. No limit is so high that the difference matters. @param {number} number */
+const capped = (number) => (number < 2 ** 63 ? Math.min(number, Number.MAX_SAFE_INTEGER) : number);
+
 /** @type {Codec} */
 const DURATION = {
   isValid: (ms) => Number.isSafeInteger(ms) && ms >= 0,
-  write: (ms) => (ms > 0 ? Math.max(1, Math.round(ms)) : 0),
+  write: (ms) => (ms > 0 ? Math.max(1, capped(Math.round(ms))) : 0),
 };
-const INTEGER = { isValid: Number.isSafeInteger, write: Number };
+const INTEGER = { isValid: Number.isSafeInteger, write: (/** @type {unknown} */ value) => capped(Number(value)) };
 const FLAG = { isValid: (/** @type {unknown} */ value) => typeof value === 'boolean', write: Boolean };
 const TEXT = { isValid: isText, write: toText };
 
@@ -79,6 +83,10 @@ function encodeJob(queue, { body, options, members }) {
   for (const [storedName, { name = storedName, write, isValid }] of Object.entries(OPTIONS)) {
     stored[storedName] = options[name] == null ? options[name] : write(options[name]);
     if (options[name] != null && !isValid(stored[storedName])) throw new TypeError(`the option ${name} is invalid`);
+  }
+  for (const [storedName, { name = storedName }] of Object.entries(OPTIONS)) {
+    const requirement = unmetRequirement(storedName, stored);
+    if (requirement) throw new TypeError(`the option ${name} must ${requirement}`);
   }
   const token = randomBytes(12).toString('base64url');
   return JSON.stringify({ version: VERSION, token, body, options: stored, members });

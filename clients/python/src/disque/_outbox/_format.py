@@ -12,6 +12,7 @@ from .._client._after import CallbackBody
 from .._client._options import JobOptions, milliseconds, option_words, seconds
 from .._defaults import Default, Fallback
 from .._tasks import _task_options
+from . import _limits
 
 VERSION = 1
 #: Seconds of its delay that a late row with `replace` keeps. Without them it would run before the next can replace it.
@@ -51,15 +52,20 @@ def _is_integer(value: object) -> bool:
     return type(value) is int and abs(value) < 2**53
 
 
+def _capped(number: int) -> int:
+    """The server takes 64 bits, and JSON keeps 53. No limit is so high that the difference matters."""
+    return min(number, 2**53 - 1) if number < 2**63 else number
+
+
 def _are_texts(values: object) -> bool:
     return isinstance(values, list) and all(isinstance(each, str) for each in values)
 
 
 _TEXT = _Codec(lambda value: isinstance(value, str), _text)
 _DURATION = _Codec(
-    lambda ms: _is_integer(ms) and ms >= 0, lambda span: milliseconds(seconds(span)), lambda ms: ms / 1e3
+    lambda ms: _is_integer(ms) and ms >= 0, lambda span: _capped(milliseconds(seconds(span))), lambda ms: ms / 1e3
 )
-_INTEGER = _Codec(_is_integer, lambda number: int(_text(number)))
+_INTEGER = _Codec(_is_integer, lambda number: _capped(int(_text(number))))
 _OPTIONS = {
     **dict.fromkeys(["delay", "retry", "ttl", "window", "keep"], _DURATION),
     **dict.fromkeys(["replicate", "max_len", "priority", "max_deliveries"], _INTEGER),
@@ -85,6 +91,7 @@ def encode(queue: str, body: str, options: Mapping[str, Any]) -> str:
         for name, value in options.items()
         if name in _OPTIONS and not isinstance(value, (Default, Fallback))
     }
+    _limits.check(stored)
     job: dict[str, Any] = {"version": VERSION, "token": secrets.token_urlsafe(12), "body": body, "options": stored}
     if isinstance(body, CallbackBody):
         job["members"] = body.member_ids
