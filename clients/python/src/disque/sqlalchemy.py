@@ -55,9 +55,9 @@ class Outbox:
         if not (isinstance(self._poll, (int, float)) and 0 < self._poll < math.inf):
             raise ValueError(f"poll must be a positive number of seconds, not {poll!r}")
         self._table = OutboxTable(metadata, engine.dialect.name)
-        # A sender that froze within a transaction would keep all others from taking over its lock.
+        # At a stricter level, the sender's reads would abort the application's transactions.
         is_sqlite = engine.dialect.name == "sqlite"
-        self._engine = engine if is_sqlite else engine.execution_options(isolation_level="AUTOCOMMIT")
+        self._engine = engine if is_sqlite else engine.execution_options(isolation_level="READ COMMITTED")
         self._worker, self._producer = worker, worker._task_producer
         #: The enqueued tasks by queue, for a capture. They may belong to other workers.
         self._tasks: dict[str, Task[..., Any]] = {}

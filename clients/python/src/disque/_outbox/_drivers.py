@@ -6,13 +6,15 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any
 
-from sqlalchemy import Executable
+from sqlalchemy import Connection, Executable
+from sqlalchemy.exc import DBAPIError
 
 from .._connection._protocol import Call
 from .._tasks._producer import Producer
+from ._table import LIMIT_IDLE_TIME
 
 THREADS = 16
 #: Seconds that a stopping worker waits for its sender to release the lock.
@@ -26,24 +28,17 @@ class BlockingDriver:
         self.add_task = producer.add
         self.run = self.client._run
         self.stopping = threading.Event()
-        self._engine = engine
-        self._begin = engine.begin if session is None else lambda: nullcontext(session)
+        self._engine, self._session = engine, session
 
     def query(self, statement: Executable) -> Call[Any]:
         return (yield "call", lambda: self._execute(statement))
 
     def _execute(self, statement: Executable) -> Any:
-        with self._begin() as connection:
-            return _rows(connection.execute(statement))
+        return self.execute_chain([statement]) if self._session is None else _rows(self._session.execute(statement))
 
     def execute_chain(self, statements: Iterable[Executable]) -> Any:
-        """Execute and commit each statement on one connection, until one returns no rows. Return the last rows."""
         with self._engine.connect() as connection:
-            for statement in statements:
-                with connection.begin():
-                    if not (rows := _rows(connection.execute(statement))):
-                        break
-        return rows
+            return _execute_chain(connection, statements)
 
     def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         with ThreadPoolExecutor(THREADS, "disque-outbox") as threads:
@@ -69,23 +64,19 @@ class AsyncDriver:
         self.add_task = producer.aadd
         self.run = self.client._run
         self.stopping = asyncio.Event()
-        self._engine = engine
-        self._begin = engine.begin if session is None else lambda: nullcontext(session)
+        self._engine, self._session = engine, session
 
     def query(self, statement: Executable) -> Call[Any]:
         return (yield "call", lambda: self._execute(statement))
 
     async def _execute(self, statement: Executable) -> Any:
-        async with self._begin() as connection:
-            return _rows(await connection.execute(statement))
+        if self._session is None:
+            return await self.execute_chain([statement])
+        return _rows(await self._session.execute(statement))
 
     async def execute_chain(self, statements: Iterable[Executable]) -> Any:
         async with self._engine.connect() as connection:
-            for statement in statements:
-                async with connection.begin():
-                    if not (rows := _rows(await connection.execute(statement))):
-                        break
-        return rows
+            return await connection.run_sync(_execute_chain, statements)
 
     async def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         await asyncio.gather(*map(self.run, calls))
@@ -106,6 +97,28 @@ class AsyncDriver:
 
 
 Driver = BlockingDriver | AsyncDriver
+
+
+def _execute_chain(connection: Connection, statements: Iterable[Executable]) -> Any:
+    """Execute and commit each statement, until one returns no rows. Return the last rows.
+
+    AUTOCOMMIT would fail behind a pooler in transaction mode, where asyncpg's preparation and execution of a statement
+    then reach different connections.
+    """
+    is_postgres = connection.dialect.name == "postgresql"
+    try:
+        for statement in statements:
+            with connection.begin():
+                if is_postgres and statement.is_dml:
+                    connection.execute(LIMIT_IDLE_TIME)
+                if not (rows := _rows(connection.execute(statement))):
+                    break
+    except DBAPIError:
+        # After a failover the connection may be open but read-only, and the pool would hand it out for ever.
+        if is_postgres:
+            connection.invalidate()
+        raise
+    return rows
 
 
 def _rows(result: Any) -> Any:

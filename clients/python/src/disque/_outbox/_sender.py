@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from sqlalchemy import Executable
+from sqlalchemy.exc import DBAPIError
 
 from .._client import _resending
 from .._connection import _reach
@@ -104,8 +105,16 @@ class Sender:
         yield self._table.read(self._skipped_until, self._limit)
 
     def _unlock(self, round: _Round) -> Call[None]:
-        if round.owner:
-            yield from self._driver.query(self._table.delete(round.sent, round.owner))
+        if not round.owner:
+            return
+        delete = self._table.delete(round.sent, round.owner)
+        try:
+            yield from self._driver.query(delete)
+        except DBAPIError as error:
+            if not error.connection_invalidated:
+                raise
+            # A job may have blocked this process until PostgreSQL ended the transaction. The rows would be sent again.
+            yield from self._driver.query(delete)
 
     def _send_batch(self, round: _Round) -> Call[bool]:
         """Return whether more rows may be due."""

@@ -17,6 +17,8 @@ LOCK_ID = -1
 LOCK_SECONDS = 10
 #: How long a row waits after a refusal that concerns only that row.
 POSTPONE_SECONDS = 60
+#: Makes PostgreSQL end the transaction of a frozen sender, whose row locks would keep all others from taking over.
+LIMIT_IDLE_TIME = sql.text(f"SET LOCAL idle_in_transaction_session_timeout = '{LOCK_SECONDS}s'")
 
 
 class _Clock(FunctionElement[datetime]):
