@@ -8,7 +8,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec
+from typing import TYPE_CHECKING, Any, ParamSpec, cast
 
 from sqlalchemy import Connection, Engine, MetaData
 from sqlalchemy.orm import Session, scoped_session
@@ -20,7 +20,8 @@ from ._connection._protocol import Call
 from ._outbox import _format
 from ._outbox._drivers import AsyncDriver, BlockingDriver, Driver
 from ._outbox._sender import RateLimitedLog, Sender
-from ._outbox._table import OutboxTable
+from ._outbox._sessions import SessionRouter
+from ._outbox._table import OutboxTable, outbox_table
 from ._tasks import _capture
 from .tasks import Task
 from .worker import Worker
@@ -31,16 +32,26 @@ if TYPE_CHECKING:
     _Session = Session | scoped_session[Any] | Connection
     _AsyncSession = AsyncSession | async_scoped_session[Any] | AsyncConnection
 
-__all__ = ["Outbox"]
+__all__ = ["Outbox", "outbox_table"]
 
 P = ParamSpec("P")
 
 
 class Outbox:
-    """Adds the table `disque_outbox` to `metadata`. A running worker sends the committed rows every `poll` seconds."""
+    """Adds the table `disque_outbox` to `metadata`. A running worker sends the committed rows every `poll` seconds.
+
+    `schema` is the table's schema in the database; by default that of `metadata`. The `schema_translate_map` of
+    `engine` applies to it, and that of a session does not.
+    """
 
     def __init__(
-        self, worker: Worker | aio.Worker, engine: Engine | AsyncEngine, metadata: MetaData, *, poll: Duration = 0.25
+        self,
+        worker: Worker | aio.Worker,
+        engine: Engine | AsyncEngine,
+        metadata: MetaData,
+        *,
+        poll: Duration = 0.25,
+        schema: str | None = None,
     ) -> None:
         self._is_async = _is_async_instance(engine, "AsyncEngine")
         if not isinstance(worker, (Worker, aio.Worker)):
@@ -49,12 +60,17 @@ class Outbox:
             raise TypeError(f"the outbox needs an Engine or an AsyncEngine, not {type(engine).__name__}")
         if self._is_async and not worker._is_async:
             raise TypeError("an AsyncEngine needs disque.asyncio.Worker; give the outbox of a thread worker an Engine")
-        if not isinstance(metadata, MetaData):
-            raise TypeError(f"the outbox needs a MetaData, such as Base.metadata, not {type(metadata).__name__}")
         self._poll = seconds(poll)
         if not (isinstance(self._poll, (int, float)) and 0 < self._poll < math.inf):
             raise ValueError(f"poll must be a positive number of seconds, not {poll!r}")
-        self._table = OutboxTable(metadata, engine.dialect.name)
+        if engine.dialect.name not in ("postgresql", "sqlite"):
+            raise ValueError(f"the outbox needs PostgreSQL or SQLite, not {engine.dialect.name}")
+        declared, sync_engine = (
+            outbox_table(metadata, schema=schema),
+            cast(Engine, getattr(engine, "sync_engine", engine)),
+        )
+        self._router = SessionRouter(declared, sync_engine, is_schema_named=schema is not None)
+        self._table = self._router.table
         # At a stricter level, the sender's reads would abort the application's transactions.
         is_sqlite = engine.dialect.name == "sqlite"
         self._engine = engine if is_sqlite else engine.execution_options(isolation_level="READ COMMITTED")
@@ -68,32 +84,44 @@ class Outbox:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""
         _check_session(session, "enqueue")
         with self._new_row(task, args, kwargs) as row:
-            session.execute(self._table.insert, row)
+            self._insert(_unscoped(session), row)
 
     async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         _check_async_session(session, "enqueue")
         with self._new_row(task, args, kwargs) as row:
-            await session.execute(self._table.insert, row)
+            await _unscoped(session).run_sync(self._insert, row)
 
     def flush(self, session: _Session | None = None) -> None:
         """Send rows until none is sendable, or another sender has the lock. Errors of the database are raised.
 
         Within `capture`, move the rows into the capture. Only there, they can be read through a test's `session`.
         """
+        table, execute = self._table, None
         if session is not None:
             _check_session(session, "flush")
+            _require_capture()
+            table, arguments = self._router.route(_unscoped(session))
+            execute = partial(session.execute, **arguments)
         elif self._is_async:
             raise TypeError("with an AsyncEngine, use aflush")
-        driver = BlockingDriver(self._producer, self._engine, session)
-        driver.run(self._flush(driver, session))
+        driver = BlockingDriver(self._producer, self._engine, execute)
+        driver.run(self._flush(driver, table))
 
     async def aflush(self, session: _AsyncSession | None = None) -> None:
+        table, execute = self._table, None
         if session is not None:
             _check_async_session(session, "flush")
+            _require_capture()
+            table, arguments = await _unscoped(session).run_sync(self._router.route)
+            execute = partial(session.execute, **arguments)
         elif not self._is_async:
             return await asyncio.to_thread(self.flush)
-        driver = AsyncDriver(self._producer, self._engine, session)
-        await driver.run(self._flush(driver, session))
+        driver = AsyncDriver(self._producer, self._engine, execute)
+        await driver.run(self._flush(driver, table))
+
+    def _insert(self, session: Session | Connection, row: dict[str, str]) -> None:
+        table, arguments = self._router.route(session)
+        session.execute(table.insert, row, **arguments)
 
     @contextmanager
     def _new_row(self, task: Task[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Iterator[dict[str, str]]:
@@ -108,20 +136,18 @@ class Outbox:
                 options["attributes"] = sending.attributes
             yield {"queue": task.queue, "job": _format.encode(task.queue, task._wrap(body), options)}
 
-    def _flush(self, driver: Driver, session: object) -> Call[None]:
+    def _flush(self, driver: Driver, table: OutboxTable) -> Call[None]:
         if _capture.active:
-            return self._move_to_capture(driver)
-        if session is not None:
-            raise ValueError("flush takes a session only within capture, since it would send uncommitted rows")
-        return Sender(self._table, driver, self._log).flush()
+            return self._move_to_capture(driver, table)
+        return Sender(table, driver, self._log).flush()
 
-    def _move_to_capture(self, driver: Driver) -> Call[None]:
+    def _move_to_capture(self, driver: Driver, table: OutboxTable) -> Call[None]:
         """Move one row at a time, because an eager capture runs its task, which may raise, enqueue or flush."""
-        while rows := (yield from driver.query(self._table.read((), 1))):
+        while rows := (yield from driver.query(table.read((), 1))):
             row, job = rows[0], _format.decode(rows[0].job)
             if not (task := self._tasks.get(row.queue) or self._worker._tasks.get(row.queue)):
                 raise LookupError(f"disque_outbox has a row for {row.queue}, which is no task of this worker")
-            yield from driver.query(self._table.delete([row.id]))
+            yield from driver.query(table.delete([row.id]))
             yield "call", partial(driver.add_task, task, row.queue, job.body, job.add_options())
 
     @contextmanager
@@ -147,6 +173,16 @@ def _is_async_instance(value: object, *classes: str) -> bool:
     """Importing SQLAlchemy's asyncio extension would fail in an application without greenlet."""
     module = sys.modules.get("sqlalchemy.ext.asyncio")
     return module is not None and isinstance(value, tuple(getattr(module, name) for name in classes))
+
+
+def _unscoped(session: Any) -> Any:
+    is_scoped = isinstance(session, scoped_session) or _is_async_instance(session, "async_scoped_session")
+    return session() if is_scoped else session
+
+
+def _require_capture() -> None:
+    if not _capture.active:
+        raise ValueError("flush takes a session only within capture, since it would send uncommitted rows")
 
 
 def _check_session(session: object, method: str) -> None:

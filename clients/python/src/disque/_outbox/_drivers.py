@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any
@@ -22,19 +22,19 @@ STOP_SECONDS = 3.0
 
 
 class BlockingDriver:
-    def __init__(self, producer: Producer, engine: Any, session: Any = None) -> None:
-        """Each `query` takes a connection of its own from `engine`, unless there is a `session`."""
+    def __init__(self, producer: Producer, engine: Any, execute: Callable[[Executable], Any] | None = None) -> None:
+        """Each `query` takes a connection of its own from `engine`, unless it is given a session's `execute`."""
         self.client = producer.blocking()
         self.add_task = producer.add
         self.run = self.client._run
         self.stopping = threading.Event()
-        self._engine, self._session = engine, session
+        self._engine, self._in_session = engine, execute
 
     def query(self, statement: Executable) -> Call[Any]:
         return (yield "call", lambda: self._execute(statement))
 
     def _execute(self, statement: Executable) -> Any:
-        return self.execute_chain([statement]) if self._session is None else _rows(self._session.execute(statement))
+        return _rows(self._in_session(statement)) if self._in_session else self.execute_chain([statement])
 
     def execute_chain(self, statements: Iterable[Executable]) -> Any:
         with self._engine.connect() as connection:
@@ -59,20 +59,18 @@ class BlockingDriver:
 
 
 class AsyncDriver:
-    def __init__(self, producer: Producer, engine: Any, session: Any = None) -> None:
+    def __init__(self, producer: Producer, engine: Any, execute: Callable[[Executable], Any] | None = None) -> None:
         self.client = producer.asyncio()
         self.add_task = producer.aadd
         self.run = self.client._run
         self.stopping = asyncio.Event()
-        self._engine, self._session = engine, session
+        self._engine, self._in_session = engine, execute
 
     def query(self, statement: Executable) -> Call[Any]:
         return (yield "call", lambda: self._execute(statement))
 
     async def _execute(self, statement: Executable) -> Any:
-        if self._session is None:
-            return await self.execute_chain([statement])
-        return _rows(await self._session.execute(statement))
+        return _rows(await self._in_session(statement)) if self._in_session else await self.execute_chain([statement])
 
     async def execute_chain(self, statements: Iterable[Executable]) -> Any:
         async with self._engine.connect() as connection:

@@ -41,23 +41,34 @@ def _now(plus: int = 0) -> _Clock:
     return _Clock(sql.literal_column(str(plus)))
 
 
+def outbox_table(metadata: sql.MetaData, *, schema: str | None = None) -> sql.Table:
+    """Add the table `disque_outbox` to `metadata`, unless it is there. Call this beside your models, for migrations.
+
+    `schema` is the table's schema in the database; by default that of `metadata`.
+    """
+    if not isinstance(metadata, sql.MetaData):
+        raise TypeError(f"the outbox needs a MetaData, such as Base.metadata, not {type(metadata).__name__}")
+    if schema is not None and not (isinstance(schema, str) and schema and "\0" not in schema):
+        raise ValueError(f"schema must be the name of a schema in the database, not {schema!r}")
+    return sql.Table(
+        "disque_outbox",
+        metadata,
+        sql.Column("id", sql.BigInteger().with_variant(sql.Integer(), "sqlite"), primary_key=True),
+        sql.Column("queue", sql.Text, nullable=False),
+        sql.Column("job", sql.Text, nullable=False),
+        sql.Column("created", sql.DateTime(timezone=True), nullable=False),
+        sql.Column("due", sql.DateTime(timezone=True)),
+        sql.Column("error", sql.Text),
+        schema=schema,
+        # Otherwise SQLite reuses IDs, and a slow sender deletes a new row instead of the one that it has sent.
+        sqlite_autoincrement=True,
+        keep_existing=True,
+    )
+
+
 class OutboxTable:
-    def __init__(self, metadata: sql.MetaData, dialect: str) -> None:
-        if dialect not in ("postgresql", "sqlite"):
-            raise ValueError(f"the outbox needs PostgreSQL or SQLite, not {dialect}")
-        self._table = sql.Table(
-            "disque_outbox",
-            metadata,
-            sql.Column("id", sql.BigInteger().with_variant(sql.Integer(), "sqlite"), primary_key=True),
-            sql.Column("queue", sql.Text, nullable=False),
-            sql.Column("job", sql.Text, nullable=False),
-            sql.Column("created", sql.DateTime(timezone=True), nullable=False),
-            sql.Column("due", sql.DateTime(timezone=True)),
-            sql.Column("error", sql.Text),
-            # Otherwise SQLite reuses IDs, and a slow sender deletes a new row instead of the one that it has sent.
-            sqlite_autoincrement=True,
-            keep_existing=True,
-        )
+    def __init__(self, table: sql.TableClause, dialect: str) -> None:
+        self._table = table
         self._upsert = sqlite.insert(self._table) if dialect == "sqlite" else postgresql.insert(self._table)
         #: Takes the parameters `queue` and `job`.
         self.insert = self._table.insert().values(created=_now()).inline()

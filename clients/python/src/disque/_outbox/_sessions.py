@@ -1,0 +1,87 @@
+"""Decides through which bind, and into which schema, an application's session writes its rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+import sqlalchemy as sql
+from sqlalchemy.exc import UnboundExecutionError
+from sqlalchemy.orm import Session
+
+from .._tasks import _capture
+from .._work import log
+from ._table import OutboxTable
+
+Bind = sql.Engine | sql.Connection
+
+
+class SessionRouter:
+    def __init__(self, declared: sql.Table, engine: sql.Engine, *, is_schema_named: bool) -> None:
+        self._declared, self._database = declared, _database_of(engine)
+        translations = engine.get_execution_options().get("schema_translate_map") or {}
+        self._schema = translations.get(declared.schema, declared.schema)
+        # A `schema_translate_map` applies to a `Table`, but not to this kind of table.
+        columns = (sql.column(each.name, each.type) for each in declared.columns)
+        #: The table that the sender reads.
+        self.table = OutboxTable(sql.table(declared.name, *columns, schema=self._schema), engine.dialect.name)
+        self._translated = OutboxTable(declared, engine.dialect.name)
+        self._is_schema_named = is_schema_named
+        self._has_found_table = self._has_warned = False
+
+    def route(self, session: Session | sql.Connection) -> tuple[OutboxTable, dict[str, Any]]:
+        """Return the table for this session, and the keyword arguments of its `execute`."""
+        if not isinstance(session, Session):
+            return self._table_for(session), {}
+        # An application's own `get_bind` may look for the table of its metadata in the statement.
+        arguments: dict[str, Any] = {"clause": self._translated.insert}
+        if bind := self._choose_bind(session):
+            arguments["bind"] = bind
+        table = self.table
+        # A sharded session, or a listener, chooses its bind only during `execute`.
+        if session.connection_callable is None:
+            with suppress(UnboundExecutionError):
+                table = self._table_for(session.connection(dict(arguments)))
+        return table, {"bind_arguments": arguments}
+
+    def _table_for(self, connection: sql.Connection) -> OutboxTable:
+        """Return the sender's table, unless the connection translates its schema and has no such table.
+
+        The database of a test may lack it, and so may one whose workers have an outbox for each tenant's schema.
+        """
+        schema = connection.schema_for_object(self._declared)
+        if schema == self._schema or (not _capture.active and (self._has_found_table or self._is_schema_named)):
+            return self.table
+        if connection.dialect.has_table(connection, self._declared.name, self._schema):
+            self._has_found_table |= not _capture.active
+            return self.table
+        if not (_capture.active or self._has_warned):
+            self._has_warned = True
+            text = "disque_outbox: the table is missing, so rows go to the schema %s. Only an outbox there sends them"
+            log.warning(text, schema or "that is the default")
+        return self._translated
+
+    def _choose_bind(self, session: Session) -> Bind | None:
+        """Return one of the session's `binds`, if the session has no bind for the table, or one to another database."""
+        # The attribute is public since SQLAlchemy 2.1.
+        binds: Mapping[Any, Bind] = getattr(session, "binds", None) or getattr(session, "_Session__binds", {})
+        if not binds or self._declared in binds:
+            return None
+        of_models = {bind for key, bind in binds.items() if getattr(key, "metadata", None) is self._declared.metadata}
+        in_database = {bind for bind in binds.values() if _database_of(bind) == self._database}
+        candidates = of_models & in_database
+        try:
+            if _database_of(session.get_bind(clause=self._translated.insert)) == self._database:
+                return None
+        except UnboundExecutionError:
+            candidates = candidates or in_database or of_models or set(binds.values())
+            if len(candidates) > 1:
+                text = "several binds of the session fit disque_outbox; give it one, as in binds={outbox_table(metadata): engine}"
+                raise UnboundExecutionError(text) from None
+        return candidates.pop() if len(candidates) == 1 else None
+
+
+def _database_of(bind: Bind) -> tuple[object, ...]:
+    url = bind.engine.url
+    return url.host or url.query.get("host"), url.port, url.database
