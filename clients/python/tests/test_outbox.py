@@ -75,6 +75,15 @@ class Enqueueing(OutboxTest):
         moved, direct = tasks.enqueued
         self.assertEqual((moved.arguments, moved.options), (direct.arguments, direct.options))
 
+    def test_a_capture_gets_a_row_once_although_a_rollback_brings_it_back(self):
+        self.commit(self.ship, 1)
+        for _ in range(2):
+            with capture() as tasks, Session(self.engine) as session:
+                self.outbox.flush(session)
+                session.rollback()
+                self.outbox.flush(session)
+                self.assertEqual(tasks.calls(self.ship), [{"order": 1}])
+
     def test_bad_input_raises_before_any_sql_and_good_input_takes_one_statement(self):
         statements, session = [], self.enter(Session(self.engine))
         event.listen(self.engine, "before_cursor_execute", lambda *args: statements.append(args[2]))

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, cast
+from weakref import WeakKeyDictionary
 
 from sqlalchemy import Connection, Engine, MetaData
 from sqlalchemy.orm import Session, scoped_session
@@ -35,6 +36,9 @@ if TYPE_CHECKING:
 __all__ = ["Outbox", "outbox_table"]
 
 P = ParamSpec("P")
+
+#: The tokens of the rows that each capture has. A rollback brings such rows back.
+_captured_tokens: WeakKeyDictionary[_capture.Capture, set[str]] = WeakKeyDictionary()
 
 
 class Outbox:
@@ -137,18 +141,20 @@ class Outbox:
             yield {"queue": task.queue, "job": _format.encode(task.queue, task._wrap(body), options)}
 
     def _flush(self, driver: Driver, table: OutboxTable) -> Call[None]:
-        if _capture.active:
-            return self._move_to_capture(driver, table)
+        if capture := _capture.active:
+            return self._move_to_capture(driver, table, _captured_tokens.setdefault(capture, set()))
         return Sender(table, driver, self._log).flush()
 
-    def _move_to_capture(self, driver: Driver, table: OutboxTable) -> Call[None]:
+    def _move_to_capture(self, driver: Driver, table: OutboxTable, tokens: set[str]) -> Call[None]:
         """Move one row at a time, because an eager capture runs its task, which may raise, enqueue or flush."""
         while rows := (yield from driver.query(table.read((), 1))):
             row, job = rows[0], _format.decode(rows[0].job)
             if not (task := self._tasks.get(row.queue) or self._worker._tasks.get(row.queue)):
                 raise LookupError(f"disque_outbox has a row for {row.queue}, which is no task of this worker")
             yield from driver.query(table.delete([row.id]))
-            yield "call", partial(driver.add_task, task, row.queue, job.body, job.add_options())
+            if job.token not in tokens:
+                tokens.add(job.token)
+                yield "call", partial(driver.add_task, task, row.queue, job.body, job.add_options())
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
