@@ -23,6 +23,7 @@ from ._outbox._drivers import AsyncDriver, BlockingDriver, Driver
 from ._outbox._sender import RateLimitedLog, Sender
 from ._outbox._sessions import SessionRouter
 from ._outbox._table import OutboxTable, outbox_table
+from ._outbox._turns import insert_in_turn
 from ._tasks import _capture
 from .tasks import Task
 from .worker import Worker
@@ -92,8 +93,7 @@ class Outbox:
 
     async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         _check_async_session(session, "enqueue")
-        with self._new_row(task, args, kwargs) as row:
-            await _unscoped(session).run_sync(self._insert, row)
+        await insert_in_turn(_unscoped(session), self._new_row(task, args, kwargs), self._insert)
 
     def flush(self, session: _Session | None = None) -> None:
         """Send rows until none is sendable, or another sender has the lock. Errors of the database are raised.

@@ -77,8 +77,8 @@ class SessionRouter:
         except UnboundExecutionError:
             candidates = candidates or in_database or of_models or set(binds.values())
             if len(candidates) > 1:
-                text = "several binds of the session fit disque_outbox; give it one, as in binds={outbox_table(metadata): engine}"
-                raise UnboundExecutionError(text) from None
+                advice = "name one, as in binds={outbox_table(metadata): engine}"
+                raise UnboundExecutionError(f"several binds of the session fit disque_outbox; {advice}") from None
         return candidates.pop() if len(candidates) == 1 else None
 
 
