@@ -116,8 +116,8 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                     return
                 for hook in reversed(self._stop_hooks):
                     cleanup.push_async_callback(lambda hook: _handlers.resolve(hook()), hook)
-                for sender in self._outbox_senders:
-                    await cleanup.enter_async_context(sender())
+                for sender in cleanup.enter_context(self._outbox_senders.running(requests.channel)):
+                    await cleanup.enter_async_context(sender)
                 slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, process)
                 cleanup.push_async_callback(slots.close)
                 log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self._queues()))

@@ -83,7 +83,7 @@ class Outbox:
         #: The enqueued tasks by queue, for a capture. They may belong to other workers.
         self._tasks: dict[str, Task[..., Any]] = {}
         self._log = RateLimitedLog()
-        worker._outbox_senders.append(self._asending if worker._is_async else self._sending)
+        worker._outbox_senders.add(lambda _: self._asending() if worker._is_async else self._sending())
 
     def enqueue(self, session: _Session, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""

@@ -124,8 +124,8 @@ class Worker(Functions[Callable[[Job], Any]]):
                 return
             for hook in reversed(self._stop_hooks):
                 cleanup.callback(lambda hook: _handlers.resolve_blocking(hook()), hook)
-            for sender in self._outbox_senders:
-                cleanup.enter_context(sender())
+            for sender in cleanup.enter_context(self._outbox_senders.running(requests.channel)):
+                cleanup.enter_context(sender)
             slots = Slots(disque, self, self._invoke, self._stopping, process)
             cleanup.callback(slots.close)
             log.info("%d threads wait for jobs of %s", self.threads, ", ".join(self._queues()))

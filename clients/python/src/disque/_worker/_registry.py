@@ -23,6 +23,7 @@ from ..jobs import Job
 from ..tasks import Task, TaskDecorator
 from . import _around
 from ._around import Around
+from ._senders import Senders
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -76,8 +77,7 @@ class Functions(Generic[F]):
         self._reported: WeakSet[Cancellation] = WeakSet()
         self._start_hooks: list[Callable[[], object]] = []
         self._stop_hooks: list[Callable[[], object]] = []
-        #: Each returns a context manager of the worker's kind, which is open between the start and the stop hooks.
-        self._outbox_senders: list[Callable[[], Any]] = []
+        self._outbox_senders = Senders()
         #: The queues that take turns, each with the time of its last turn.
         self._turns: dict[str, float] = {}
         #: By the queues of typed tasks and of Django's.
