@@ -24,7 +24,7 @@ const SUPERVISOR = Symbol('supervisor');
 const RUN_HERE = Symbol('runHere');
 /** A method of a task whose steps, for `runSteps`, return the body and the stated options of a job, without a server. */
 const SERIALIZE = Symbol('serialize');
-/** The functions that a `Worker` calls after its start hooks. Each returns one that it awaits before its stop hooks. */
+/** The `Services` of a `Worker`. */
 const SERVICES = Symbol('services');
 /** A method of `Worker` that gives an error to its listeners, or logs it. */
 const REPORT = Symbol('report');

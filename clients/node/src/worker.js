@@ -23,6 +23,7 @@ const { portableConnection } = require('./portable.js');
 const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
 const { isOutage } = require('./replies.js');
+const { Services } = require('./services.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
 const { screen } = require('./tasks/limits.js');
@@ -68,7 +69,7 @@ class Worker extends EventEmitter {
   #around = [];
   #startHooks = [];
   #stopHooks = [];
-  #services = [];
+  #services = new Services();
   /** Whether this run fetches from a queue. */
   #isChosen;
   #slots = new Slots();
@@ -211,8 +212,8 @@ class Worker extends EventEmitter {
       if (!(await this.#runStartHooks(hurry.signal))) return;
       this.#startKeeper();
       supervisor?.send({ type: 'ready', connection: this.#connection, name: CONNECTION_NAME, grace: this.grace, queues: this.#served() });
-      const stops = supervisor?.isIsolator ? [] : this.#services.map((start) => start());
-      await this.#serve(hurry.signal).finally(() => Promise.all(stops.map((stop) => stop())));
+      const stopServices = this.#services.start(supervisor);
+      await this.#serve(hurry.signal).finally(stopServices);
       for (const hook of this.#stopHooks) await this.#callers.run(hook).catch((error) => this.#tell(error));
     } finally {
       leaveSignals();

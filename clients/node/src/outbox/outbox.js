@@ -56,7 +56,7 @@ class Outbox {
     this.#name = tableName(schema);
     this.#pool = pool;
     this.#table = OutboxTable.inPool(this.#name, pool);
-    worker[SERVICES].push(() => this.#start(pool, poll));
+    worker[SERVICES].add(() => this.#start(pool, poll));
   }
 
   /**

@@ -47,6 +47,7 @@ const RELEASE_DELAY = 20;
  *   | { type: 'overdue', jobs: { id: string, isInHook: boolean }[] }
  *   | { type: 'isolate', suspect: Suspect }
  *   | { type: 'worn', why: string }
+ *   | { type: 'outbox', number: number } & import('../services.js').Figures
  *   | { type: 'stopped' }
  *   | { type: 'fail' }
  * )} Report
