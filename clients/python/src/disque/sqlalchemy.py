@@ -20,11 +20,13 @@ from ._client._options import Duration, seconds
 from ._connection._protocol import Call
 from ._outbox import _format
 from ._outbox._drivers import AsyncDriver, BlockingDriver, Driver
-from ._outbox._sender import RateLimitedLog, Sender
+from ._outbox._monitor import Metrics, RateLimitedLog
+from ._outbox._sender import Sender
 from ._outbox._sessions import SessionRouter
 from ._outbox._table import OutboxTable, outbox_table
 from ._outbox._turns import insert_in_turn
 from ._tasks import _capture
+from ._worker._senders import Report
 from .tasks import Task
 from .worker import Worker
 
@@ -83,7 +85,7 @@ class Outbox:
         #: The enqueued tasks by queue, for a capture. They may belong to other workers.
         self._tasks: dict[str, Task[..., Any]] = {}
         self._log = RateLimitedLog()
-        worker._outbox_senders.add(lambda _: self._asending() if worker._is_async else self._sending())
+        worker._outbox_senders.add(self._asending if worker._is_async else self._sending)
 
     def enqueue(self, session: _Session, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""
@@ -143,7 +145,7 @@ class Outbox:
     def _flush(self, driver: Driver, table: OutboxTable) -> Call[None]:
         if capture := _capture.active:
             return self._move_to_capture(driver, table, _captured_tokens.setdefault(capture, set()))
-        return Sender(table, driver, self._log).flush()
+        return Sender(table, driver, self._log, Metrics()).flush()
 
     def _move_to_capture(self, driver: Driver, table: OutboxTable, tokens: set[str]) -> Call[None]:
         """Move one row at a time, because an eager capture runs its task, which may raise, enqueue or flush."""
@@ -156,21 +158,24 @@ class Outbox:
                 tokens.add(job.token)
                 yield "call", partial(driver.add_task, task, row.queue, job.body, job.add_options())
 
+    def _polling(self, driver: Driver, report: Report | None) -> Call[None]:
+        return Sender(self._table, driver, self._log, Metrics(report)).poll(self._poll)
+
     @contextmanager
-    def _sending(self) -> Iterator[None]:
+    def _sending(self, report: Report | None) -> Iterator[None]:
         driver = BlockingDriver(self._producer, self._engine)
-        with driver.in_background(Sender(self._table, driver, self._log).poll(self._poll)):
+        with driver.in_background(self._polling(driver, report)):
             yield
 
     @asynccontextmanager
-    async def _asending(self) -> AsyncIterator[None]:
+    async def _asending(self, report: Report | None) -> AsyncIterator[None]:
         if self._is_async:
             driver = AsyncDriver(self._producer, self._engine)
-            async with driver.in_background(Sender(self._table, driver, self._log).poll(self._poll)):
+            async with driver.in_background(self._polling(driver, report)):
                 yield
         else:
             with ExitStack() as sending:
-                sending.enter_context(self._sending())
+                sending.enter_context(self._sending(report))
                 yield
                 await asyncio.to_thread(sending.close)
 

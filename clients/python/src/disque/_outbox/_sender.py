@@ -19,11 +19,11 @@ from .._connection import _reach
 from .._connection._protocol import Call
 from .._tasks import _capture
 from .._tasks._producer import deadline
-from .._work import log
 from ..errors import Refused
 from . import _format
 from ._drivers import Driver
-from ._table import OutboxTable
+from ._monitor import Metrics, RateLimitedLog
+from ._table import OutboxTable, age_of
 
 BATCH_ROWS = 200
 #: Seconds in which a round starts sends. With the deadline of the last one, the round ends before its lock does.
@@ -32,7 +32,6 @@ SEND_SECONDS = 4.0
 SKIP_SECONDS = 2.0
 #: Seconds for which a generated key finds the job of a row that was sent but not deleted.
 WINDOW = 3600
-LOG_INTERVAL = 10.0
 #: redis-py strips the code ERR, so the client takes the next word for the code if that is in capitals.
 _STRIPPED_ERR = re.compile(r"(A|AFTER|AT|DELAY|GROUP|KEEP|MAXLEN must|PRIORITY|REPLICATE|RETRY|SYNC|TTL|WINDOW) ")
 
@@ -58,19 +57,9 @@ class _Round:
     failed_queues: set[str] = field(default_factory=set)
 
 
-class RateLimitedLog:
-    def __init__(self) -> None:
-        self._silent_until: dict[str, float] = {}
-
-    def warn(self, subject: str, error: object) -> None:
-        if (now := time.monotonic()) >= self._silent_until.get(subject, 0):
-            self._silent_until[subject] = now + LOG_INTERVAL
-            log.warning("disque_outbox: %s: %s", subject, error)
-
-
 class Sender:
-    def __init__(self, table: OutboxTable, driver: Driver, log: RateLimitedLog) -> None:
-        self._table, self._driver, self._log = table, driver, log
+    def __init__(self, table: OutboxTable, driver: Driver, log: RateLimitedLog, metrics: Metrics) -> None:
+        self._table, self._driver, self._log, self._metrics = table, driver, log, metrics
         self._skipped_until: dict[str, float] = {}
         self._limit = BATCH_ROWS
 
@@ -81,6 +70,7 @@ class Sender:
                 if not _capture.active:
                     yield from self.flush()
             except Exception as error:
+                self._metrics.count_errors("database")
                 self._log.warn("the table cannot be used", getattr(error, "orig", None) or repr(error))
             yield "call", partial(self._driver.sleep, interval)
 
@@ -88,6 +78,7 @@ class Sender:
         self._resume_queues()
         has_more = True
         while has_more and not self._driver.stopping.is_set():
+            yield from self._metrics.check_age_if_due(self._table, self._driver)
             round = _Round()
             try:
                 has_more = yield from self._send_batch(round)
@@ -131,6 +122,7 @@ class Sender:
         self._skipped_until |= dict.fromkeys(round.failed_queues, time.monotonic() + SKIP_SECONDS)
         if not round.failed_queues:  # Otherwise failing queues could take turns in filling every batch.
             self._resume_queues()
+        self._metrics.count_errors("send", sum(map(len, round.failed.values())))
         for (error, postpone), ids in round.failed.items():
             yield from self._driver.query(self._table.record_error(ids, error, postpone=postpone))
         return len(records) == limit or time.monotonic() >= round.sends_until
@@ -141,10 +133,8 @@ class Sender:
     def _decode(self, records: Sequence[Any], round: _Round) -> list[_Row]:
         rows = []
         for id, queue, text, created, now in records:
-            # Subtracting two local times would ignore a change of daylight saving time between them.
-            age = now.timestamp() - created.timestamp() if now.tzinfo else (now - created).total_seconds()
             try:
-                rows.append(_Row(id, queue, _format.decode(text), time.monotonic() - age))
+                rows.append(_Row(id, queue, _format.decode(text), time.monotonic() - age_of(created, now)))
             except ValueError as error:
                 self._fail(id, queue, error, round, postpone=True)
         return rows

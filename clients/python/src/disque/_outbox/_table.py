@@ -41,6 +41,11 @@ def _now(plus: int = 0) -> _Clock:
     return _Clock(sql.literal_column(str(plus)))
 
 
+def age_of(created: datetime, now: datetime) -> float:
+    """Return the seconds between two times. Subtracting local times would ignore a change of daylight saving time."""
+    return now.timestamp() - created.timestamp() if now.tzinfo else (now - created).total_seconds()
+
+
 def outbox_table(metadata: sql.MetaData, *, schema: str | None = None) -> sql.Table:
     """Add the table `disque_outbox` to `metadata`, unless it is there. Call this beside your models, for migrations.
 
@@ -90,6 +95,11 @@ class OutboxTable:
         row = self._table.c
         columns = sql.select(row.id, row.queue, row.job, row.created, _now().label("now"))
         return columns.where(self._is_due(skipped)).order_by(row.id).limit(limit)
+
+    def oldest(self) -> sql.Executable:
+        """Select the arguments of `age_of` for the first row, whether or not it is due."""
+        row = self._table.c
+        return sql.select(row.created, _now()).where(row.id > 0).order_by(row.id).limit(1)
 
     def record_error(self, ids: Collection[int], error: str, *, postpone: bool) -> sql.Executable:
         row = self._table.c

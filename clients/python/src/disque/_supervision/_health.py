@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler
 from typing import Any, get_args
 
 from .._connection import _fork
-from .._worker._child import StopRequests, log
+from .._worker._child import Message, StopRequests, log
 from ._supervised import Child, State
 
 #: The supervisor is not live if its loop has stalled for so many seconds.
@@ -34,6 +34,14 @@ class Health:
         #: By queue and outcome.
         self.attempts: Counter[tuple[str, ...]] = Counter()
         self.exits = dict.fromkeys(EXIT_REASONS, 0)
+        #: By the number of each outbox: when a process last checked it, and the age of its oldest row then.
+        self._outboxes: dict[int, tuple[float, float | None]] = {}
+        self._outbox_errors = Counter({"database": 0, "send": 0})
+
+    def record_outbox(self, message: Message) -> None:
+        self._outbox_errors.update(message.get("errors", {}))
+        if "age" in message or message["number"] not in self._outboxes:
+            self._outboxes[message["number"]] = time.monotonic(), message.get("age")
 
     def why_not_live(self) -> str | None:
         return "stalled" if time.monotonic() > self.looped_at + STALLED_AFTER else None
@@ -62,7 +70,20 @@ class Health:
             _family("attempts_total", "Attempts that have ended.", ("queue", "outcome"), attempts),
             _family("process_exits_total", "Worker processes that have ended.", ("reason",), exits),
         ]
-        return "".join(families)
+        return "".join(families + self._outbox_families())
+
+    def _outbox_families(self) -> list[str]:
+        if not (outboxes := list(self._outboxes.values())):
+            return []
+        ages = [age for _, age in outboxes if age is not None]
+        oldest = {(): round(max(ages), 3)} if ages else {}
+        unchecked = {(): round(time.monotonic() - min(checked_at for checked_at, _ in outboxes), 3)}
+        errors = {(reason,): count for reason, count in self._outbox_errors.items()}
+        return [
+            _family("outbox_oldest_row_age_seconds", "The age of the oldest row at the last check.", (), oldest),
+            _family("outbox_last_check_age_seconds", "The time since the table was last checked.", (), unchecked),
+            _family("outbox_errors_total", "Failed polls, and failed sends of rows.", ("reason",), errors),
+        ]
 
 
 @contextmanager
@@ -134,7 +155,7 @@ class _Handler(BaseHTTPRequestHandler):
         return 404, "there are /health/live, /health/ready and /metrics\n"
 
 
-def _family(name: str, meaning: str, labels: tuple[str, ...], samples: Mapping[Any, int]) -> str:
+def _family(name: str, meaning: str, labels: tuple[str, ...], samples: Mapping[Any, float]) -> str:
     """One metric in Prometheus's text format. `samples` is keyed by the values of the labels."""
     name = f"disque_worker_{name}"
     lines = [f"# HELP {name} {meaning}", f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}"]

@@ -258,6 +258,8 @@ class Supervisor:
                 child.is_connected = message["is_connected"]
             case "attempts":
                 self._health.attempts.update({(queue, outcome): count for queue, outcome, count in message["counts"]})
+            case "outbox":
+                self._health.record_outbox(message)
             case "hung":
                 child.hung[tuple(message["key"])] = message["hung_at"]
             case "needs-replacement":
