@@ -4,7 +4,7 @@
 
 const { DisqueError } = require('../errors.js');
 const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
-const { given, refuseUnknown } = require('../options.js');
+const { given, refuseUnknown, warnOnce } = require('../options.js');
 const { withPlainDefaults } = require('../tasks/options.js');
 const { runSteps } = require('../tasks/steps.js');
 const { Task } = require('../tasks/task.js');
@@ -12,6 +12,7 @@ const { atMost, sleep } = require('../timing.js');
 const { tracing } = require('../tracing.js');
 const { Worker } = require('../worker.js');
 const { decodeJob, encodeJob } = require('./format.js');
+const { Metrics } = require('./metrics.js');
 const { Sender } = require('./sender.js');
 const { OutboxTable, createTableSql, tableName } = require('./table.js');
 
@@ -56,7 +57,14 @@ class Outbox {
     this.#name = tableName(schema);
     this.#pool = pool;
     this.#table = OutboxTable.inPool(this.#name, pool);
-    worker[SERVICES].add(() => this.#start(pool, poll));
+    /** @type {import('../services.js').Services} */
+    const services = worker[SERVICES];
+    if (services.areRunning)
+      warnOnce(
+        'DISQUE_LATE_OUTBOX',
+        'disque_outbox: this outbox sends nothing, since it was created after its worker had started',
+      );
+    services.add((report) => this.#start(pool, poll, new Metrics(report)));
   }
 
   /**
@@ -122,12 +130,19 @@ class Outbox {
    *
    * @param {import('../outbox.d.ts').OutboxPool} pool
    * @param {number} interval
+   * @param {Metrics} metrics
    */
-  #start(pool, interval) {
+  #start(pool, interval, metrics) {
     const stopping = new AbortController();
-    const sender = new Sender(this.#name, pool, this.#worker.disque, this.#warn, stopping.signal);
+    const sender = new Sender(this.#name, pool, this.#worker.disque, this.#warn, {
+      stopping: stopping.signal,
+      metrics,
+    });
     /** @param {NodeJS.ErrnoException} error */
-    const onError = (error) => this.#warn('the table cannot be used', error.message || String(error.code), error);
+    const onError = (error) => {
+      metrics.countErrors('database');
+      this.#warn('the table cannot be used', error.message || String(error.code), error);
+    };
     // Without a listener, the loss of the sender's idle connection would end the process.
     pool.on('error', onError);
     const polling = (async () => {

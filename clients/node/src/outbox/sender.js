@@ -12,6 +12,7 @@ const { withCall } = require('../options.js');
 const { isOutage, wasAdmitted } = require('../replies.js');
 const { withDefaults } = require('../tasks/options.js');
 const { decodeJob } = require('./format.js');
+const { Metrics } = require('./metrics.js');
 const { OutboxTable } = require('./table.js');
 
 /**
@@ -42,6 +43,7 @@ class Sender {
   #disque;
   #warn;
   #stopping;
+  #metrics;
   /** @type {Map<string, number>} */
   #skippedUntil = new Map();
   #limit = BATCH_ROWS;
@@ -51,20 +53,22 @@ class Sender {
    * @param {import('../outbox.d.ts').OutboxPool} pool
    * @param {import('../client.js').Disque} disque
    * @param {(subject: string, text: string, cause: unknown) => void} warn
-   * @param {AbortSignal} [stopping]
+   * @param {{ stopping?: AbortSignal, metrics?: Metrics }} [polling] Those of a worker's sender.
    */
-  constructor(name, pool, disque, warn, stopping) {
+  constructor(name, pool, disque, warn, { stopping, metrics = new Metrics() } = {}) {
     this.#name = name;
     this.#pool = pool;
     this.#table = OutboxTable.inPool(name, pool);
     this.#disque = disque;
     this.#warn = warn;
     this.#stopping = stopping;
+    this.#metrics = metrics;
   }
 
   async flush() {
     this.#resumeQueues();
     while (!this.#stopping?.aborted) {
+      await this.#metrics.checkAgeIfDue(this.#table);
       /** @type {Round} */
       const round = { sendsUntil: 0, sent: [], failures: [], failedQueues: new Set() };
       try {
@@ -101,6 +105,7 @@ class Sender {
     for (const queue of round.failedQueues) this.#skippedUntil.set(queue, performance.now() + SKIP_TIME);
     // After a failure, resuming would let failing queues take turns in filling every batch.
     if (round.failedQueues.size === 0) this.#resumeQueues();
+    this.#metrics.countErrors('send', round.failures.length);
     if (round.failures.length > 0) await this.#table.recordErrors(round.failures);
     return rows.length === limit || performance.now() >= round.sendsUntil;
   }

@@ -193,6 +193,13 @@ class OutboxTable {
     return rows;
   }
 
+  /** Resolves to the seconds since the first row was inserted, whether or not it is due, or to 0. */
+  async ageOfOldest() {
+    const { rows } = await this.#sql`
+      SELECT extract(epoch FROM now() - created) AS age FROM ${TABLE} WHERE id > 0 ORDER BY id LIMIT 1`;
+    return Math.max(0, Number(rows[0]?.age ?? 0));
+  }
+
   /** @param {{ id: string, error: string, postpone: boolean }[]} failures */
   async recordErrors(failures) {
     await this.#sql`

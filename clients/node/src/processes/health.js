@@ -20,6 +20,9 @@ class Counters {
   /** @type {Map<string, Record<Ending, number>>} By queue. */
   attempts = new Map();
   exits = { retired: 0, crashed: 0, frozen: 0, start_failed: 0 };
+  outboxErrors = { database: 0, send: 0 };
+  /** @type {Map<number, { checkedAt: number, age?: number }>} By the number of each outbox: its last check by any process. */
+  outboxes = new Map();
 
   /** @param {string[]} queues */
   addQueues(queues) {
@@ -37,6 +40,14 @@ class Counters {
   /** @param {keyof Counters['exits']} reason */
   countExit(reason) {
     this.exits[reason]++;
+  }
+
+  /** @param {Extract<import('./link.js').Report, { type: 'outbox' }>} report */
+  recordOutbox({ number, age, errors }) {
+    this.outboxErrors.database += errors?.database ?? 0;
+    this.outboxErrors.send += errors?.send ?? 0;
+    if (age !== undefined || !this.outboxes.has(number))
+      this.outboxes.set(number, { checkedAt: performance.now(), age });
   }
 
   /** @param {string} queue */
@@ -121,7 +132,25 @@ function metrics(supervisor) {
     family('jobs_running', 'gauge', 'Jobs that the processes hold.', tally('queue', counters.attempts.keys(), running)),
     family('attempts_total', 'counter', 'Attempts that have ended.', attempts),
     family('process_exits_total', 'counter', 'Worker processes that have ended.', list('reason', counters.exits)),
+    ...outboxFamilies([...counters.outboxes.values()], list('reason', counters.outboxErrors)),
   ].join('\n');
+}
+
+/**
+ * @param {{ checkedAt: number, age?: number }[]} outboxes
+ * @param {Sample[]} errors
+ */
+function outboxFamilies(outboxes, errors) {
+  if (outboxes.length === 0) return [];
+  /** @type {(seconds: number[]) => Sample[]} */
+  const longest = (seconds) => (seconds.length > 0 ? [[{}, Number(Math.max(...seconds).toFixed(3))]] : []);
+  const oldest = longest(outboxes.flatMap(({ age }) => age ?? []));
+  const unchecked = longest(outboxes.map(({ checkedAt }) => (performance.now() - checkedAt) / 1000));
+  return [
+    family('outbox_oldest_row_age_seconds', 'gauge', 'The age of the oldest row at the last check.', oldest),
+    family('outbox_last_check_age_seconds', 'gauge', 'The time since the table was last checked.', unchecked),
+    family('outbox_errors_total', 'counter', 'Failed polls, and failed sends of rows.', errors),
+  ];
 }
 
 /** @typedef {[labels: Record<string, string>, value: number]} Sample */

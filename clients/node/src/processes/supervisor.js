@@ -186,6 +186,7 @@ class Supervisor {
     if (child.isIsolator) return this.#isolators.assignOrStop(child);
     if (type === 'nodes' && !child.isRetiring) this.#known = report.known;
     if (type === 'scheduled' && !child.isRetiring) this.#hasScheduled = true;
+    if (type === 'outbox') this.counters.recordOutbox(report);
     if (type === 'fetch') this.#failedStarts = 0;
     if (type === 'isolate' && this.#isInPlace) child.order({ type: 'isolation', id: report.suspect.id, place: 'here' });
     else if (type === 'isolate') this.#isolators.reserve({ asker: child, suspect: report.suspect });
