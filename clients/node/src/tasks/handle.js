@@ -137,7 +137,7 @@ class TaskHandle {
       this.#disque[CLUSTER],
       id,
       deadline,
-      (job) => hasEnded(job) || job.state === 'queued' || job['in-flight'] === 1,
+      (job) => (hasEnded(job) && !isPlaceholder(job)) || job.state === 'queued' || job['in-flight'] === 1,
     );
     if (shown && !hasEnded(shown)) return openStatus(shown);
     const reason = shown?.ended;
@@ -175,13 +175,17 @@ class TaskHandle {
    */
   async #cancelLatest(deadline) {
     const { id } = this;
-    if (await this.#sendCancel(id, deadline)) return { id, reason: 'cancelled' };
     /** @type {SilentNodes} */
     const silent = new Set();
+    // A job without `keep` leaves no outcome, so only a look beforehand shows that this call has ended it.
+    const { shown: before } = await showIfPermitted(this.#disque[CLUSTER], id, deadline, silent);
+    if (await this.#sendCancel(id, deadline)) return { id, reason: 'cancelled' };
     const { shown } = await showIfPermitted(this.#disque[CLUSTER], id, deadline, silent);
     // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.
     if (shown && shown.state !== 'acked' && shown.ended !== 'dead') return { id, reason: shown.ended ?? 'cancelled' };
     const latest = await this.#latest(id, deadline, silent);
+    if (before && !hasEnded(before) && !shown?.ended && latest.id === id && !latest.letter)
+      return { id, reason: 'cancelled' };
     if (!latest.isUnfinished) return latest;
     await this.#sendCancel(latest.id, deadline);
     return { id: latest.id, reason: 'cancelled' };
@@ -329,7 +333,7 @@ async function showAnywhere(cluster, id, deadline, isConclusive = (shown) => !is
         if (silent?.has(other)) return;
         const answer = fields(await cluster.sendTo(other, words).finally(() => pending.delete(other)));
         missing--;
-        if (answer && !isOver()) shown = answer;
+        if (answer && !isOver() && !(shown && isPlaceholder(answer))) shown = answer;
         if (isOver()) resolve(undefined);
       });
       Promise.allSettled(answers).then(resolve);
