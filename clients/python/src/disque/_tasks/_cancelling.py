@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from .._client import _ids, _status
 from .._client._status import Latest
+from .._connection import _deadline
+from .._connection._context import Assignment
 from .._connection._protocol import Call, to_text
 from .._core import Core
 from .._work import log
+from ..errors import OUTAGES
 
 #: The `cancel` method of a client, which a subclass may override.
 Send = Callable[[str], object]
 
 _CANCELLED = ("cancelled", "replaced")
+#: The most seconds by which the look before a cancellation may hold it up.
+LOOK_SECONDS = 0.5
 
 
 def cancel(core: Core, send: Send, id: str, *, discard: bool) -> Call[bool]:
@@ -38,6 +44,7 @@ def cancel(core: Core, send: Send, id: str, *, discard: bool) -> Call[bool]:
 
 
 def _cancel_latest(core: Core, send: Send, id: str) -> Call[Latest]:
+    was_unfinished = _ids.is_id(id) and (yield from _is_unfinished(core, id))
     if (yield "call", partial(send, id)):
         return Latest(id, "cancelled")
     if not _ids.is_id(id):
@@ -48,7 +55,16 @@ def _cancel_latest(core: Core, send: Send, id: str) -> Call[Latest]:
         # A node without a replica passes the command on, and counts nothing.
         return Latest(id, to_text(shown.get("ended", b"cancelled")))
     latest = yield from _status.follow_redrives(core, id)
+    if was_unfinished and latest == Latest(id, "") and "ended" not in shown:
+        return Latest(id, "cancelled")
     if latest.reason is not None:
         return latest
     yield "call", partial(send, latest.id)
     return Latest(latest.id, "cancelled")
+
+
+def _is_unfinished(core: Core, id: str) -> Call[bool]:
+    """A job without `keep` leaves no outcome, so only a look beforehand shows that a cancellation has ended it."""
+    with suppress(*OUTAGES), Assignment(_deadline.current, _deadline.Deadline(LOOK_SECONDS, is_of_task=True)):
+        return _status.is_unfinished((yield from _status.show(core, id)))
+    return False
