@@ -1,6 +1,6 @@
 """Converts the arguments and results of tasks to plain JSON and back, by their annotations.
 
-A value whose annotation is missing, unknown or a JSON type is neither converted nor validated. Pydantic does the rest.
+A value whose annotation is missing, unknown or a JSON type is neither converted nor refused. Pydantic does the rest.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 
 #: `load` raises `UnknownField` for a field that the annotation lacks, and `load-known` drops that field.
 Direction = Literal["dump", "load", "load-known"]
+#: Whether a value is or has a `None` that its annotation excludes.
+NoneCheck = Callable[[Any], bool]
 
+_ANNOTATION_ERRORS = (AttributeError, NameError, RuntimeError, SyntaxError, TypeError)
 _JSON_SCALARS = (type(None), bool, int, float, str)
 _JSON_ARRAYS = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
 _JSON_OBJECTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
@@ -56,7 +59,7 @@ class Conversion:
         #: Whether a decorator stands before the function, and may supply some of its arguments.
         self.is_decorated = hasattr(function, "__wrapped__")
         self._function = function
-        self._has_warned = False
+        self._has_warned = self._has_warned_of_none = False
 
     def parse(self, text: bytes) -> Any:
         """Parse a body. Only the arguments that are converted keep the markers of their unset fields."""
@@ -72,6 +75,8 @@ class Conversion:
 
     def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
         """Convert `BoundArguments.arguments`, or raise `TypeError`."""
+        if direction == "dump" and not self._has_warned_of_none:
+            self._warn_of_none(named)
         converted = dict(named)
         for name in self._converters.keys() & named.keys():
             kind, value = self.signature.parameters[name].kind, named[name]
@@ -106,6 +111,16 @@ class Conversion:
                 return converter.load(data)
         return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
 
+    def _warn_of_none(self, named: Mapping[str, Any]) -> None:
+        """An error would break the programs that rely on a `None` passing."""
+        for name, finds_none in self._none_checks.items():
+            if name in named and finds_none(named[name]):
+                self._has_warned_of_none = True
+                task = getattr(self._function, "__name__", self._function)
+                advice = "If it is the ID of a new row, flush the session first"
+                log.warning("task %s: the argument %r has a None that its annotation excludes. %s", task, name, advice)
+                return
+
     def _convert(self, direction: Direction, name: str, value: Any) -> Any:
         try:
             if direction == "dump":
@@ -130,23 +145,69 @@ class Conversion:
 
     @functools.cached_property
     def _converters(self) -> dict[str, Converter]:
+        return {name: found for name, each in self._annotations.items() if (found := _converter(each))}
+
+    @functools.cached_property
+    def _none_checks(self) -> dict[str, NoneCheck]:
+        """Those of the parameters that pydantic does not validate. A default of `None` allows that value."""
+        checks = {}
+        for name, parameter in self.signature.parameters.items():
+            if name in self._converters or parameter.default is None:
+                continue
+            if check := _none_check(self._annotations[name]):
+                is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+                checks[name] = functools.partial(_any_item, check) if is_variadic else check
+        return checks
+
+    @functools.cached_property
+    def _annotations(self) -> dict[str, Any]:
         annotations = {name: parameter.annotation for name, parameter in self.signature.parameters.items()}
         annotations["return"] = self.signature.return_annotation
         namespace = getattr(inspect.unwrap(self._function), "__globals__", {})
-        return {name: found for name, each in annotations.items() if (found := _converter(each, namespace))}
+        return {name: _resolve(each, namespace) for name, each in annotations.items()}
 
 
-def _converter(annotation: object, namespace: dict[str, Any]) -> Converter | None:
+def _resolve(annotation: object, namespace: dict[str, Any]) -> Any:
     try:
         holder: Any = types.SimpleNamespace(__annotations__={"value": annotation})
-        resolved = typing.get_type_hints(holder, namespace, include_extras=True)["value"]
-        if _is_json(resolved, frozenset()):
+        return typing.get_type_hints(holder, namespace, include_extras=True)["value"]
+    except _ANNOTATION_ERRORS:
+        return Any  # Its name exists only for type checkers.
+
+
+def _converter(annotation: Any) -> Converter | None:
+    try:
+        if _is_json(annotation, frozenset()):
             return None
         from ._models import Converter
 
-        return Converter(resolved)
-    except (AttributeError, NameError, RuntimeError, SyntaxError, TypeError):
-        return None  # Its name exists only for type checkers, or pydantic does not support the type.
+        return Converter(annotation)
+    except _ANNOTATION_ERRORS:
+        return None  # Pydantic does not support the type.
+
+
+def _none_check(annotation: Any) -> NoneCheck | None:
+    """Return the check for a JSON scalar, or for a list or dict of them. Other annotations may allow `None`."""
+    origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    if origin is typing.Annotated:
+        return _none_check(parts[0])
+    if supertype := getattr(origin, "__supertype__", None):
+        return _none_check(supertype)
+    if origin in (*_JSON_ARRAYS, *_JSON_OBJECTS):
+        item = _none_check(parts[-1]) if parts else None
+        return (lambda value: value is None or _any_item(item, value)) if item else _is_none
+    if origin in (typing.Union, types.UnionType):
+        return _is_none if all(map(_none_check, parts)) else None
+    return _is_none if origin in (bool, int, float, str) or (origin is Literal and None not in parts) else None
+
+
+def _is_none(value: object) -> bool:
+    return value is None
+
+
+def _any_item(check: NoneCheck, value: object) -> bool:
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, (list, tuple)) else ()
+    return any(map(check, items))
 
 
 def _is_json(annotation: Any, enclosing: frozenset[int]) -> bool:
