@@ -13,3 +13,14 @@ tests:
       - expr: count by (namespace, service) (ALERTS)
         eval_time: 5m
         exp_samples: [{ labels: '{namespace="jobs",service="disque"}', value: 2 }]
+
+  - name: a release alerts for the workers in its namespace
+    interval: 1m
+    input_series:
+      - { series: 'disque_build_info{namespace="jobs",service="disque"}', values: 1x5 }
+      - { series: 'disque_worker_outbox_oldest_row_age_seconds{namespace="jobs",service="shop"}', values: 90x5 }
+      - { series: 'disque_worker_outbox_oldest_row_age_seconds{namespace="staging",service="shop"}', values: 90x5 }
+    promql_expr_test:
+      - expr: count by (namespace, service) (ALERTS)
+        eval_time: 5m
+        exp_samples: [{ labels: '{namespace="jobs",service="shop"}', value: 1 }]

@@ -22,6 +22,14 @@ fn metrics_named_in(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
+/// Whether the supervisors of both packages export this metric.
+fn is_metric_of_workers(name: &str) -> bool {
+    name.strip_prefix("disque_worker_").is_some_and(|rest| {
+        read("clients/python/src/disque/_supervision/_health.py").contains(&format!("_family(\"{rest}\""))
+            && read("clients/node/src/processes/health.js").contains(&format!("family('{rest}'"))
+    })
+}
+
 #[test]
 fn dashboard_and_alerts_ask_for_metrics_that_exist() {
     let known: BTreeSet<String> = admin::metrics().map(|metric| metric.name.to_owned()).collect();
@@ -29,7 +37,7 @@ fn dashboard_and_alerts_ask_for_metrics_that_exist() {
         [("utils/monitoring/grafana-dashboard.json", 20), ("utils/monitoring/alerts.yml", 10)]
     {
         let named = metrics_named_in(&read(file));
-        let unknown: Vec<_> = named.difference(&known).collect();
+        let unknown: Vec<_> = named.difference(&known).filter(|name| !is_metric_of_workers(name)).collect();
         assert!(unknown.is_empty(), "{file} asks for {unknown:?}");
         assert!(named.len() >= at_least, "{file} names {named:?}");
     }

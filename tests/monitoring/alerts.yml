@@ -326,6 +326,25 @@ tests:
               summary: 2 nodes are down or cut off from the cluster.
               description: disque --cluster check names them. Remove a node that will not return with disque --cluster remove ID.
 
+  - name: an outbox is stuck if a row is old or no worker can read the table
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_worker_outbox_oldest_row_age_seconds{job="refused"}', values: 0+60x10 }
+      - { series: 'disque_worker_outbox_last_check_age_seconds{job="refused"}', values: 1x10 }
+      - { series: 'disque_worker_outbox_last_check_age_seconds{job="missing"}', values: 0+60x10 }
+      - { series: 'disque_worker_outbox_oldest_row_age_seconds{job="covered",instance="a"}', values: 0x10 }
+      - { series: 'disque_worker_outbox_last_check_age_seconds{job="covered",instance="a"}', values: 1x10 }
+      - { series: 'disque_worker_outbox_oldest_row_age_seconds{job="covered",instance="b"}', values: 0x10 }
+      - { series: 'disque_worker_outbox_last_check_age_seconds{job="covered",instance="b"}', values: 0+60x10 }
+      - { series: 'disque_worker_outbox_oldest_row_age_seconds{job="burst"}', values: 0x7 70 0x2 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="DisqueOutboxStuck",job="refused"}', value: 1 }
+          - { labels: '{alertname="DisqueOutboxStuck",job="missing"}', value: 1 }
+
   - name: a broken link is a partial partition, and no outage
     interval: 1m
     input_series:

@@ -252,6 +252,17 @@ groups:
           summary: "The oldest job in {{ $labels.queue }} was created {{ $value | humanizeDuration }} ago."
           description: "Either the workers cannot keep up, or a job keeps failing. QPEEK shows the job."
 
+      # These metrics come from disque-worker --health-port. Scrape the workers under another job name than the nodes.
+      - alert: DisqueOutboxStuck
+        expr: >
+          max by (job, namespace, service, cluster, env) (disque_worker_outbox_oldest_row_age_seconds) > 60
+          or min by (job, namespace, service, cluster, env) (disque_worker_outbox_last_check_age_seconds) > 60
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The outbox of {{ $labels.job }} has had an unsent row, or could not be read, for {{ $value | humanizeDuration }}."
+          description: "Committed tasks are not running. The workers' log lines with disque_outbox say why, and so does the table's column error."
+
       - alert: DisqueQueueGrows
         expr: >
           sum by (job, namespace, service, cluster, env, queue) (disque_queue_jobs{queue!="",queue!="celery.results"}) > 1000

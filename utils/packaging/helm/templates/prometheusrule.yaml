@@ -13,7 +13,9 @@ spec:
     {{- $limited := printf "${1}{namespace=%q,service=%q}" .Release.Namespace (include "disque.name" .) }}
     {{- range $groups }}
       {{- range .rules }}
-        {{- $_ := set . "expr" (regexReplaceAll `\b(up|disque_\w+|process_\w+)\b` .expr $limited | replace "}{" ",") }}
+        {{- /* Workers are no pods of the release, so their alerts cover its namespace. */}}
+        {{- $selector := contains "disque_worker_" .expr | ternary (printf "${1}{namespace=%q}" $.Release.Namespace) $limited }}
+        {{- $_ := set . "expr" (regexReplaceAll `\b(up|disque_\w+|process_\w+)\b` .expr $selector | replace "}{" ",") }}
       {{- end }}
     {{- end }}
   {{- end }}
