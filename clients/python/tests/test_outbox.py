@@ -105,6 +105,8 @@ class Enqueueing(OutboxTest):
             self.assertRaisesRegex(ValueError, "poll", Outbox, self.worker, self.engine, MetaData(), poll=poll)
         for engine in (create_async_engine("sqlite+aiosqlite://"), "sqlite://", Session()):
             self.assertRaisesRegex(TypeError, "Engine", Outbox, self.worker, engine, MetaData())
+        for schema in ("", 1, "a\0"):
+            self.assertRaisesRegex(ValueError, "schema", Outbox, self.worker, self.engine, MetaData(), schema=schema)
         mysql = create_engine("mysql://", module=mock.MagicMock(paramstyle="format"))
         self.assertRaisesRegex(ValueError, "not mysql", Outbox, self.worker, mysql, MetaData())
 
@@ -148,6 +150,17 @@ class Sending(OutboxTest):
         self.worker.stop()
         thread.join(PATIENCE)
         self.assertEqual(seen, [False, False])
+
+    def test_only_an_outbox_that_is_created_after_the_start_warns(self):
+        def create():
+            Outbox(self.worker, self.engine, MetaData())
+
+        self.worker.on_start(create)
+        self.worker.task(queue="late")(lambda: (create(), create(), self.worker.stop())[-1]).enqueue()
+        with self.assertLogs("disque", "WARNING") as logs:
+            (thread := threading.Thread(target=self.worker.run, daemon=True)).start()
+            thread.join(PATIENCE)
+        self.assertEqual([each.count("created after its worker") for each in logs.output], [1])
 
     def test_asyncio(self):
         async def main():

@@ -235,6 +235,22 @@ test('the constructor checks its arguments', () => {
     assert.throws(() => new Outbox(...args), TypeError);
 });
 
+test('only an outbox that is created after the start of its worker warns', async (t) => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+  const own = new Worker(server.address);
+  const warningsAfterCreation = () => {
+    new Outbox(own, pool);
+    return mock.calls.map(({ arguments: [, { code }] }) => code);
+  };
+  let early;
+  own.onStart(() => (early = warningsAfterCreation()));
+  const late = await own.task('create', warningsAfterCreation).enqueue();
+  const running = own.run();
+  const warnings = await late.result().finally(() => own.stop());
+  await running;
+  assert.deepEqual([early, warnings], [[], ['DISQUE_LATE_OUTBOX']]);
+});
+
 test('a delay counts from the call, not from the start of the transaction', () =>
   transaction(async (client) => {
     await outbox.enqueue(client, ship, { name: 'a' });

@@ -12,8 +12,8 @@ def database_server():
 
 @pytest.fixture(scope="session")
 def open_shop(database_server):
-    def open(kind, folder, cleanup):
+    def open(kind, folder, cleanup, **environment):
         url = f"sqlite:///{folder}/shop.db" if "sqlite" in kind else database_server.new_database()
-        return Shop(kind, url, start_cluster(cleanup, 3), folder, cleanup)
+        return Shop(kind, url, start_cluster(cleanup, 3), folder, cleanup, **environment)
 
     return open

@@ -49,7 +49,8 @@ if (process.argv[2] === 'serve') {
   });
   app.post('/flush', async (_, response) => response.end(await outbox.flush()));
   app.post('/migrate', async (_, response) => {
-    await pool.query(`${Outbox.schema}; CREATE TABLE IF NOT EXISTS orders (name text PRIMARY KEY)`);
+    if (!process.env.MIGRATED)
+      await pool.query(`${Outbox.schema}; CREATE TABLE IF NOT EXISTS orders (name text PRIMARY KEY)`);
     response.end();
   });
   app.listen(Number(process.argv[3]), '127.0.0.1');

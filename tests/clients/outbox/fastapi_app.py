@@ -3,6 +3,7 @@
 import asyncio
 import os
 import time
+import uuid
 from datetime import datetime
 
 import disque
@@ -26,8 +27,20 @@ class Order(Base):
     name: Mapped[str] = mapped_column(primary_key=True)
 
 
+#: The settings that an application needs behind PgBouncer in transaction mode.
+BEHIND_POOLER = {
+    "postgresql+psycopg": {"prepare_threshold": None},
+    "postgresql+asyncpg": {
+        "statement_cache_size": 0,
+        "prepared_statement_cache_size": 0,
+        "prepared_statement_name_func": lambda: f"__asyncpg_{uuid.uuid4()}__",
+    },
+}
+connect_args = BEHIND_POOLER.get(URL.partition(":")[0], {}) if os.environ.get("POOLER") else {}
 # With a single connection, a sender that kept it while sending would block all transactions.
-engine = (create_async_engine if IS_ASYNC else create_engine)(URL, pool_size=1, max_overflow=0)
+engine = (create_async_engine if IS_ASYNC else create_engine)(
+    URL, pool_size=1, max_overflow=0, connect_args=connect_args
+)
 worker = (disque.asyncio.Worker if "asyncio" in os.environ["KIND"] else disque.Worker)(NODES)
 outbox = None if os.environ.get("WITHOUT_OUTBOX") else Outbox(worker, engine, Base.metadata, poll=0.05)
 app = FastAPI()

@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import pathlib
+import re
 import signal
 import subprocess
 import sys
@@ -41,7 +42,9 @@ def frozen(nodes):
 
 
 class Shop:
-    def __init__(self, kind, url, nodes, folder, cleanup):
+    def __init__(self, kind, url, nodes, folder, cleanup, **environment):
+        """`environment` is for all its processes."""
+        self.environment = environment
         self.kind, self.url, self.nodes, self.folder, self.port = kind, url, nodes, folder, free_port()
         self.engine = sqlalchemy.create_engine(url.replace("postgresql:", "postgresql+psycopg:"), pool_pre_ping=True)
         self.disque = cleanup.enter_context(Disque(nodes[0].address))
@@ -56,7 +59,8 @@ class Shop:
         wait_until(self._has_migrated, "the web server is up")
 
     def start_workers(self, processes, *arguments, **environment):
-        node = ["node", NODE_PACKAGE / "src/processes/cli.js", "express_app.mjs"]
+        package = environment.get("DISQUE_NODE_PACKAGE", NODE_PACKAGE)
+        node = ["node", f"{package}/src/processes/cli.js", "express_app.mjs"]
         python = [pathlib.Path(sys.executable).with_name("disque-worker"), "fastapi_app:worker"]
         command = [*(node if self.kind == "node" else python), "--processes", str(processes), *arguments]
         count = len(self.lines("started")) + processes
@@ -117,6 +121,14 @@ class Shop:
     def lines(self, name):
         return (self.folder / name).read_text().splitlines() if (self.folder / name).exists() else []
 
+    def metrics(self):
+        """Return the outbox's metrics by the rest of their names. The workers need `--health-port 127.0.0.1:0`."""
+        port = re.search(r"served on 127.0.0.1:(\d+)", "\n".join(self.lines("worker.log")))[1]
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as connection:
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+        return {name: float(value) for name, value in re.findall(r"^disque_worker_outbox_(\S+) (.+)$", text, re.M)}
+
     def _has_migrated(self):
         assert self.web.poll() is None, "\n".join(self.lines("web.log"))
         with contextlib.suppress(ConnectionError):
@@ -124,7 +136,8 @@ class Shop:
             return True
 
     def _start(self, name, command, **environment):
-        url = f"{DRIVERS[self.kind]}:{self.url.partition(':')[2]}"
+        environment = self.environment | environment
+        url = f"{DRIVERS[self.kind]}:{environment.pop('DATABASE_URL', self.url).partition(':')[2]}"
         nodes = ",".join(node.address for node in self.nodes)
         own = {"KIND": self.kind, "DATABASE_URL": url, "NODES": nodes, "SHOP": str(self.folder), **environment}
         with (self.folder / f"{name}.log").open("a") as log:
