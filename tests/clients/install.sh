@@ -135,6 +135,10 @@ own_node_package() {
     (cd "$work/$1" && npm install --silent --no-save --no-package-lock "${@:3}" "@redis/client@$2") >&2
 }
 
+drizzle_kit() {
+    npm install --silent --no-save --no-package-lock --prefix .venv/drizzle $DRIZZLE_PACKAGES
+}
+
 newer_node() {
     [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
 }
@@ -185,8 +189,10 @@ install_our_packages() {
 
 install_extended() {
     own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
-    python_sets sqlmodel
+    python_sets sqlmodel alembic
     debian_packages postgresql postgresql
+    debian_packages pgbouncer pgbouncer
+    provide drizzle-kit "npm cannot install drizzle-kit" unless_current .venv/drizzle.sum "$DRIZZLE_PACKAGES" drizzle_kit
     provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0
