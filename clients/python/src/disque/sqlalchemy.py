@@ -91,11 +91,11 @@ class Outbox:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""
         _check_session(session, "enqueue")
         with self._new_row(task, args, kwargs) as row:
-            self._insert(_unscoped(session), row)
+            self._router.insert(session() if isinstance(session, scoped_session) else session, row)
 
     async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         _check_async_session(session, "enqueue")
-        await insert_in_turn(_unscoped(session), self._new_row(task, args, kwargs), self._insert)
+        await insert_in_turn(_unscoped(session), self._new_row(task, args, kwargs), self._router.insert)
 
     def flush(self, session: _Session | None = None) -> None:
         """Send rows until none is sendable, or another sender has the lock. Errors of the database are raised.
@@ -124,10 +124,6 @@ class Outbox:
             return await asyncio.to_thread(self.flush)
         driver = AsyncDriver(self._producer, self._engine, execute)
         await driver.run(self._flush(driver, table))
-
-    def _insert(self, session: Session | Connection, row: dict[str, str]) -> None:
-        table, arguments = self._router.route(session)
-        session.execute(table.insert, row, **arguments)
 
     @contextmanager
     def _new_row(self, task: Task[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Iterator[dict[str, str]]:

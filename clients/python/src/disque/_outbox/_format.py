@@ -17,6 +17,8 @@ from . import _limits
 VERSION = 1
 #: Seconds of its delay that a late row with `replace` keeps. Without them it would run before the next can replace it.
 REPLACE_SECONDS = 1.0
+#: `json.dumps` would build an encoder in each call.
+_to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class StoredJob(NamedTuple):
@@ -91,11 +93,12 @@ def encode(queue: str, body: str, options: Mapping[str, Any]) -> str:
         for name, value in options.items()
         if name in _OPTIONS and not isinstance(value, (Default, Fallback))
     }
-    _limits.check(stored)
+    if stored:
+        _limits.check(stored)
     job: dict[str, Any] = {"version": VERSION, "token": secrets.token_urlsafe(12), "body": body, "options": stored}
     if isinstance(body, CallbackBody):
         job["members"] = body.member_ids
-    return json.dumps(job, separators=(",", ":"))
+    return _to_json(job)
 
 
 def decode(text: str) -> StoredJob:

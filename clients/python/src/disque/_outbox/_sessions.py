@@ -27,20 +27,27 @@ class SessionRouter:
         #: The table that the sender reads.
         self.table = OutboxTable(sql.table(declared.name, *columns, schema=self._schema), engine.dialect.name)
         self._translated = OutboxTable(declared, engine.dialect.name)
-        self._is_schema_named = is_schema_named
-        self._has_found_table = self._has_warned = False
+        #: Whether all rows go to that table outside a capture, because its schema is named or it has taken a row.
+        self._is_settled = is_schema_named
+        self._has_warned = False
+
+    def insert(self, session: Session | sql.Connection, row: Mapping[str, str]) -> None:
+        table, arguments = self.route(session)
+        session.execute(table.insert, row, **arguments)
+        self._is_settled |= table is self.table and not _capture.active
 
     def route(self, session: Session | sql.Connection) -> tuple[OutboxTable, dict[str, Any]]:
         """Return the table for this session, and the keyword arguments of its `execute`."""
+        is_settled = self._is_settled and not _capture.active
         if not isinstance(session, Session):
-            return self._table_for(session), {}
+            return self.table if is_settled else self._table_for(session), {}
         # An application's own `get_bind` may look for the table of its metadata in the statement.
         arguments: dict[str, Any] = {"clause": self._translated.insert}
         if bind := self._choose_bind(session):
             arguments["bind"] = bind
         table = self.table
         # A sharded session, or a listener, chooses its bind only during `execute`.
-        if session.connection_callable is None:
+        if not is_settled and session.connection_callable is None:
             with suppress(UnboundExecutionError):
                 table = self._table_for(session.connection(dict(arguments)))
         return table, {"bind_arguments": arguments}
@@ -51,10 +58,7 @@ class SessionRouter:
         The database of a test may lack it, and so may one whose workers have an outbox for each tenant's schema.
         """
         schema = connection.schema_for_object(self._declared)
-        if schema == self._schema or (not _capture.active and (self._has_found_table or self._is_schema_named)):
-            return self.table
-        if connection.dialect.has_table(connection, self._declared.name, self._schema):
-            self._has_found_table |= not _capture.active
+        if schema == self._schema or connection.dialect.has_table(connection, self._declared.name, self._schema):
             return self.table
         if not (_capture.active or self._has_warned):
             self._has_warned = True
