@@ -166,6 +166,8 @@ export async function outboxes(pool: Pool) {
   const remind = worker.task('remind', () => {}, { schema: z.object({ at: z.date() }) });
   const tick = worker.task('tick', () => {});
   await outbox.enqueue(client, ship, { order: 17 }, { delay: 1, after: [ship.handle('id')] });
+  await pool.query(Outbox.schemaIn('jobs'));
+  await new Outbox(worker, pool, { schema: 'jobs' }).flush();
   await outbox.enqueue(client, remind, { at: new Date() });
   await outbox.enqueue({ sql: (parts, ...values) => client.query(parts.join('?'), values) }, tick);
   // @ts-expect-error The data has another type.
