@@ -51,6 +51,7 @@ final class Batch
      */
     public function prepare(array $bodies, Closure $options): void
     {
+        $this->connection->reviewSilentNodes();
         try {
             foreach (self::parts($bodies, $options) as $part) {
                 $attempt = fn (Socket $socket, Deadline $deadline): array => $this->store($part, $socket, $deadline);
@@ -145,17 +146,24 @@ final class Batch
     }
 
     /**
-     * Commits at one node, and returns whether all others have received that.
+     * Commits at one node, and returns whether that is enough: all others have received the commit, or this node has
+     * committed every job itself and a majority knows it.
      *
-     * ENQUEUE does not wait for them. But CANCEL KEY asks each of them for an unknown key, on the same links.
+     * ENQUEUE does not wait for the others. But CANCEL KEY asks each of them for an unknown key, on the same links.
      *
      * @param list<string> $command
      */
     private function enqueue(array $command, Socket $socket): bool
     {
-        $commands = [$command, ['CANCEL', 'KEY', $this->queue, 'disque-commit:' . bin2hex(random_bytes(8))]];
-        [$count, $confirmation] = $socket->pipeline($commands, new Deadline(Connection::REPLY_TIMEOUT));
-        return $count instanceof Refused ? throw $count : !$confirmation instanceof Refused;
+        $commands = [$command, ['CANCEL', 'KEY', $this->queue, 'disque-commit:' . bin2hex(random_bytes(8))], ['HELLO']];
+        [$count, $confirmation, $hello] = $socket->pipeline($commands, new Deadline(Connection::REPLY_TIMEOUT));
+        if (!$confirmation instanceof Refused || $count instanceof Refused) {
+            return $count instanceof Refused ? throw $count : true;
+        }
+        return $count === count($command) - 1
+            && preg_match('/^PARTIAL .* (\d+) nodes? did not answer/', $confirmation->getMessage(), $unanswered)
+            && is_array($hello)
+            && 2 * (int) $unanswered[1] < count(array_slice($hello, 2));
     }
 
     /** @param list<mixed> $replies */

@@ -29,7 +29,8 @@ final class Connection
     /** A node needs a few seconds to notice that it is cut off, and the others miss its acknowledgements meanwhile. */
     private const RECENT_SECONDS = 10;
     private const MOST_RECENT_JOBS = 10_000;
-    /** The priority that HELLO shows for a node that is being drained. */
+    /** The priorities that HELLO shows for a node that answers its peers, and for one that is being drained. */
+    private const NORMAL_PRIORITY = 1;
     private const LEAVING_PRIORITY = 100;
 
     /** @var array<int, string> this worker's name by its process ID, which changes at a fork */
@@ -136,6 +137,7 @@ final class Connection
             if (!$socket) {
                 continue;
             }
+            $late = $this->lateness();
             try {
                 $reply = $attempt($socket, $deadline);
                 $this->socket = $socket;
@@ -146,6 +148,7 @@ final class Connection
                     throw $error;
                 }
                 $failures[] = "{$socket->node->name}: {$error->getMessage()}";
+                $this->noteFailure($error, $late, $socket->node->name, $socket->peer);
                 $this->nodes->leave($socket);
                 $socket = null;
             }
@@ -154,22 +157,44 @@ final class Connection
     }
 
     /**
-     * Calls `$visit` once with each healthy node, and ignores the calls that fail.
+     * Calls `$visit` once with each healthy node, except those found silent before. Ignores the calls that fail.
      *
      * @param Closure(Socket): mixed $visit
      */
     public function atEachNode(Closure $visit): void
     {
         $timeout = $this->settings->probeTimeout;
-        foreach ($this->nodes->all() as [$address, $endpoint]) {
+        foreach ($this->nodes->responsive() as [$address, $endpoint]) {
+            $late = $this->lateness();
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, new Deadline($timeout));
                 if ($this->probe($socket, $address->credentials, new Deadline($timeout))) {
                     $visit($socket);
                 }
-            } catch (Refused | Unavailable) {
-                continue;
+            } catch (Refused | Unavailable $error) {
+                $this->noteFailure($error, $late, $endpoint);
             }
+        }
+    }
+
+    /** Lets `atEachNode` visit the silent nodes again if they are back. That costs no command unless there are any. */
+    public function reviewSilentNodes(): void
+    {
+        $this->nodes->reviewSilence(
+            fn (): bool => max(self::priorities($this->call(['HELLO']))) === self::NORMAL_PRIORITY,
+        );
+    }
+
+    /** Returns the time after which a failure of the next step is a timeout. A refused connection costs no wait. */
+    private function lateness(): Deadline
+    {
+        return new Deadline($this->settings->probeTimeout / 2);
+    }
+
+    private function noteFailure(Refused|Unavailable $error, Deadline $late, string ...$endpoints): void
+    {
+        if ($error instanceof Unavailable && $late->hasPassed()) {
+            $this->nodes->noteSilence(...$endpoints);
         }
     }
 
@@ -197,6 +222,7 @@ final class Connection
             if ($isOver()) {
                 return null;
             }
+            $late = $this->lateness();
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, $deadline->within($timeout));
                 if ($this->probe($socket, $address->credentials, $deadline->within($timeout))) {
@@ -206,6 +232,7 @@ final class Connection
                 $fallback ??= $socket;
             } catch (Refused | Unavailable $error) {
                 $failures[] = "$endpoint: {$error->getMessage()}";
+                $this->noteFailure($error, $late, $endpoint);
                 if ($error instanceof Refused && !$error->isTemporary()) {
                     $refusals[spl_object_id($address)] = $error;
                 }
@@ -239,8 +266,16 @@ final class Connection
             }
             return $refusal->startsWith('IDONTKNOW') ? false : throw $refusal;
         }
-        $priorities = array_column(array_slice($hello, 2), 3, 0);
-        return (int) ($priorities[$hello[1]] ?? 0) !== self::LEAVING_PRIORITY;
+        return (self::priorities($hello)[$hello[1]] ?? 0) !== self::LEAVING_PRIORITY;
+    }
+
+    /**
+     * @param list<mixed> $hello
+     * @return array<string, int> by node ID
+     */
+    private static function priorities(array $hello): array
+    {
+        return array_map(intval(...), array_column(array_slice($hello, 2), 3, 0));
     }
 
     private function acknowledgeRecentJobs(Socket $socket, Deadline $deadline): void

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Disque;
 
+use Closure;
 use Generator;
 
 /**
@@ -16,10 +17,15 @@ use Generator;
  */
 final class Nodes
 {
+    /** Seconds after which the other nodes have noticed a silent one, and HELLO shows that. */
+    private const DETECTION_SECONDS = 2;
+
     /** The index of the node in use, or else of the node to try first. */
     private int $current = 0;
     /** @var array<string, int> when the connection last left each name and each IP address, both with their port */
     private array $leftAt = [];
+    /** @var array<string, Deadline> the names and IP addresses that gave no answer, and when HELLO will show that */
+    private array $silent = [];
 
     /** @param non-empty-list<Address> $addresses */
     public function __construct(private readonly array $addresses)
@@ -46,11 +52,31 @@ final class Nodes
         }
     }
 
-    /** @return Generator<array{Address, string}> like `candidates`, but each IP address only once */
-    public function all(): Generator
+    /** @return Generator<array{Address, string}> like `candidates`, but each IP address only once, and no silent one */
+    public function responsive(): Generator
     {
         foreach ($this->addresses as $address) {
-            yield from $this->resolve($address) ?: [[$address, $address->name]];
+            $all = $this->resolve($address) ?: [[$address, $address->name]];
+            yield from array_filter($all, fn (array $each): bool => !isset($this->silent[$each[1]]));
+        }
+    }
+
+    /** Remembers that this process has waited in vain for these names or IP addresses. */
+    public function noteSilence(string ...$endpoints): void
+    {
+        $this->silent += array_fill_keys($endpoints, new Deadline(self::DETECTION_SECONDS));
+    }
+
+    /**
+     * Forgets the silent nodes once the cluster has them back.
+     *
+     * @param Closure(): bool $isClusterWhole
+     */
+    public function reviewSilence(Closure $isClusterWhole): void
+    {
+        $detected = array_filter($this->silent, fn (Deadline $detection): bool => $detection->hasPassed());
+        if ($detected && $isClusterWhole()) {
+            $this->silent = array_diff_key($this->silent, $detected);
         }
     }
 

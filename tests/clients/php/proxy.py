@@ -9,7 +9,7 @@ class Proxy:
     def __init__(self, port, listen=("127.0.0.1", 0), host="127.0.0.1"):
         self.listener, self.target = socket.create_server(listen), (host, port)
         self.address = "{}:{}".format(*self.listener.getsockname())
-        self.word, self.count = None, 0
+        self.word, self.count, self.connections = None, 0, 0
         threading.Thread(target=self.accept, daemon=True).start()
 
     def __enter__(self):
@@ -29,6 +29,7 @@ class Proxy:
                 threading.Thread(target=self.serve, args=(self.listener.accept()[0],), daemon=True).start()
 
     def serve(self, client):
+        self.connections += 1
         with contextlib.suppress(OSError), client, socket.create_connection(self.target) as server:
             threading.Thread(target=self.copy, args=(server, client), daemon=True).start()
             self.copy(client, server)

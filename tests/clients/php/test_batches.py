@@ -108,3 +108,35 @@ def test_a_pause_or_a_drain_just_before_the_commit_loses_no_job(laravel, nodes, 
     laravel.php(f"Queue::bulk({jobs(600)})")
     nodes[0].ask(*f"{command} {off}".split())
     assert take(nodes[1], 600) == list(range(1, 601))
+
+
+@pytest.mark.parametrize(("count", "silent", "waits"), [(3, [0], 1), (3, [1], 0), (5, [4], 0), (4, [1, 3], 1)])
+def test_a_process_waits_for_a_silent_node_at_most_once(laravel, cleanup, count, silent, waits):
+    nodes = start_cluster(cleanup, count)
+    proxies = {index: cleanup.enter_context(Proxy(nodes[index].port)) for index in silent}
+    laravel.use(url_of(*(proxies.get(index, node) for index, node in enumerate(nodes))), "probe_timeout=1&deadline=30")
+    for index in silent:
+        nodes[index].process.send_signal(signal.SIGSTOP)
+    wait_until(lambda: sum(row[3] != b"1" for row in nodes[2].ask("HELLO")[2:]) == len(silent), "that is noticed")
+    laravel.php("$batch = Bus::batch([new Job('0')])->dispatch()")
+    laravel.for_each(list(range(1, 40)), "$batch->add([new Job((string) $name)])")
+    assert [proxy.connections for proxy in proxies.values()] == [waits] * len(silent)
+    assert take(nodes[2], 40) == list(range(40))
+
+
+def test_a_commit_reaches_a_node_that_was_silent_before(laravel, cleanup):
+    first, second = start_cluster(cleanup, 2)
+    proxy = cleanup.enter_context(Proxy(second.port))
+    laravel.use(url_of(first, proxy), "probe_timeout=1")
+
+    def waits_in_the_next_batch():
+        before = proxy.connections
+        freezer = "fn (Illuminate\\Queue\\Events\\JobQueued $event) => posix_kill($GLOBALS['pid'], SIGSTOP)"
+        laravel.php(f"$GLOBALS['pid'] = {second.process.pid}; $app['events']->listen({freezer})")
+        laravel.php(f"Queue::bulk({jobs(1)})")
+        second.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: {row[3] for row in first.ask("HELLO")[2:]} == {b"1"}, "the node is back")
+        return proxy.connections > before
+
+    assert waits_in_the_next_batch()
+    wait_until(waits_in_the_next_batch, "the process tries the node again")
