@@ -6,6 +6,7 @@ import signal
 import pytest
 from applications import PhpError, fields, guide, url_of
 from processes import PATIENCE, wait_until
+from proxy import Proxy
 
 short = pytest.mark.short
 
@@ -76,6 +77,20 @@ def test_block_for_keeps_a_rate_limit_from_putting_the_worker_to_sleep(symfony, 
     symfony.dispatch(["a"] * 30)
     symfony.work("--sleep=600")
     symfony.wait_for(30)
+
+
+@short
+def test_block_for_on_an_empty_transport_does_not_hold_up_a_later_one(symfony, node):
+    symfony.dispatch(["a"] * 30)
+    symfony.use(url_of(node), "block_for=1")
+    with Proxy(node.port) as proxy:
+        proxy.before("TIMEOUT", 1000, None)
+        symfony.environment["FAILED_DSN"] = f"{url_of(proxy)}/urgent?block_for=1"
+        worker = symfony.start("bin/console", "messenger:consume", "failed", "async", "--limit=30")
+        assert (worker.wait(PATIENCE), len(symfony.runs()), 1000 - proxy.count) == (0, 30, 1)
+        symfony.dispatch(["b"])
+        symfony.start("bin/console", "messenger:consume", "failed", "async")
+        wait_until(lambda: len(symfony.runs()) == 31 and node.blocked_clients("urgent"), "the idle worker blocks again")
 
 
 @short

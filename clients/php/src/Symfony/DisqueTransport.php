@@ -27,6 +27,7 @@ use Symfony\Component\Messenger\Transport\Receiver\MessageCountAwareInterface;
 use Symfony\Component\Messenger\Transport\Serialization\SerializerInterface;
 use Symfony\Component\Messenger\Transport\TransportInterface;
 use Symfony\Component\Messenger\Worker;
+use WeakMap;
 
 /**
  * Messenger's transport on one queue. A job's body is a JSON object with the message's `body` and `headers`.
@@ -40,6 +41,9 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     protected const MAX_DELIVERIES = 3;
     /** In seconds. A signal does not interrupt a fetch, so a long `block_for` takes several. */
     private const LONGEST_FETCH = 1;
+
+    /** @var WeakMap<object, int|null>|null by worker, the transport of its last message, until that is empty */
+    private static ?WeakMap $busy = null;
 
     protected readonly Jobs $jobs;
     private readonly string $queue;
@@ -71,10 +75,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     public function get(): iterable
     {
         return self::translateErrors(function (): array {
-            $end = new Deadline($this->blockFor);
-            do {
-                $delivery = $this->jobs->fetch([$this->queue], min(self::LONGEST_FETCH, $end->secondsLeft()));
-            } while (!$delivery && !$end->hasPassed() && !self::isStopping());
+            $delivery = $this->fetch();
             return $delivery ? [$this->decode($delivery)] : [];
         });
     }
@@ -107,6 +108,22 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     {
         return $envelope->last(DisqueReceivedStamp::class)?->delivery
             ?? throw new LogicException('The message was not received from disque.');
+    }
+
+    /** Blocks only while the worker's other transports are idle, because it asks this one before each message. */
+    private function fetch(): ?Delivery
+    {
+        self::$busy ??= new WeakMap();
+        $worker = CallStack::find(Worker::class) ?? $this;
+        $isOtherBusy = (self::$busy[$worker] ?? spl_object_id($this)) !== spl_object_id($this);
+        $end = new Deadline($isOtherBusy ? 0 : $this->blockFor);
+        do {
+            $delivery = $this->jobs->fetch([$this->queue], min(self::LONGEST_FETCH, $end->secondsLeft()));
+        } while (!$delivery && !$end->hasPassed() && !self::isStopping());
+        if ($delivery || !$isOtherBusy) {
+            self::$busy[$worker] = $delivery ? spl_object_id($this) : null;
+        }
+        return $delivery;
     }
 
     /** Returns the failure for which the worker sends this message again, or to the failure transport, if it does. */
