@@ -5,6 +5,7 @@ import time
 import pytest
 from applications import PhpError, fields, guide, url_of
 from processes import PATIENCE, wait_until
+from proxy import Proxy
 
 pytestmark = pytest.mark.short
 # After an empty round, a worker with this option sleeps for longer than a test waits.
@@ -190,3 +191,15 @@ def test_a_prefix_is_applied_once_through_releases_and_queue_retry(laravel, node
     laravel.artisan("queue:retry", "all")
     assert (laravel.runs()[0]["queue"], node.ask("QLEN", "shop.default")) == ("default", 1)
     assert laravel.php("return [Queue::clear('default'), Queue::size()]") == [1, 0]
+
+
+def test_the_next_step_of_a_chain_replaces_the_finished_one(laravel, node):
+    """`WorkerState` recognizes that dispatch by the name of a protected method, which Laravel may change."""
+    method = r"Illuminate\Queue\CallQueuedHandler::class, 'ensureNextJobInChainIsDispatched'"
+    assert laravel.php(f"return method_exists({method})")
+    laravel.php("Bus::chain([new Job('a'), new Job('b')])->dispatch()")
+    with Proxy(node.port) as proxy:
+        proxy.before("\r\nTHEN\r\n", 10, None)
+        laravel.use(url_of(proxy))
+        laravel.artisan("queue:work", "--max-jobs=2")
+        assert (laravel.names(), 10 - proxy.count) == (["a", "b"], 1)

@@ -25,6 +25,8 @@ final class WorkerState
     /**
      * Returns the job that has run, if the current dispatch is the next step of its chain. A member of a batch does not
      * count, because Laravel has yet to record its success.
+     *
+     * Laravel raises no event between a job's end and that dispatch, so this looks for the method that makes it.
      */
     public static function finishedStep(): ?DisqueJob
     {
