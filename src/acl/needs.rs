@@ -59,7 +59,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::Worker(WorkerRequest::Enqueue { ids } | WorkerRequest::Nack { ids, .. })
         | Request::Dequeue { ids } => jobs(ids, Right::Read),
         Request::Worker(WorkerRequest::Fenced(fenced, ..)) => see(Need::Job(fenced.id, Right::Read)),
-        Request::Cancel { ids } => jobs(ids, Right::Write),
+        Request::Cancel { ids } | Request::Worker(WorkerRequest::Commit { ids }) => jobs(ids, Right::Write),
         Request::Worker(WorkerRequest::Working { id, .. }) | Request::Query(Query::Show { id, .. }) => {
             id.iter().for_each(|id| see(Need::Job(*id, Right::Read)));
         }

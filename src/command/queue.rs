@@ -47,14 +47,23 @@ pub(super) const ENQUEUE: CommandSpec = CommandSpec {
     name: "enqueue",
     flags: Flags::WRITE.union(Flags::DRAINS).union(Flags::FAST),
     summary: "Queues delayed, leased, retrying or prepared jobs now.",
-    options: &[IN_FORM],
+    options: &[PREPARED, IN_FORM],
     runs: Runs::InEngine(parse_enqueue),
     ..ID_LIST_BASE
 };
 
+const PREPARED: ArgDoc = ArgDoc {
+    token: Some("PREPARED"),
+    ..ArgDoc::optional("prepared", ArgType::Flag, "only commit: skip the jobs that are not prepared")
+};
+
 fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
+    let last = args.len() - 1;
     match bulk::parse(&args, Order::Queue)? {
         Some(request) => Ok(request),
+        None if args.at(last).eq_ignore_ascii_case(b"PREPARED") => {
+            Ok(Request::Worker(WorkerRequest::Commit { ids: arguments::job_ids(args.truncated(last))? }))
+        }
         None => Ok(Request::Worker(WorkerRequest::Enqueue { ids: arguments::job_ids(args)? })),
     }
 }

@@ -90,6 +90,7 @@ fn show(request: &Request<'_>) -> String {
         Request::FastAck { ids } => format!("FastAck {{ ids: {} }}", list(ids)),
         Request::DelJob { ids } => format!("DelJob {{ ids: {} }}", list(ids)),
         Request::Worker(WorkerRequest::Enqueue { ids }) => format!("Enqueue {{ ids: {} }}", list(ids)),
+        Request::Worker(WorkerRequest::Commit { ids }) => format!("Commit {{ ids: {} }}", list(ids)),
         Request::Worker(WorkerRequest::Nack { ids, failure: Failure { delay, reason, dead }, .. }) => {
             format!(
                 "Nack {{ ids: {}, failure: {:?} {:?} {dead} }}",

@@ -119,3 +119,21 @@ fn a_job_passes_its_key_on_to_a_prepared_successor_whatever_its_window() {
         assert_eq!(net.take(0, "q"), Some(next));
     }
 }
+
+#[test]
+fn a_commit_with_prepared_is_safe_to_repeat_at_each_node_and_a_plain_enqueue_then_requeues() {
+    let mut net = Net::cluster(5);
+    let job = net.add_job(0, "ADDJOB q x 0 REPLICATE 3 PREPARED 1m ATTR disque-commit prepared");
+    let commit_everywhere = |net: &mut Net| {
+        for node in (0..5).rev() {
+            net.call(node, &format!("ENQUEUE {job} PREPARED"));
+        }
+        net.run(Millis(100));
+    };
+    commit_everywhere(&mut net);
+    assert_eq!(net.take(0, "q").as_ref(), Some(&job));
+    commit_everywhere(&mut net);
+    assert_eq!(net.take(0, "q"), None);
+    assert_eq!(net.call(0, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.take(0, "q"), Some(job));
+}

@@ -193,7 +193,8 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
             CoreRequest::Hello => Request::Hello,
             CoreRequest::Cluster(value) => Request::Cluster(value),
             CoreRequest::FlushAll => Request::FlushAll,
-            CoreRequest::Queue(
+            CoreRequest::Worker(WorkerRequest::Commit { .. })
+            | CoreRequest::Queue(
                 QueueRequest::PauseFor { .. }
                 | QueueRequest::ReleaseKeys { .. }
                 | QueueRequest::AskPages(_)

@@ -12,13 +12,32 @@ use crate::engine::local::Local;
 use crate::engine::replication::handoff;
 use crate::engine::replication::responsibility::is_first_of;
 use crate::engine::store::{Cause, Phase, Store};
-use crate::types::extras::COMMITTED;
+use crate::types::extras::{ATTRIBUTES, COMMITTED, Pairs};
 use crate::types::{EndReason, JobId};
 
-/// Whether a prepared job was already committed. A repeated commit must not take the job from its worker or cut its
-/// delay short.
-pub(super) fn is_committed(store: &Store, id: &JobId) -> bool {
-    store.jobs.find(id).is_some_and(|index| store.jobs.extras_at(index).get(COMMITTED).is_some())
+/// The attribute by which a producer declares that it commits the job only with `ENQUEUE … PREPARED`.
+const COMMIT_ATTRIBUTE: (&[u8], &[u8]) = (b"disque-commit", b"prepared");
+
+/// The jobs that an ENQUEUE acts on. A repeated commit must not take a job from its worker or cut its delay short.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope {
+    /// All but the committed jobs for which the command may be a repeated commit.
+    Any,
+    Prepared,
+}
+
+impl Scope {
+    pub(super) fn includes(self, store: &Store, id: &JobId) -> bool {
+        match self {
+            Scope::Prepared => is_prepared(store, id),
+            Scope::Any => store.jobs.find(id).is_none_or(|index| {
+                let extras = store.jobs.extras_at(index);
+                extras.get(COMMITTED).is_none()
+                    || Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default())
+                        .any(|pair| pair == COMMIT_ATTRIBUTE)
+            }),
+        }
+    }
 }
 
 /// Queues or commits a job that this node holds, and returns whether it did, or `None` while the job's key is being
@@ -27,10 +46,11 @@ pub(super) fn is_committed(store: &Store, id: &JobId) -> bool {
 pub(super) fn enqueue(
     cx: &mut Context<'_>,
     id: &JobId,
+    scope: Scope,
     client: Option<ClientId>,
     has_arrived: bool,
 ) -> Option<bool> {
-    let Some(index) = cx.local.store.jobs.find(id).filter(|_| !is_committed(&cx.local.store, id)) else {
+    let Some(index) = cx.local.store.jobs.find(id).filter(|_| scope.includes(&cx.local.store, id)) else {
         return Some(false);
     };
     let phase = cx.local.store.jobs[index].phase;
@@ -116,7 +136,7 @@ impl JobCommands {
                         *id,
                     );
             if is_mine && job.phase != Phase::Replicating && is_prepared(&local.store, id) {
-                self.submit(cx, *id, Caller::Nobody, Act::Enqueue);
+                self.submit(cx, *id, Caller::Nobody, Act::Enqueue(Scope::Prepared));
             }
         }
     }

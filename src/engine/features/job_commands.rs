@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use super::commits::Scope;
 use super::fencing::{self, Options, WorkerCommand};
 use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedThen;
@@ -24,7 +25,7 @@ use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
 /// What a command does to one job.
 #[derive(Debug)]
 pub(super) enum Act {
-    Enqueue,
+    Enqueue(Scope),
     /// Commits a prepared job whose key has been claimed.
     Commit,
     Worker(WorkerCommand),
@@ -146,14 +147,14 @@ impl JobCommands {
     }
 
     /// Handles ENQUEUE. Replies with the number of jobs that were queued or committed.
-    pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>) {
+    fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>, scope: Scope) {
         commits::commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let mut tally = Tally::default();
-        for id in job_ids(ids).filter(|id| !commits::is_committed(&cx.local.store, id)).collect::<Vec<_>>() {
+        for id in job_ids(ids).filter(|id| scope.includes(&cx.local.store, id)).collect::<Vec<_>>() {
             // The outer `None` means that the job is being acquired, and the inner one that its key is being claimed.
-            let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, Some(client), false));
+            let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, scope, Some(client), false));
             if result.is_none() {
-                self.park(id, Caller::Counting(client), Act::Enqueue);
+                self.park(id, Caller::Counting(client), Act::Enqueue(scope));
             }
             match result.flatten() {
                 Some(is_queued) => tally.count += i64::from(is_queued),
@@ -201,8 +202,8 @@ impl JobCommands {
         let client =
             if let Caller::Client(client) | Caller::Counting(client) = caller { Some(client) } else { None };
         let reply = match act {
-            Act::Enqueue => {
-                commits::enqueue(cx, &id, client, true).map(|is_queued| Reply::Int(is_queued.into()))
+            Act::Enqueue(scope) => {
+                commits::enqueue(cx, &id, scope, client, true).map(|is_queued| Reply::Int(is_queued.into()))
             }
             Act::Commit => Some(Reply::Int(commits::commit(cx, &id).into())),
             Act::Worker(command) => Some(command.run(cx, id)),
@@ -247,7 +248,8 @@ impl FeatureSet {
     pub(crate) fn job_command(&mut self, cx: &mut Context<'_>, client: ClientId, request: WorkerRequest<'_>) {
         let commands = &mut self.commands;
         match request {
-            WorkerRequest::Enqueue { ids } => commands.enqueue(cx, client, ids),
+            WorkerRequest::Enqueue { ids } => commands.enqueue(cx, client, ids, Scope::Any),
+            WorkerRequest::Commit { ids } => commands.enqueue(cx, client, ids, Scope::Prepared),
             WorkerRequest::Nack { ids, failure, attempt } => commands.nack(cx, client, ids, failure, attempt),
             WorkerRequest::Working { id, lease, progress } => {
                 commands.working(cx, client, id, lease, progress.as_deref())

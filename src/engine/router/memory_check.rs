@@ -77,7 +77,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         Request::AckJob { result: None, .. }
         | Request::FastAck { .. }
         | Request::DelJob { .. }
-        | Request::Worker(WorkerRequest::Enqueue { .. })
+        | Request::Worker(WorkerRequest::Enqueue { .. } | WorkerRequest::Commit { .. })
         | Request::Dequeue { .. }
         | Request::Cancel { .. }
         | Request::Queue(QueueRequest::QPurge { .. } | QueueRequest::ReleaseKeys { .. })

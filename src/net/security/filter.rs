@@ -22,6 +22,7 @@ pub(super) fn without_unknown_jobs<'a>(
         | Request::FastAck { ids }
         | Request::DelJob { ids }
         | Request::Worker(WorkerRequest::Enqueue { ids } | WorkerRequest::Nack { ids, .. })
+        | Request::Worker(WorkerRequest::Commit { ids })
         | Request::Dequeue { ids }
         | Request::Cancel { ids } => {
             *ids = ids.filtered(spans, |id| !JobId::parse(id).is_ok_and(|id| is_unknown(&id)));

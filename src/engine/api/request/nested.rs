@@ -27,6 +27,11 @@ pub enum WorkerRequest<'a> {
         /// The jobs.
         ids: ArgList<'a>,
     },
+    /// ENQUEUE … PREPARED: commits those of the jobs that are prepared.
+    Commit {
+        /// The jobs.
+        ids: ArgList<'a>,
+    },
     /// NACK: returns jobs that a worker has failed to process.
     Nack {
         /// The jobs.

@@ -241,6 +241,11 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::FastAck { ids } => on_ids("FASTACK", ids),
         Request::DelJob { ids } => on_ids("DELJOB", ids),
         Request::Worker(WorkerRequest::Enqueue { ids }) => on_ids("ENQUEUE", ids),
+        Request::Worker(WorkerRequest::Commit { ids }) => {
+            let mut words = on_ids("ENQUEUE", ids);
+            words.option("PREPARED", Some(""));
+            words
+        }
         Request::Worker(WorkerRequest::Nack { ids, failure, attempt }) => {
             with_failure(on_ids("NACK", ids), failure, *attempt)
         }
