@@ -23,6 +23,8 @@ final class Batch
     /** The most IDs in one command, which is also the server's limit for a batch. */
     private const MOST_IDS = 10_000;
     private const FIRST_STATUS_CHECK = '5m';
+    /** Tells the server that every commit has the option PREPARED, so that a plain ENQUEUE may run the job early. */
+    private const COMMIT_ATTRIBUTE = ['ATTR', 'disque-commit', 'prepared'];
     /** Seconds in which a node takes over the jobs of a silent one. */
     private const TAKEOVER_TIMEOUT = 8;
 
@@ -76,11 +78,10 @@ final class Batch
         $timeout = max(Connection::WORKER_DEADLINE, $this->connection->dispatchTimeout());
         try {
             foreach (array_chunk($all, self::MOST_IDS) as $ids) {
-                $command = ['ENQUEUE', ...$ids];
-                if (!$this->connection->repeat(fn (Socket $node): bool => $this->enqueue($command, $node), $timeout)) {
+                if (!$this->connection->repeat(fn (Socket $node): bool => $this->enqueue($ids, $node), $timeout)) {
                     // The node may be cut off, and its commit would be lost with it.
                     $this->connection->atEachNode(
-                        fn (Socket $node): mixed => $node->call($command, new Deadline(self::TAKEOVER_TIMEOUT)),
+                        fn (Socket $node): array => self::sendCommit($ids, [], $node, self::TAKEOVER_TIMEOUT),
                     );
                 }
             }
@@ -130,7 +131,7 @@ final class Batch
     private function store(array $part, Socket $socket, Deadline $deadline): array
     {
         $timeout = AddRequest::replicationTimeout($deadline);
-        $common = [(int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK];
+        $common = [(int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK, ...self::COMMIT_ATTRIBUTE];
         $single = fn (array $job): array => ['ADDJOB', $this->queue, $job['body'], ...$common, ...$job['options']];
         $commands = array_filter($part, fn (array $job): bool => $job['options'] !== $part[0]['options'])
             ? array_map($single, $part)
@@ -151,19 +152,37 @@ final class Batch
      *
      * ENQUEUE does not wait for the others. But CANCEL KEY asks each of them for an unknown key, on the same links.
      *
-     * @param list<string> $command
+     * @param list<string> $ids
      */
-    private function enqueue(array $command, Socket $socket): bool
+    private function enqueue(array $ids, Socket $socket): bool
     {
-        $commands = [$command, ['CANCEL', 'KEY', $this->queue, 'disque-commit:' . bin2hex(random_bytes(8))], ['HELLO']];
-        [$count, $confirmation, $hello] = $socket->pipeline($commands, new Deadline(Connection::REPLY_TIMEOUT));
-        if (!$confirmation instanceof Refused || $count instanceof Refused) {
-            return $count instanceof Refused ? throw $count : true;
+        $checks = [['CANCEL', 'KEY', $this->queue, 'disque-commit:' . bin2hex(random_bytes(8))], ['HELLO']];
+        [$count, $confirmation, $hello] = self::sendCommit($ids, $checks, $socket, Connection::REPLY_TIMEOUT);
+        if (!$confirmation instanceof Refused) {
+            return true;
         }
-        return $count === count($command) - 1
+        return $count === count($ids)
             && preg_match('/^PARTIAL .* (\d+) nodes? did not answer/', $confirmation->getMessage(), $unanswered)
             && is_array($hello)
             && 2 * (int) $unanswered[1] < count(array_slice($hello, 2));
+    }
+
+    /**
+     * Sends ENQUEUE and then the commands in `$after`, and returns all replies.
+     *
+     * A node before 0.11.0 refuses PREPARED as a job ID. There, a plain ENQUEUE is safe to repeat.
+     *
+     * @param list<string> $ids
+     * @param list<list<string>> $after
+     * @return list<mixed>
+     */
+    private static function sendCommit(array $ids, array $after, Socket $socket, float $timeout): array
+    {
+        $replies = $socket->pipeline([['ENQUEUE', ...$ids, 'PREPARED'], ...$after], new Deadline($timeout));
+        if ($replies[0] instanceof Refused && $replies[0]->startsWith('BADID')) {
+            $replies = $socket->pipeline([['ENQUEUE', ...$ids], ...$after], new Deadline($timeout));
+        }
+        return $replies[0] instanceof Refused ? throw $replies[0] : $replies;
     }
 
     /** @param list<mixed> $replies */

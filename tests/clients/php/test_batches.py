@@ -140,3 +140,28 @@ def test_a_commit_reaches_a_node_that_was_silent_before(laravel, cleanup):
 
     assert waits_in_the_next_batch()
     wait_until(waits_in_the_next_batch, "the process tries the node again")
+
+
+@pytest.mark.short
+def test_enqueue_runs_a_delayed_or_leased_job_of_a_batch(laravel, node):
+    laravel.php(f"Queue::bulk({jobs(1, '3600')})")
+    [job] = node.unfinished("default")
+    for _ in range(2):
+        assert node.ask("ENQUEUE", job) == 1
+        assert laravel.php("return Queue::pop()->getJobId()") == job.decode()
+
+
+def test_a_repeated_commit_neither_delivers_a_job_twice_nor_shortens_its_delay(laravel, node, cleanup):
+    """The first commit takes effect, a worker fetches a job, and the reply is lost."""
+    proxy = cleanup.enter_context(Proxy(node.port))
+
+    def commit_and_disconnect():
+        assert node.ask("ENQUEUE", *node.unfinished("default"), "PREPARED") == 2
+        assert len(node.ask("GETJOB", "COUNT", 2, "FROM", "default")) == 1
+        node.ask("CLIENT", "KILL", "TYPE", "normal")
+
+    proxy.before("disque-commit:", 1, commit_and_disconnect)
+    laravel.use(url_of(proxy))
+    laravel.php(f"Queue::bulk({jobs(2, '$n > 1 ? 3600 : 0')})")
+    totals = fields(node.ask("QSTAT", "default", "GLOBAL"))
+    assert (proxy.count, totals["len"], totals["in-flight"], totals["delayed"]) == (-1, 0, 1, 1)
