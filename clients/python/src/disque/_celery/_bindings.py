@@ -69,9 +69,14 @@ class Bindings:
                 log.warning("other processes must declare the queue %s themselves: %s", route.queue, error)
 
     def add_transient(self, route: Route) -> None:
+        """Waits for no node that is known to be silent. That one gets the announcement in the background."""
         self._announced.setdefault(route, {})
-        reached = sum(self._announce(route, node) for node in self.disque._core.pool.topology.members())
-        self._share(route, reached)
+        topology = self.disque._core.pool.topology
+        silent = {node.address for node in topology.nodes if 1 < node.priority < 100}
+        nodes = [node for node in topology.members() if node not in silent] or [None]
+        self._share(route, sum(self._announce(route, node) for node in nodes))
+        if silent:
+            self.announce_soon()
 
     def remove(self, route: Route) -> None:
         self._cache.pop(route.exchange, None)

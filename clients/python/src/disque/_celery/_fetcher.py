@@ -67,7 +67,7 @@ class Fetcher:
         words = ["GETJOB", *options, "FROM", *queues]
         request = Request(words, WAIT + self._pool.reply_timeout)
         with suppress(DisqueError):  # The GETJOB meets an outage too.
-            self._disque._run(_reach.move_if_due(self._pool))
+            self._disque._run(_reach.move_if_due(self._pool, skips_silent=True))
         if self._link and (self._pool.needs_refresh(self._link) or self._pool.is_outdated(self._link)):
             self._pool.release(self._detach())
         while self._request is None:

@@ -26,14 +26,17 @@ LONGEST_COMPARISON = 2 * SILENCE
 RECOVERY = 5.0
 
 
-def move_if_due(pool: Pool) -> Call[None]:
-    """Compare the nodes' views, unless that was just done. Raises `Unreachable` if there is no node at all."""
+def move_if_due(pool: Pool, *, skips_silent: bool = False) -> Call[None]:
+    """Compare the nodes' views, unless that was just done. Raises `Unreachable` if there is no node at all.
+
+    `skips_silent`: while the current node reaches half of the members, ask only those, and so wait for no silent one.
+    """
     topology = pool.topology
     if time.monotonic() < topology.next_comparison or len(topology.known()) < 2:
         return
     topology.next_comparison = topology.comparing_until = time.monotonic() + LONGEST_COMPARISON
     try:
-        yield from _compare(pool)
+        yield from _compare(pool, skips_silent)
     finally:
         topology.next_comparison, topology.comparing_until = time.monotonic() + INTERVAL, 0.0
 
@@ -52,18 +55,21 @@ def was_admitted(refusal: Refused) -> bool:
     return str(refusal).startswith(("NOREPL Timeout", "NOREPL job removed"))
 
 
-def _compare(pool: Pool) -> Call[None]:
+def _compare(pool: Pool, skips_silent: bool) -> Call[None]:
     """It goes on after the caller's deadline, which a NOREPL may have used up, or the client would never move."""
     topology = pool.topology
     if (current := (yield from _ask(pool, None, _deadline.current.get()))) is None:
         return
-    best = current
+    best, heard = current, {node.id for node in current.nodes if node.priority == 1}
+    asks_all = not (skips_silent and 1 < len(current.nodes) <= 2 * current.reach)
     for address, id in topology.known().items():
         if best.is_complete:
             break
         # A node that has failed may be back if the current one hears it, or hears nobody and so cannot tell.
-        may_be_back = current.reach <= 1 or any(node.id == id and node.priority == 1 for node in current.nodes)
+        may_be_back = current.reach <= 1 or id in heard
         if id == current.id or topology.is_avoided(address, RECOVERY if may_be_back else AVOID_FOR):
+            continue
+        if not (asks_all or id in heard):
             continue
         with suppress(DisqueError):
             view = yield from _ask(pool, address, Deadline(SILENCE))
