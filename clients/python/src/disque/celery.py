@@ -113,13 +113,14 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
         with self.disque._core.deadline_of_add(replication_timeout(self.disque)):
             self._publish(message, exchange, routing_key)
+        # Only now, because workers would go on starting the tasks while many revocations are recorded.
+        if exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply."):
+            self.revocations.record(message)
 
     def _publish(self, message: Message, exchange: str, routing_key: str) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         if not exchange:
             return self._put(routing_key, message)
-        if exchange.endswith(".pidbox") and not exchange.startswith("reply."):
-            self.revocations.record(message)
         kind = self.typeof(exchange).type
         queues = self._route(exchange, routing_key, 0 if kind == "fanout" else FRESH)
         # Events are frequent and often have no listener, so they do not look again.

@@ -11,13 +11,18 @@ from typing import Any
 from kombu import serialization
 from kombu.utils import json
 
-from .._connection._protocol import to_fields
+from .._client._options import AddOptions, milliseconds, option_words
+from .._connection._deadline import Deadline
+from .._connection._protocol import Request, Word, to_fields
 from ..client import Disque
 from ..errors import AccessDenied, DisqueError
 from ..jobs import Job
-from ._cluster import log
+from ._cluster import log, replication_timeout
 
 Message = dict[str, Any]
+
+#: Most records of revocations in one round trip.
+PIPELINE = 500
 
 
 def decode(job: Job) -> Message:
@@ -80,12 +85,26 @@ class Revocations:
         command = outgoing_payload(control_message)
         if command.get("method") != "revoke" or command.get("destination") or command.get("pattern"):
             return
-        ids = command["arguments"]["task_id"]
+        ids = command["arguments"].get("task_id") or []
+        keys = [str(id) for id in (ids if isinstance(ids, (list, tuple, set)) else [ids])]
         try:
-            for id in ids if isinstance(ids, (list, tuple, set)) else [ids]:
-                self._disque.add(self._queue, "", key=str(id), replace=True, delay=self._ttl, ttl=self._ttl + 1)
+            for start in range(0, len(keys), PIPELINE):
+                self._add_records(keys[start : start + PIPELINE])
         except DisqueError as error:
             log.warning("only the running workers know of this revocation: %s", error)
+
+    def _add_records(self, keys: list[str]) -> None:
+        """Add them in one pipeline. A record that fails there is added again singly, which can change the node."""
+        disque, timeout = self._disque, replication_timeout(self._disque)
+        options: AddOptions = {"replace": True, "delay": self._ttl, "ttl": self._ttl + 1}
+        words: list[Word] = ["ADDJOB", self._queue, "", milliseconds(timeout), *option_words(**options)]
+        limit, deadline = timeout + disque._core.pool.reply_timeout, Deadline(2 * timeout)
+        requests = [Request([*words, "DEDUP", key], limit, deadline, is_repeatable=True) for key in keys]
+        disque._run(disque._core.pool.exchange(requests))
+        for key, request in zip(keys, requests, strict=True):
+            if request.error:
+                options["key"] = key
+                disque.add(self._queue, "", timeout=timeout, **options)
 
     def apply(self, job: Job, message: Message) -> None:
         """If a delayed task was revoked, tell this worker, which then discards it in Celery's usual way."""
