@@ -28,10 +28,13 @@ from ._client import _resending
 from ._connection import _fork, _urls
 from ._celery._bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery._cluster import log, open_client, replication_timeout
+from ._celery._control import ControlQueues
 from ._celery_errors import operational_errors
 from ._celery._fetcher import WAIT, Fetcher
 from ._celery._leases import Leases, is_shutting_down, pooled_tasks, running_tasks, survivors
 from ._celery._messages import Message, Revocations
+from ._celery._threads import Threads
+from ._celery._wakeup import Wakeup
 from ._connection._pool import process_name
 from ._connection._protocol import ConnectionFailed
 from .client import Disque
@@ -40,6 +43,8 @@ from .jobs import Job
 
 #: Most messages that are fetched at once.
 BATCH = 100
+#: Seconds after which the rest of a batch waits for the next iteration of the event loop.
+TIME_SLICE = 0.01
 #: Kombu's `delivery_mode` of a message that need not be stored.
 TRANSIENT = 1
 
@@ -101,6 +106,7 @@ class Channel(virtual.Channel):
         # Celery acknowledges running tasks on their channel even after it has closed, when `connection` is gone.
         self.disque = connection.disque
         self.leases = connection.leases
+        self.control = connection.control
         self.prefix = self.global_keyprefix or ""
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
         self.revocations = Revocations(self.disque, self.prefix, self.ttl)
@@ -167,10 +173,16 @@ class Channel(virtual.Channel):
             self.connection.transient[queue] = ttl and max(ttl, FORGET_AFTER)
 
     def _binding(self, exchange: str, routing_key: str, queue: str) -> Route:
-        return Route(exchange, self.typeof(exchange).type, routing_key or "", queue, self.connection.transient.get(queue))
+        name = self.control.name_of(queue)
+        return Route(exchange, self.typeof(exchange).type, routing_key or "", name, self.connection.transient.get(queue))
+
+    def _server_name(self, queue: str) -> str:
+        return self.prefix + self.control.name_of(queue)
 
     @operational_errors()
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
+        if queue in self.connection.transient and self.typeof(exchange).type == "fanout":
+            self.control.note_binding(queue, exchange)
         route = self._binding(exchange, routing_key, queue)
         try:
             if queue in self.connection.transient:
@@ -218,11 +230,11 @@ class Channel(virtual.Channel):
         reply = super().queue_declare(queue, passive, **options)
         # A passive declaration asks for the count, which `_size` takes from one node for a transient queue.
         if passive and reply.queue in self.connection.transient:
-            return reply._replace(message_count=_celery_queues.length(self.disque, self.prefix + reply.queue))
+            return reply._replace(message_count=_celery_queues.length(self.disque, self._server_name(reply.queue)))
         return reply
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any) -> None:
-        if if_empty and not _celery_queues.is_empty(self.disque, self.prefix + queue):
+        if if_empty and not _celery_queues.is_empty(self.disque, self._server_name(queue)):
             return
         # With `if_empty`, a message that has arrived since the check must survive too.
         super().queue_delete(queue, if_unused, keep_messages=if_empty, **options)
@@ -233,10 +245,15 @@ class Channel(virtual.Channel):
 
     def basic_consume(self, queue: str, no_ack: bool, *arguments: Any, **options: Any) -> Any:
         self.unacked_queues.add(queue) if no_ack else self.unacked_queues.discard(queue)
-        return super().basic_consume(queue, no_ack, *arguments, **options)
+        reply = super().basic_consume(queue, no_ack, *arguments, **options)
+        if queue in self.control:
+            self._active_queues.remove(queue)
+            self.control.consume(queue, self.connection.threads, self.connection.wakeup)
+        return reply
 
     def basic_cancel(self, consumer_tag: str) -> None:
         if consumer_tag in self._consumers:
+            self.control.cancel(self._tag_to_queue[consumer_tag])
             super().basic_cancel(consumer_tag)
             self.put_back(self.fetcher.cancel())
 
@@ -275,7 +292,7 @@ class Channel(virtual.Channel):
         return message
 
     def _get(self, queue: str, timeout: float | None = None) -> Message:
-        while jobs := self.disque.fetch(self.prefix + queue, timeout=0):
+        while jobs := self.disque.fetch(self._server_name(queue), timeout=0):
             if self._admit(jobs[0]) and (message := self._accept(jobs[0])):
                 return message
         raise Empty
@@ -298,16 +315,15 @@ class Channel(virtual.Channel):
         self._order.rotate(queues[0])
         return queues
 
-    def deliver(self) -> int:
-        """Hands the fetched messages to their consumers; how many."""
-        count = 0
+    def deliver(self) -> bool:
+        """Hands the next fetched message to its consumer; whether there was one."""
         while self.fetcher.jobs:
             job = self.fetcher.jobs.popleft()
             queue = job.queue.removeprefix(self.prefix)
             if message := self._accept(job, queue in self.unacked_queues):
                 self.connection._deliver(message, queue)
-                count += 1
-        return count
+                return True
+        return False
 
     def end(self, id: str) -> None:
         """A message is done."""
@@ -350,22 +366,22 @@ class Channel(virtual.Channel):
     def _size(self, queue: str) -> int:
         # Remote control and replies declare such queues all the time, and must not wait for a frozen node.
         if queue in self.connection.transient:
-            return self.disque.length(self.prefix + queue)
-        return _celery_queues.length(self.disque, self.prefix + queue)
+            return self.disque.length(self._server_name(queue))
+        return _celery_queues.length(self.disque, self._server_name(queue))
 
     def _purge(self, queue: str) -> int:
         """Ends the messages that no worker has, on all nodes."""
         # These names would be patterns to CANCEL.
         if not queue.endswith("*"):
             try:
-                return _celery_queues.purge(self.disque, self.prefix + queue)
+                return _celery_queues.purge(self.disque, self._server_name(queue))
             except AccessDenied as error:
                 log.warning("delayed messages of %s are not purged: %s", queue, error)
         return self._discard_waiting(queue)
 
     def _discard_waiting(self, queue: str) -> int:
         count = 0
-        while jobs := self.disque.fetch(self.prefix + queue, count=1000, timeout=0):
+        while jobs := self.disque.fetch(self._server_name(queue), count=1000, timeout=0):
             count += self.disque.ack(*(job.id for job in jobs))
         return count
 
@@ -407,8 +423,10 @@ class Transport(virtual.Transport):
         self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "", _to_pattern)
         #: The declared queues that disappear with their consumer, each with the TTL of its messages if it has one.
         self.transient: dict[str, float | None] = {}
+        self.control = ControlQueues(client.transport_options.get("global_keyprefix") or "", self.bindings.announce_soon)
         self._closed = threading.Event()
-        self._threads: list[threading.Thread] = []
+        self.threads = Threads(self.disque, self._open_client, self._closed)
+        self._wakeup: Wakeup | None = None
         self._loop: Any = None
         self._timer: Any = None
         _fork.reset_in_child(self)
@@ -425,8 +443,9 @@ class Transport(virtual.Transport):
         was_closed, self._closed = self._closed.is_set(), threading.Event()
         if was_closed:
             self._closed.set()
-        self._threads = []
-        self._loop = self._timer = None
+        self.threads = Threads(self.disque, self._open_client, self._closed)
+        self.control.after_fork()
+        self._loop = self._timer = self._wakeup = None
         self.disque._core.pool.name = self._options.get("client_name") or process_name()
         # The parent's messages and binding records must not be renewed, requeued or deleted from here.
         self.leases.after_fork()
@@ -441,8 +460,9 @@ class Transport(virtual.Transport):
     def establish_connection(self) -> Any:
         survivors.remind_pool()
         if self._closed.is_set():
-            self._closed, self._threads = threading.Event(), []
+            self._closed = threading.Event()
             self.disque = self.bindings.disque = self._open_client()
+            self.threads = Threads(self.disque, self._open_client, self._closed)
         _celery_settings.warn_of_database_number(self.client.hostname or "", "broker_transport_options")
         with self.disque._core.deadline_of_add(replication_timeout(self.disque)):
             self.disque._run(self.disque._core.command(["PING"], repeatable=True))
@@ -464,14 +484,26 @@ class Transport(virtual.Transport):
         finally:
             self._leave_event_loop()
             self._closed.set()
+            self._wakeup = None
             self.disque.close()
 
     def need_threads(self) -> None:
         """Announcements have their own thread, since they also wait for nodes that do not answer."""
-        if not self._threads:
-            for name, work in (("leases", lambda: self.leases.renew(self.disque)), ("bindings", self.bindings.announce_if_due)):
-                self._threads.append(threading.Thread(target=_repeat, args=(work, self._closed), name=f"disque-{name}", daemon=True))
-                self._threads[-1].start()
+        self.threads.repeat("leases", self.leases.renew)
+        self.threads.repeat("bindings", self.bindings.announce_if_due)
+
+    @property
+    def wakeup(self) -> Wakeup:
+        """Signals messages that wait in memory. A connection that only publishes needs none."""
+        self._wakeup = self._wakeup or Wakeup()
+        return self._wakeup
+
+    def _has_messages(self) -> bool:
+        return bool(self.control.waiting) or any(channel.fetcher.jobs for channel in self.channels)
+
+    def _deliver_next(self) -> bool:
+        """Control commands come first, since they may revoke the next task."""
+        return self.control.deliver(self._deliver) or sum(channel.deliver() for channel in list(self.channels)) > 0
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         until = time.monotonic() + (float("inf") if timeout is None else timeout)
@@ -482,12 +514,13 @@ class Transport(virtual.Transport):
                     # Callers count on one message for each call, as with Redis.
                     channel.ask(1)
                     if channel.fetcher.descriptor is not None:
-                        selector.register(channel.fetcher.descriptor, selectors.EVENT_READ, channel)
-                has_jobs = any(channel.fetcher.jobs for channel in self.channels)
-                ready = selector.select(0 if has_jobs else max(0, min(WAIT, until - time.monotonic())))
+                        selector.register(channel.fetcher.descriptor, selectors.EVENT_READ, channel.fetcher.read)
+                if self._wakeup:
+                    selector.register(self._wakeup.descriptor, selectors.EVENT_READ, self._wakeup.clear)
+                ready = selector.select(0 if self._has_messages() else max(0, min(WAIT, until - time.monotonic())))
             for key, _ in ready:
-                key.data.fetcher.read()
-            if sum(channel.deliver() for channel in list(self.channels)):
+                key.data()
+            if self._deliver_next():
                 return
             if time.monotonic() >= until:
                 raise socket.timeout()
@@ -503,6 +536,7 @@ class Transport(virtual.Transport):
         if self._loop:
             for channel in self.channels:
                 self.unwatch(channel.fetcher.descriptor)
+            self.unwatch(self.wakeup.descriptor)
             self._loop.on_tick.discard(self._on_tick)
             self._timer.cancel()
             self._loop = self._timer = None
@@ -515,17 +549,22 @@ class Transport(virtual.Transport):
     def _on_tick(self) -> None:
         for channel in list(self.channels):
             channel.ask(BATCH)
-            # A reply that was read at its deadline has no event.
-            while channel.fetcher.jobs:
-                channel.deliver()
-                channel.ask(BATCH)
-            descriptor = channel.fetcher.descriptor
-            if self._loop and descriptor is not None and self._loop.readers.get(descriptor) != (self._on_readable, (channel,)):
-                self._loop.add_reader(descriptor, self._on_readable, channel)
+            self._watch(channel.fetcher.descriptor, channel.fetcher.read)
+        self._watch(self.wakeup.descriptor, self.wakeup.clear)
+        # The rest of a batch has no event, and neither has a reply that was read at its deadline.
+        if self._has_messages():
+            self.wakeup.set()
 
-    def _on_readable(self, channel: Channel) -> None:
-        channel.fetcher.read()
-        channel.deliver()
+    def _watch(self, descriptor: int | None, read: Callable[[], None]) -> None:
+        if self._loop and descriptor is not None and self._loop.readers.get(descriptor) != (self._on_readable, (read,)):
+            self._loop.add_reader(descriptor, self._on_readable, read)
+
+    def _on_readable(self, read: Callable[[], None]) -> None:
+        """The solo pool runs each task in here, and the loop can neither acknowledge it nor shut down meanwhile."""
+        read()
+        until = time.monotonic() + TIME_SLICE
+        while not is_shutting_down() and self._deliver_next() and time.monotonic() < until:
+            pass
 
 
 def _extend_worker() -> None:
@@ -542,11 +581,3 @@ def _matches(route: Route, routing_key: str) -> bool:
     if route.type == "topic":
         return bool(re.match(_to_pattern(route.key), routing_key))
     return route.type == "fanout" or route.key == routing_key
-
-
-def _repeat(work: Callable[[], None], closed: threading.Event) -> None:
-    while not closed.wait(0.2):
-        try:
-            work()
-        except DisqueError as error:
-            log.warning("%s", error)

@@ -74,7 +74,7 @@ class Bindings:
         topology = self.disque._core.pool.topology
         silent = {node.address for node in topology.nodes if 1 < node.priority < 100}
         nodes = [node for node in topology.members() if node not in silent] or [None]
-        self._share(route, sum(self._announce(route, node) for node in nodes))
+        self._share(self.disque, route, sum(self._announce(self.disque, route, node) for node in nodes))
         if silent:
             self.announce_soon()
 
@@ -90,24 +90,25 @@ class Bindings:
         for node, id in list(ids.items()):
             if not (node and self.disque._core.pool.topology.is_avoided(node)):
                 with suppress(DisqueError):  # It expires anyway.
-                    self._command(node, "DELJOB", id)
+                    _command(self.disque, node, "DELJOB", id)
 
     def announce_soon(self) -> None:
         """A node may have restarted without its jobs."""
         self._next_announcement = 0
 
-    def announce_if_due(self) -> None:
+    def announce_if_due(self, disque: Disque) -> None:
+        """Runs on a thread, which may have its own client."""
         if time.monotonic() < self._next_announcement:
             return
         self._next_announcement = time.monotonic() + ANNOUNCE_EVERY
-        topology = self.disque._core.pool.topology
+        topology = disque._core.pool.topology
         if self._announced and len(topology.members(with_avoided=True)) < len(topology.nodes):
             with suppress(DisqueError):  # A node that was leaving or down may be back, without any announcement.
-                self.disque._run(self.disque._core.command(["PING"], repeatable=True, refresh=True))
+                disque._run(disque._core.command(["PING"], repeatable=True, refresh=True))
         nodes = topology.members(with_avoided=True)
-        reached = sum(all(self._announce(route, node) for route in list(self._announced)) for node in nodes)
+        reached = sum(all(self._announce(disque, route, node) for route in list(self._announced)) for node in nodes)
         for route in list(self._announced):
-            self._share(route, reached)
+            self._share(disque, route, reached)
 
     def of(self, exchange: str, max_age: float) -> list[Route]:
         read_at, routes = self._cache.get(exchange, (-math.inf, []))
@@ -116,20 +117,20 @@ class Bindings:
             self._cache[exchange] = time.monotonic(), routes
         return routes
 
-    def _announce(self, route: Route, node: Address | None) -> bool:
+    def _announce(self, disque: Disque, route: Route, node: Address | None) -> bool:
         pattern = self._to_pattern(route.key) if route.type == "topic" else None
         # Earlier versions read exactly four elements, and ignore the first.
         body = json.dumps([{"type": route.type, "ttl": route.ttl}, route.key, pattern, route.queue])
         options: list[Word] = ["TTL", int(FORGET_AFTER), "RETRY", 0, "REPLICATE", 1]
         try:
-            id = to_text(self._command(node, "ADDJOB", self._announcements(route.exchange), body, 1000, *options))
+            id = to_text(_command(disque, node, "ADDJOB", self._announcements(route.exchange), body, 1000, *options))
             ids = self._announced.get(route)
             # If the binding was removed meanwhile, the new announcement is the outdated one.
             outdated = id if ids is None else ids.get(node)
             if ids is not None:
                 ids[node] = id
             if outdated:
-                self._command(node, "DELJOB", outdated)
+                _command(disque, node, "DELJOB", outdated)
         except AccessDenied:
             raise
         except DisqueError as error:
@@ -137,13 +138,13 @@ class Bindings:
             return False
         return True
 
-    def _share(self, route: Route, reached: int) -> None:
-        topology = self.disque._core.pool.topology
+    def _share(self, disque: Disque, route: Route, reached: int) -> None:
+        topology = disque._core.pool.topology
         is_due = time.monotonic() - self._shared.get(route, -math.inf) >= SHARE_EVERY
         if is_due and topology.is_proxied and reached < len(topology.nodes):
             where = f"until = {round(time.time() + FORGET_AFTER)}"
             try:
-                self.disque.bind(self._topic(route.exchange), self._shared_target(route), where=where)
+                disque.bind(self._topic(route.exchange), self._shared_target(route), where=where)
                 self._shared[route] = time.monotonic()
             except DisqueError as error:
                 log.warning("only some nodes know the binding of %s: %s", route.queue, error)
@@ -188,5 +189,6 @@ class Bindings:
     def _announcements(self, exchange: str) -> str:
         return f"{self._prefix}kombu.bindings/{exchange}"
 
-    def _command(self, node: Address | None, *words: Word) -> object:
-        return self.disque._run(self.disque._core.command(words, node=node))
+
+def _command(disque: Disque, node: Address | None, *words: Word) -> object:
+    return disque._run(disque._core.command(words, node=node))

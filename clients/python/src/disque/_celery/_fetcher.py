@@ -82,8 +82,8 @@ class Fetcher:
             except ConnectionFailed as error:
                 self._fail(error)
 
-    def read(self) -> None:
-        """Move the reply into `jobs`, if it has arrived."""
+    def read(self, timeout: float = 0) -> None:
+        """Move the reply into `jobs`, if it arrives within `timeout` seconds."""
         if self._link is None:
             return
         if self._request is None:
@@ -91,7 +91,7 @@ class Fetcher:
                 self._pool.drop(self._detach())
             return
         try:
-            if not self._disque._wire.receive(self._link.connection, self._request, 0):
+            if not self._disque._wire.receive(self._link.connection, self._request, timeout):
                 return
             self._take(self._request)
         except (ConnectionFailed, DisqueError) as error:

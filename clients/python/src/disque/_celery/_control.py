@@ -1,0 +1,113 @@
+"""Receives Celery's remote control commands, as a subscriber to a Redis channel would.
+
+Kombu names a worker's control queue after the worker. On the server, that name also has a random part, so that the
+queue belongs to one connection: workers with the same name each get all commands, and none gets those of an earlier
+one. Publishers of every release learn the name from the binding's announcement.
+
+A thread moves the commands into memory as they arrive. So none expires while a task blocks the worker, and the worker
+has them before it starts the next task.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import deque
+from collections.abc import Callable
+
+from .._connection._protocol import ConnectionFailed
+from ..client import Disque
+from ..errors import DisqueError
+from ..jobs import Job
+from . import _messages
+from ._cluster import log
+from ._fetcher import Fetcher
+from ._messages import Message
+from ._threads import PAUSE, Threads
+from ._wakeup import Wakeup
+
+#: Most commands that wait in memory. Further ones stay on the server, until they expire.
+MOST_WAITING = 10_000
+#: Most commands that are fetched at once.
+BATCH = 100
+#: Seconds between two attempts while no node answers.
+RETRY_PAUSE = 1.0
+
+
+class ControlQueues:
+    def __init__(self, prefix: str, on_failover: Callable[[], None]) -> None:
+        self._prefix = prefix
+        self._on_failover = on_failover
+        self._token = os.urandom(6).hex()
+        #: The server's names, without the prefix, by Kombu's.
+        self._names: dict[str, str] = {}
+        #: Kombu's names of the queues that have a consumer, by the server's full names.
+        self._consumed: dict[str, str] = {}
+        self.waiting: deque[Job] = deque()
+        #: Why the thread cannot fetch. A worker at its prefetch limit learns of an outage only from this.
+        self._error: Exception | None = None
+
+    def __contains__(self, queue: str) -> bool:
+        return queue in self._names
+
+    def after_fork(self) -> None:
+        self._consumed, self.waiting, self._error = {}, deque(), None
+
+    def note_binding(self, queue: str, exchange: str) -> None:
+        """Recognize a control queue among the transient queues of fanout exchanges. It keeps its start and its end."""
+        if exchange.endswith(".pidbox") and queue.endswith(f".{exchange}"):
+            self._names[queue] = f"{queue.removesuffix(exchange)}{self._token}.{exchange}"
+
+    def name_of(self, queue: str) -> str:
+        """The name of any queue on the server, without the prefix."""
+        return self._names.get(queue, queue)
+
+    def consume(self, queue: str, threads: Threads, wakeup: Wakeup) -> None:
+        self._consumed[self._prefix + self._names[queue]] = queue
+        threads.start("control", lambda disque: self._listen(disque, threads, wakeup))
+
+    def cancel(self, queue: str) -> None:
+        self._consumed.pop(self._prefix + self.name_of(queue), None)
+
+    def deliver(self, consumer: Callable[[Message, str], None]) -> bool:
+        """Pass the next command to `consumer`, with its queue. Return whether there was one, or raise an outage."""
+        while self.waiting:
+            job = self.waiting.popleft()
+            try:
+                message = _messages.decode(job)
+            except ValueError as error:
+                log.error("job %s of %s is dropped: %s", job.id, job.queue, error)
+                continue
+            if queue := self._consumed.get(job.queue):
+                consumer(message, queue)
+                return True
+        if (outage := self._error) and self._consumed:
+            self._error = None
+            raise outage
+        return False
+
+    def _listen(self, disque: Disque, threads: Threads, wakeup: Wakeup) -> None:
+        fetcher = Fetcher(disque, admit=lambda _: True, unwatch=lambda _: None, on_failover=self._on_failover)
+        while not threads.closed.is_set():
+            try:
+                self._receive(fetcher, disque, wakeup)
+                self._error = None
+            except (ConnectionFailed, DisqueError) as error:
+                self._error = error
+                wakeup.set()
+                self._on_failover()
+                time.sleep(RETRY_PAUSE)
+        fetcher.cancel()
+
+    def _receive(self, fetcher: Fetcher, disque: Disque, wakeup: Wakeup) -> None:
+        if not (fetcher.is_waiting() or fetcher.jobs):
+            queues = list(self._consumed)
+            if not queues or len(self.waiting) >= MOST_WAITING:
+                return time.sleep(PAUSE)
+            fetcher.ask(queues, BATCH)
+        fetcher.read(PAUSE)
+        if jobs := list(fetcher.jobs):
+            fetcher.jobs.clear()
+            self.waiting.extend(jobs)
+            wakeup.set()
+            disque.ack(*(job.id for job in jobs))
