@@ -238,6 +238,11 @@ install_php_extras() {
     provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
 }
 
+install_celery() {
+    own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python
+    provide valkey "it needs valkey-server, or micromamba" valkey
+}
+
 install_sentinel() {
     local packages=(nftables iproute2 debootstrap haproxy ruby ruby-redis php-cli php-redis php-predis golang-go
         golang-github-gomodule-redigo-dev)
