@@ -15,6 +15,8 @@ Options = TypeVar("Options", bound=Mapping[str, Any])
 
 #: Seconds for which a queue's policy is cached.
 POLICY_CACHE = 10.0
+#: For so many queues at most, a client remembers something. A task can have a queue for each of its customers.
+CACHED_QUEUES = 1000
 
 
 class Fallback(float):
@@ -36,6 +38,8 @@ class QueuePolicies:
         until, fields = self._cached.get(queue, (0.0, {}))
         if time.monotonic() < until:
             return fields
+        if len(self._cached) >= CACHED_QUEUES:
+            self._cached.clear()
         try:
             rows = yield from self._command(["QCONF", "GET", queue], repeatable=True)
         except ReplyLost:

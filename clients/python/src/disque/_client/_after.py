@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from .._connection._protocol import Call, T
-from .._defaults import Default, Fallback
+from .._defaults import CACHED_QUEUES, Default, Fallback
 from ..errors import Refused
 from . import _ids
 from ._options import AddOptions
@@ -57,6 +57,8 @@ class AfterSupport:
         # If the refusal had another cause, it comes again here.
         added = yield from _send_plainly(send, options)
         if is_lasting:
+            if len(self._refused_until) >= CACHED_QUEUES:
+                self._refused_until.clear()
             self._refused_until[queue] = time.monotonic() + REFUSAL_CACHE
         return added
 
