@@ -4,6 +4,7 @@
 
 const { Refused } = require('./errors.js');
 const { CALL } = require('./internal.js');
+const { CACHED_QUEUES } = require('./policies.js');
 
 /**
  * @typedef {Record<string, string | undefined> | undefined} Attributes
@@ -45,6 +46,7 @@ class AfterSupport {
         if (!isLasting && !says(error, /attributes/)) throw error;
         // If the refusal had another cause, it comes again here.
         const added = await send([], withoutMark(attributes));
+        if (this.#refusedUntil.size >= CACHED_QUEUES) this.#refusedUntil.clear();
         if (isLasting) this.#refusedUntil.set(queue, performance.now() + REFUSAL_CACHE);
         return added;
       }

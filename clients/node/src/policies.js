@@ -9,6 +9,8 @@ const { isOutage } = require('./replies.js');
 /** @typedef {Record<string, string | undefined>} SetFields */
 
 const LIFETIME = 10_000;
+/** For so many queues at most, a client remembers something. A task can have a queue for each of its customers. */
+const CACHED_QUEUES = 1000;
 
 class PolicyCache {
   #cluster;
@@ -29,6 +31,7 @@ class PolicyCache {
     if (performance.now() - this.#clearedAt > LIFETIME) this.clear();
     let entry = this.#policies.get(queue);
     if (!entry) {
+      if (this.#policies.size >= CACHED_QUEUES) this.clear();
       // Other calls share the lookup, so this one's signal must not end it.
       const lookup = {
         isDone: false,
@@ -67,4 +70,4 @@ class PolicyCache {
   }
 }
 
-module.exports = { PolicyCache };
+module.exports = { CACHED_QUEUES, PolicyCache };
