@@ -238,15 +238,16 @@ class Disque:
         return await self._run(_features.history(self._core, id))
 
     async def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
-        """The newest jobs that failed in `queue`, from all reachable nodes."""
+        """The newest jobs that failed in `queue`, from all reachable nodes. A name that ends with `*` is a prefix."""
         return await self._run(_features.dead_letters(self._core, queue, count))
 
     async def redrive(self, queue: str, *, find: str | None = None) -> int:
         """Sends the dead letters of `queue` back to it, and returns their number.
 
         `find` selects by ID, or by text in the attributes, the last error or the start of the body.
+        A name that ends with `*` is a prefix, for which servers before 0.11.0 raise `Unsupported`.
         """
-        return await self._run(_features.in_state(self._core, "ENQUEUE", queue, "dead", find))
+        return await self._run(_features.redrive(self._core, queue, find))
 
     async def command(self, *words: Word) -> Any:
         """Sends any command, once, and returns the reply as the server sends it."""

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from .._connection._protocol import Call, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
+from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable, Unsupported
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 from . import _status, _tracing
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -19,6 +20,8 @@ log = logging.getLogger("disque")
 
 #: Extra seconds for a command that visits every job on every node.
 SCAN_TIMEOUT = 60.0
+#: The first version of the server whose bulk commands take a prefix.
+TAKES_PREFIXES = (0, 11)
 
 
 def add_many(
@@ -210,28 +213,112 @@ def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
     )
 
 
+def redrive(core: Core, queue: str, find: str | None) -> Call[int]:
+    count = yield from in_state(core, "ENQUEUE", queue, "dead", find)
+    # An older server takes a prefix for the name of a queue, and answers 0.
+    if not count and queue != "*" and _is_prefix(queue) and (yield from _version(core)) < TAKES_PREFIXES:
+        for letter in (yield from dead_letters(core, queue, 1)):
+            if letter.queue != queue:
+                raise Unsupported(f"servers before 0.11.0 redrive no prefix: name each queue, such as {letter.queue}")
+    return count
+
+
+def _is_prefix(queue: object) -> bool:
+    return isinstance(queue, str) and queue.endswith("*")
+
+
+def _version(core: Core) -> Call[tuple[int, ...]]:
+    info = to_text((yield from core.command(["INFO", "server"], repeatable=True)))
+    match = re.search(r"^disque_version:(\d+)\.(\d+)", info, re.MULTILINE)
+    return tuple(map(int, match.groups())) if match else ()
+
+
 def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
+    """A name that ends with `*` is a prefix, unless a queue with exactly this name has dead letters."""
     if count < 1:
         raise ValueError("count must be at least 1")
     dead_queue = (yield from policy(core, queue))["dead_queue"]
-    dead_queue = f"{queue}.dead" if dead_queue == "default" else dead_queue
+    own = f"{queue}.dead" if dead_queue == "default" else dead_queue
+
+    def is_origin(name: str) -> bool:
+        return name == queue
+
+    found = yield from _from_all_nodes(
+        core, lambda node: _newest_letters(core, node, is_origin, own, count), is_origin, own
+    )
+    if not found and _is_prefix(queue):
+        prefix = queue.removesuffix("*")
+        named = {dead_queue, *(yield from _named_dead_queues(core, prefix))} - {"default"}
+        found = yield from _from_all_nodes(
+            core, lambda node: _newest_of_prefix(core, node, prefix, named, count), lambda name: name.startswith(prefix)
+        )
+    return _newest(found.values(), count)
+
+
+def _newest(letters: Iterable[DeadLetter], count: int) -> list[DeadLetter]:
+    return sorted(letters, key=lambda letter: letter.failed_at, reverse=True)[:count]
+
+
+def _from_all_nodes(
+    core: Core,
+    list_at: Callable[[Address | None], Call[dict[str, DeadLetter]]],
+    is_origin: Callable[[str], bool],
+    dead_queue: str | None = None,
+) -> Call[dict[str, DeadLetter]]:
     found: dict[str, DeadLetter] = {}
     nodes = core.pool.topology.holders()
     failures = 0
     for node in nodes:
         try:
-            found |= yield from _newest_letters(core, node, queue, dead_queue, count)
+            found |= yield from list_at(node)
         except (Loading, ReplyLost, Unreachable) as error:
             if (failures := failures + 1) == len(nodes):
                 raise
             log.warning("the dead letters of one node may be missing: %s", error)
     if core.pool.topology.is_proxied and len(nodes) - failures < len(core.pool.topology.nodes):
-        found |= yield from _replicated_letters(core, queue, dead_queue)
-    return sorted(found.values(), key=lambda letter: letter.failed_at, reverse=True)[:count]
+        found |= yield from _replicated_letters(core, is_origin, dead_queue)
+    return found
+
+
+def _named_dead_queues(core: Core, prefix: str) -> Call[set[str]]:
+    """The values of `dead-queue` that are set within the prefix, if the user may list policies."""
+    try:
+        rows = plain((yield from core.command(["QCONF", "LIST"], repeatable=True)))
+    except Refused as error:
+        if error.code != "NOPERM":
+            raise
+        return set()
+    return {value for name, field, value, *_ in rows if field == "dead-queue" and name.startswith(prefix)}
+
+
+def _newest_of_prefix(
+    core: Core, node: Address | None, prefix: str, named: set[str], count: int
+) -> Call[dict[str, DeadLetter]]:
+    """There may be thousands of queues, so this reads one dead letter of each, and more only of the most recent."""
+
+    def newest_in(dead_queue: str, count: int) -> Call[dict[str, DeadLetter]]:
+        return _newest_letters(core, node, lambda name: name.startswith(prefix), dead_queue, count)
+
+    dead_queues, cursor = set(named), None
+    while cursor != b"0":
+        words: list[Word] = ["QSCAN", cursor or 0, "COUNT", 1000, "MINLEN", 1]
+        cursor, names = yield from core.command(words, repeatable=True, node=node)
+        dead_queues.update(name for name in map(to_text, names) if name.startswith(prefix) and name.endswith(".dead"))
+    latest: list[tuple[datetime, str]] = []
+    for dead_queue in dead_queues:
+        latest += [
+            (letter.failed_at, dead_queue) for letter in _newest((yield from newest_in(dead_queue, 1)).values(), 1)
+        ]
+    found: list[DeadLetter] = []
+    for failed_at, dead_queue in sorted(latest, reverse=True):
+        if (wanted := count - sum(letter.failed_at >= failed_at for letter in found)) < 1:
+            break
+        found = _newest([*found, *(yield from newest_in(dead_queue, wanted)).values()], count)
+    return {letter.id: letter for letter in found}
 
 
 def _newest_letters(
-    core: Core, node: Address | None, queue: str, dead_queue: str, count: int
+    core: Core, node: Address | None, is_origin: Callable[[str], bool], dead_queue: str, count: int
 ) -> Call[dict[str, DeadLetter]]:
     """Several queues can share a dead-letter queue, so this looks deeper until it has enough of one."""
     found: dict[str, DeadLetter] = {}
@@ -242,24 +329,27 @@ def _newest_letters(
         for id in [row[1] for row in rows if row[1] not in seen]:
             seen.add(id)
             letter = _dead_letter(to_fields((yield from core.command(["SHOW", id], repeatable=True, node=node))))
-            if letter and letter.queue == queue:
+            if letter and is_origin(letter.queue):
                 found[letter.id] = letter
         if len(found) >= count or len(rows) < depth:
             return found
         depth *= 4
 
 
-def _replicated_letters(core: Core, queue: str, dead_queue: str) -> Call[dict[str, DeadLetter]]:
+def _replicated_letters(
+    core: Core, is_origin: Callable[[str], bool], dead_queue: str | None
+) -> Call[dict[str, DeadLetter]]:
     """A load balancer may always choose the same node. That has replicas of the dead letters that wait on others."""
     found: dict[str, DeadLetter] = {}
     node = core.pool.topology.members()[0]
     # The node's own dead letters are included, because the balancer may have sent QPEEK to another node.
-    options: list[Word] = ["COUNT", 1000, "QUEUE", dead_queue, "STATE", "active", "STATE", "queued", "REPLY", "all"]
+    options: list[Word] = ["COUNT", 1000, "STATE", "active", "STATE", "queued", "REPLY", "all"]
+    options += [] if dead_queue is None else ["QUEUE", dead_queue]
     cursor = None
     while cursor != b"0":
         cursor, rows = yield from core.command(["JSCAN", cursor or 0, *options], repeatable=True, node=node)
         letters = (_dead_letter(to_fields(row)) for row in rows)
-        found |= {letter.id: letter for letter in letters if letter and letter.queue == queue}
+        found |= {letter.id: letter for letter in letters if letter and is_origin(letter.queue)}
     return found
 
 
