@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
+from urllib.parse import unquote
 
 from . import _markers
 from .cancellation import Cancellation
@@ -65,6 +66,22 @@ class Job:
 
     def _with_failures(self, count: int) -> Job:
         self.__dict__["_failures"] = count
+        return self
+
+    @property
+    def partition(self) -> str | None:
+        """In a partitioned task, the key that the job was enqueued with, as text. Otherwise `None`."""
+        return None if self._task_queue == self.queue else unquote(self.queue[len(self._task_queue) + 1 :])
+
+    @property
+    def _task_queue(self) -> str:
+        """The queue under which its task or handler is registered. It differs from `queue` only in a partition."""
+        queue: str = self.__dict__.get("_partition_of", self.queue)
+        return queue
+
+    def _of_task(self, queue: str) -> Job:
+        if queue != self.queue:
+            self.__dict__["_partition_of"] = queue
         return self
 
     @property

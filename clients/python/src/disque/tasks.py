@@ -17,7 +17,7 @@ from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions, refuse_rerun
 from ._connection._protocol import Call
 from ._core import Core
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
-from ._tasks import _batches, _capture, _flask, _rules, _task_options
+from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
 from ._tasks._failure_text import headline
@@ -41,6 +41,8 @@ R_co = TypeVar("R_co", covariant=True)
 #: The arguments of one call, by position or by name.
 Arguments = tuple[Any, ...] | Mapping[str, Any]
 
+_NOT_GIVEN: Any = object()
+
 #: The task that runs each job. A job is not hashable, so its cancellation signal stands for it.
 _running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDictionary()
 
@@ -51,7 +53,10 @@ class Task(Generic[P, R_co]):
     def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
         self.function = function
+        #: Where its jobs go: the task's own queue, or after `using(partition=…)`, that of the partition.
         self.queue = queue
+        self._own_queue = queue
+        self._is_partitioned = False
         self._declared = _task_options.normalize(queue, options)
         self.options: JobOptions = _task_options.merge(DEFAULTS, self._declared)
         self._producer = producer
@@ -75,14 +80,27 @@ class Task(Generic[P, R_co]):
         """Run the function here and now."""
         return self.function(*args, **kwargs)
 
-    def using(self, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
+    def using(self, *, partition: str | int = _NOT_GIVEN, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
         """Return a copy of the task with other options of `Disque.add`, such as `delay` or `at`.
 
-        Raises `TypeError` for an unknown option.
+        In a task with `partitioned=True`, `partition` names the customer whose queue gets the jobs.
+        Raises `TypeError` for an unknown option, and what `queue_of` raises.
         """
         task = copy.copy(self)
-        task.options = _task_options.merge(self.options, _task_options.normalize(self.queue, options))
+        task.options = _task_options.merge(self.options, _task_options.normalize(self._own_queue, options))
+        if partition is not _NOT_GIVEN:
+            task.queue = self.queue_of(partition)
         return task
+
+    def queue_of(self, partition: str | int) -> str:
+        """Return the name of a partition's queue, for `set_policy`, `pause_for` and the like.
+
+        Raises `TypeError` if the task is not partitioned or the key is neither text nor an integer, and `ValueError`
+        if the key is empty or has more than 128 bytes once percent-encoded.
+        """
+        if not self._is_partitioned:
+            raise TypeError(f"the task {self._own_queue} has no partitions; declare it with partitioned=True")
+        return _partitions.queue_of(self._own_queue, partition)
 
     def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = False) -> Task[P, R_co]:
         """The same task as the callback of a batch: it runs once all these jobs have ended, however they end.
@@ -142,7 +160,7 @@ class Task(Generic[P, R_co]):
         body, options = self._body(args, kwargs), self._add_options()
         then = Then(self.queue, self._wrap(body), **options)
         then._task = self
-        if queues := self._producer.other_queues_of_group(self.queue, options, _queue_of_running_member()):
+        if queues := self._other_queues_of_group(options, _running_member()):
             then._prepare = functools.partial(self._wait_for_barriers, queues, body)
         return then
 
@@ -154,7 +172,7 @@ class Task(Generic[P, R_co]):
 
     def _add_options(self) -> dict[str, Any]:
         if "ttl" in self.options:
-            _task_options.warn_of_short_ttl(self.queue, self.options)
+            _task_options.warn_of_short_ttl(self._own_queue, self.options)
         return _task_options.for_add(self.options, self._declared)
 
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
@@ -180,7 +198,7 @@ class Task(Generic[P, R_co]):
             return exact_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
         except (TypeError, ValueError) as error:
             rule = "must be JSON, or be annotated with a type that pydantic supports"
-            raise TypeError(f"the arguments of the task {self.queue} {rule}: {error}") from None
+            raise TypeError(f"the arguments of the task {self._own_queue} {rule}: {error}") from None
 
     def _bodies(self, calls: Iterable[Arguments]) -> list[str]:
         if self.options.get("rerun"):
@@ -197,16 +215,19 @@ class Task(Generic[P, R_co]):
     def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
         return _batches.wrap(_batches.extend(self._batch, barriers) if barriers else self._batch, body)
 
+    def _other_queues_of_group(self, options: Mapping[str, Any], predecessor: Job | None = None) -> list[str]:
+        return self._producer.other_queues_of_group(self._own_queue, self.queue, options, predecessor)
+
     def _add_barriers(self, options: Mapping[str, Any]) -> list[Member]:
         return [
             Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._producer.other_queues_of_group(self.queue, options)
+            for queue in self._other_queues_of_group(options)
         ]
 
     async def _aadd_barriers(self, options: Mapping[str, Any]) -> list[Member]:
         return [
             Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._producer.other_queues_of_group(self.queue, options)
+            for queue in self._other_queues_of_group(options)
         ]
 
     def _wait_for_barriers(self, queues: Sequence[str], body: str, core: Core) -> Call[str]:
@@ -228,7 +249,7 @@ class Task(Generic[P, R_co]):
             if not isinstance(named, dict):
                 raise ValueError("it is not a JSON object")
         except ValueError as error:
-            raise GiveUp(f"the body does not fit the task {self.queue}: {error}") from None
+            raise GiveUp(f"the body does not fit the task {self._own_queue}: {error}") from None
         with self._fitting():
             if unknown := named.keys() - self._signature.parameters.keys():
                 raise TypeError(f"unexpected argument {min(unknown)!r}")
@@ -266,7 +287,7 @@ class Task(Generic[P, R_co]):
         try:
             yield
         except (TypeError, ValueError) as error:
-            raise NeedsNewerWorker(f"the body does not fit the task {self.queue}: {error}") from None
+            raise NeedsNewerWorker(f"the body does not fit the task {self._own_queue}: {error}") from None
 
     def _final_failure(self, job: Job, error: BaseException) -> FinalFailure | None:
         """The call of `on_final_failure`, if the task has that hook."""
@@ -276,8 +297,13 @@ class Task(Generic[P, R_co]):
         return FinalFailure(self._on_final_failure, job, lambda: self._arguments(job, "load-known").arguments, error)
 
     def _member(self, member: Member) -> TaskHandle[Any]:
-        if task := self._siblings.get(member.queue):
-            return task.handle(member.id)
+        partitioned = (queue for queue, task in self._siblings.items() if task._is_partitioned)
+        if task := self._siblings.get(member.queue) or self._siblings.get(
+            _partitions.task_of(member.queue, partitioned)
+        ):
+            handle = task.handle(member.id)
+            handle.queue = member.queue
+            return handle
         return TaskHandle(self._producer, member.id, is_kept=True, queue=member.queue)
 
     def _run(self, job: Job) -> object:
@@ -335,10 +361,10 @@ class Task(Generic[P, R_co]):
         return then
 
 
-def _queue_of_running_member() -> str | None:
-    """The queue of the typed task that runs in this context, if its job has a group. Only there is a token so large."""
+def _running_member() -> Job | None:
+    """The job of the typed task that runs in this context, if it has a group. Only there is a token so large."""
     job = _current_job.get(None)
-    return job.queue if job and job.cancellation in _running_tasks and job.token > job._turn else None
+    return job if job and job.cancellation in _running_tasks and job.token > job._turn else None
 
 
 def current_batch() -> list[TaskHandle[Any]]:

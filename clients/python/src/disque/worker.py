@@ -181,7 +181,7 @@ class Worker(Functions[Callable[[Job], Any]]):
             with _flask.PoppingContexts(), ExitStack() as stack:
                 self._enter_hooks(stack, job)
                 try:
-                    returned = self.by_queue[job.queue](job)
+                    returned = self.by_queue[job._task_queue](job)
                     if inspect.isawaitable(returned):  # Its event loop gives it a copy of the context.
                         returned = _flask.popping_contexts_after(_handlers.resolve(returned))
                     result = _handlers.resolve_blocking(returned)

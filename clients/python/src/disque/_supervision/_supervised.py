@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Literal
 
+from .._tasks import _partitions
 from .._tasks._rules import RUN_ALONE
 from .._worker._child import Channel
 from .._worker._job_table import JobTable, Key, Record
@@ -31,6 +32,8 @@ class Child:
     has_loaded: bool = False
     #: Its start hooks have run.
     is_ready: bool = False
+    #: The queues of its partitioned tasks.
+    partitioned: list[str] = field(default_factory=list)
     #: Whether a node has answered its last fetch. `None` before the first.
     is_connected: bool | None = None
     #: Signals for the application, held until the process reports that it has loaded.
@@ -63,6 +66,10 @@ class Child:
     def is_serving(self) -> bool:
         """Whether it fetches jobs, or will once it is ready."""
         return not (self.is_retiring or self.is_isolator)
+
+    def running_tasks(self) -> list[str]:
+        """For each job whose code is running, the queue of its task or handler."""
+        return [_partitions.task_of(each.queue, self.partitioned) for each in self.table.records() if each.is_running]
 
     @property
     def state(self) -> State:

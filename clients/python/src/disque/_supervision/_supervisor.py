@@ -248,6 +248,7 @@ class Supervisor:
                     child.send_signal(child.pending_signals.pop())
             case "ready":
                 child.is_ready, child.grace, self._handles_hangup = True, message["grace"], message["handles_hangup"]
+                child.partitioned = message.get("partitioned", [])
                 self._restart_delay = RESTART_DELAYS[0]
                 self._topology.seeds = [Address(**seed) for seed in message["seeds"]]
                 child.channel.send("nodes", nodes=self._nodes)

@@ -169,6 +169,7 @@ class Capture:
         job = Job(
             id, queue, body.encode() if isinstance(body, str) else body, attributes=options.get("attributes") or {}
         )
+        job._of_task(getattr(task, "_own_queue", queue))  # A Django task has no partitions.
         given = {name: value for name, value in options.items() if not isinstance(value, Fallback | None)}
         # An application's own prepared task counts as committed, since its tests may replace the commit with a mock.
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)

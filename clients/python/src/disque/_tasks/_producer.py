@@ -12,6 +12,7 @@ from .. import client
 from .._client import _features, _resending
 from .._client._options import Duration, add_timeout
 from .._connection import _deadline
+from ..jobs import Job
 from . import _capture
 from ._capture import Runnable
 from ._task_options import warn
@@ -40,7 +41,7 @@ class Producer:
     def __init__(self, open: Callable[[], Any]) -> None:
         self._open = open
         self._clients: dict[type | None, Any] = {}
-        self._queues_of_group: Callable[[str], set[str]] = functools.lru_cache(GROUPS)(lambda group: set())
+        self._queues_of_group: Callable[[str, str], set[str]] = functools.lru_cache(GROUPS)(lambda *_: set())
 
     def blocking(self) -> client.Disque:
         return self._client(client.Disque)
@@ -99,22 +100,25 @@ class Producer:
         return blocking._run(_features.commit(blocking._core, id))
 
     def other_queues_of_group(
-        self, queue: str, options: Mapping[str, Any], predecessor: str | None = None
+        self, task: str, queue: str, options: Mapping[str, Any], predecessor: Job | None = None
     ) -> list[str]:
         """Note the group of a job. For a barrier, return the other queues in which its group has been used.
 
-        `predecessor` is the queue of the grouped job that returns this one. Another process may have enqueued that.
+        `queue` is that of `task` or of one of its partitions. A group counts among partitions with the same key.
+        `predecessor` is the grouped job that returns this one. Another process may have enqueued that.
         """
         if (group := options.get("group")) is None or _capture.active:
             return []
-        queues = self._queues_of_group(group)
+        queues = self._queues_of_group(group, partition := queue.removeprefix(task))
         if not options.get("barrier"):
             queues.add(queue)
             return []
         if predecessor:
-            queues.add(predecessor)
+            if predecessor.queue.removeprefix(predecessor._task_queue) != partition:
+                queues = queues.copy()  # The queues of other customers are not remembered.
+            queues.add(predecessor.queue)
         if not queues:
-            warn(queue, "a barrier does not wait for other tasks that another process has enqueued. Use after()")
+            warn(task, "a barrier does not wait for other tasks that another process has enqueued. Use after()")
         return sorted(queues - {queue})
 
     def _client(self, kind: type[C]) -> C:

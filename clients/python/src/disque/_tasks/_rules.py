@@ -187,7 +187,7 @@ def allow_unknown_field(
         raise Snooze from None
     if isinstance(verdict, Snooze):
         raise verdict
-    warn(job.queue, "a job runs without a field of its body, because the annotation lacks that field")
+    warn(job._task_queue, "a job runs without a field of its body, because the annotation lacks that field")
 
 
 def _has_generated_key(core: Core, job: Job) -> Call[bool]:

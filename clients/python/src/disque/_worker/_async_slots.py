@@ -144,7 +144,7 @@ class AsyncSlots:
 
     async def _fetch(self, fetch: Fetch) -> None:
         try:
-            deliveries = await self._run(self._process.fetch(self._core, fetch, WAIT, TaskDelivery))
+            deliveries = await self._run(self._process.fetch(self._core, fetch, TaskDelivery))
         except AccessDenied as error:
             self.failure = error
             return self._stopping.set()

@@ -90,14 +90,14 @@ class Delivery:
     _report: _nack_state.NackReport | None = None
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
-        self.job = job
+        self.job = functions._with_task(job)
         #: The job as it was last fetched, which has the current token.
         self.latest = job
         self.fetched_at = self._last_renewal = time.monotonic()
         #: The reply to GETJOB may have waited for so long, unread, that the lease has run out.
         self.may_have_expired = False
         self._functions = functions
-        self._rules = functions._rules.get(job.queue)
+        self._rules = functions._rules.get(job._task_queue)
         wanted = self._rules.lease(job) if self._rules else None
         self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
         #: When its code has started, and when the time limit passes, on the monotonic clock.

@@ -2,7 +2,7 @@
 
 It leases no job that it cannot start: an open fetch reserves its slots, and its places within the limits of its queues.
 One fetch is open at a time, and the slots that become free meanwhile share the next. A second one opens only for queues
-that the first has left out.
+that the first has left out. A worker with partitioned tasks needs several fetches, which `_sources` plans.
 """
 
 from __future__ import annotations
@@ -10,21 +10,13 @@ from __future__ import annotations
 import time
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 
+from .._work import WAIT
 from ..jobs import Job
 from ._delivery import Delivery
 from ._registry import Functions
-
-#: The most jobs of one GETJOB. If the process dies before it has read the reply, they wait for their leases to end.
-LARGEST_BATCH = 16
-
-
-class Limit(NamedTuple):
-    """How many jobs may run at once: of one queue, or with `None`, of all tasks that need a thread."""
-
-    queue: str | None
-    size: int
+from ._sources import LARGEST_BATCH, Limit, Sources, Turn
 
 
 @dataclass(eq=False)
@@ -37,6 +29,13 @@ class Fetch:
     #: In an isolator, the suspect that takes the place of the GETJOB.
     jobs: list[Job] = field(default_factory=list)
     began_at: float = field(default_factory=time.monotonic)
+    #: In a worker with partitioned tasks, the turn that it stands for.
+    turn: Turn | None = None
+
+    @property
+    def wait(self) -> float:
+        """The seconds for which it blocks."""
+        return self.turn.wait if self.turn else WAIT
 
 
 class Fetches:
@@ -54,6 +53,9 @@ class Fetches:
         self._taken: Counter[Limit] = Counter()
         #: It grows only while there is a backlog, so that a few jobs spread over all processes.
         self._batch = 1
+        #: The sources of a worker with partitioned tasks, and the queues and `threads` that they were made for.
+        self._sources: Sources | None = None
+        self._sources_made_for: object = None
 
     @property
     def reserved(self) -> int:
@@ -61,6 +63,8 @@ class Fetches:
 
     def plan(self, most: float) -> Fetch | None:
         """A fetch for at most so many jobs, if one could start that no open fetch would get."""
+        if self._functions._partitioned and (sources := self._current_sources()):
+            return self._plan_turn(sources, most)
         has_limits = self.threads or self._functions._concurrency
         if self.open and not has_limits:
             return None
@@ -80,6 +84,8 @@ class Fetches:
 
     def begin(self, fetch: Fetch) -> None:
         self.open.add(fetch)
+        if fetch.turn and self._sources:
+            self._sources.begin(fetch.turn, fetch.began_at)
         for limit in fetch.limits:
             self._taken[limit] += fetch.count
 
@@ -88,10 +94,12 @@ class Fetches:
         for limit in fetch.limits:
             self._taken[limit] -= fetch.count
         for delivery in deliveries:
-            self._holders[delivery] = self._limits_of(delivery.job.queue) if fetch.limits else []
+            self._holders[delivery] = self._limits_of(delivery.job._task_queue) if fetch.limits else []
             for limit in self._holders[delivery]:
                 self._taken[limit] += 1
-        if len(deliveries) < fetch.count:
+        if fetch.turn and self._sources:
+            self._sources.end(fetch.turn, len(deliveries), fetch.began_at, time.monotonic())
+        elif len(deliveries) < fetch.count:
             self._batch = 1
         else:
             self._batch = min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
@@ -100,6 +108,27 @@ class Fetches:
         """Free the job's slot, if it still has one."""
         for limit in self._holders.pop(delivery, ()):
             self._taken[limit] -= 1
+
+    def _current_sources(self) -> Sources | None:
+        """`None` if no partitioned task is served. Tasks can be added while the worker runs."""
+        queues = self._functions._queues()
+        if (queues, self.threads) != self._sources_made_for:
+            partitioned = [queue for queue in queues if queue in self._functions._partitioned]
+            self._sources = Sources(queues, partitioned, self._limits_of) if partitioned else None
+            self._sources_made_for = queues, self.threads
+        return self._sources
+
+    def _plan_turn(self, sources: Sources, most: float) -> Fetch | None:
+        if (free := int(min(self.slots - len(self._holders) - self.reserved, most))) < 1:
+            return None
+        if not (turn := sources.next_turn(lambda limit: self._room(limit) if limit else free, time.monotonic())):
+            return None
+        source = turn.source
+        if source.is_pattern:
+            queues = ["PATTERN", f"{source.queues[0]}/*"]
+        else:
+            queues = self._functions._fetch_order(source.queues)
+        return Fetch(queues, turn.count, {limit for limit in source.limits if limit}, queues, turn=turn)
 
     def _room(self, limit: Limit) -> int:
         return limit.size - self._taken[limit]

@@ -96,11 +96,11 @@ class WorkerProcess:
                 self._fetches.begin(fetch)
             return fetch
 
-    def fetch(self, core: Core, fetch: Fetch, timeout: float, kind: type[D]) -> Call[list[D]]:
+    def fetch(self, core: Core, fetch: Fetch, kind: type[D]) -> Call[list[D]]:
         """Call `settled` for each job when it is no longer held. Raises `AccessDenied`."""
         jobs = None
         try:
-            jobs = fetch.jobs or (yield from core.fetch(fetch.queues, fetch.count, timeout, None))
+            jobs = fetch.jobs or (yield from core.fetch(fetch.queues, fetch.count, fetch.wait, None))
         except AccessDenied:
             raise
         except DisqueError as error:
@@ -174,7 +174,7 @@ class WorkerProcess:
     def poll(self, core: Core, concurrency: int) -> Iterator[Call[None]]:
         """Call this every `POLL` seconds, or `IDLE_POLL` without jobs, and run in the background what it yields."""
         self.extend_limits_if_frozen()
-        self.reporter.beat(self._polled_at, core.pool.topology, self._functions.grace)
+        self.reporter.beat(self._polled_at, core.pool.topology, self._functions.grace, self._functions._partitioned)
         for delivery in self._find_hung():
             yield self._functions._report_to_hooks(delivery.job, JobAborted("time-limit"))
         self._check_stuck(concurrency)
@@ -217,7 +217,7 @@ class WorkerProcess:
 
     def _accept(self, delivery: D, fetch: Fetch) -> D:
         self.reporter.add(delivery)
-        self._functions._record_turn(delivery.job.queue)
+        self._functions._record_turn(delivery.job._task_queue)
         delivery.may_have_expired = delivery.fetched_at > fetch.began_at + WAIT + IDLE_POLL
         if fetch.jobs:
             self.reporter.send("received", key=delivery.key)
@@ -330,8 +330,8 @@ class WorkerProcess:
         with self._lock:
             jobs = [each.job for each in self._running if each.started_at < since and each.deadline == math.inf]
         for job in jobs:
-            if job.queue in self._functions._rules and job.queue not in self._long_running_queues:
-                self._long_running_queues.add(job.queue)
+            if job._task_queue in self._functions._rules and job._task_queue not in self._long_running_queues:
+                self._long_running_queues.add(job._task_queue)
                 advice = "If it hangs, it keeps its slot for good: give the task a time_limit"
                 log.warning("job %s of %s has run for %g s. %s", job.id, job.queue, LONG_RUN, advice)
 

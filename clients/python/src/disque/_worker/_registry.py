@@ -11,7 +11,7 @@ from weakref import WeakSet
 
 from .._client._options import Duration, seconds
 from .._connection._protocol import Call
-from .._tasks import _final_failure, _handlers, _periodic
+from .._tasks import _final_failure, _handlers, _partitions, _periodic
 from .._tasks._periodic import Periodic, Timing
 from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
@@ -83,6 +83,8 @@ class Functions(Generic[F]):
         #: By the queues of typed tasks and of Django's.
         self._rules: dict[str, TaskRules] = {}
         self._tasks: dict[str, Task[..., Any]] = {}
+        #: The queues of the partitioned tasks.
+        self._partitioned: list[str] = []
         self._schedules: dict[str, Periodic] = {}
         self._excluded: set[str] = set()
         self._task_producer = Producer(lambda: self._open())
@@ -99,6 +101,9 @@ class Functions(Generic[F]):
             _handlers.check(function)
             for queue in queues:
                 self._refuse_second(queue, function)
+                if isinstance(queue, str) and queue.endswith("*"):
+                    advice = "For a queue per customer, use a task with partitioned=True"
+                    log.warning("%r is no pattern: only the queue with exactly this name is served. %s", queue, advice)
                 self.by_queue[queue] = function
                 self._time_limits[queue] = time_limit
             return function
@@ -121,6 +126,7 @@ class Functions(Generic[F]):
         retry_on: ExceptionTypes | None = None,
         give_up_on: ExceptionTypes | None = None,
         on_final_failure: _final_failure.Hook | None = None,
+        partitioned: bool = False,
         **options: Unpack[TaskOptions],
     ) -> TaskDecorator: ...
 
@@ -135,6 +141,7 @@ class Functions(Generic[F]):
         retry_on: ExceptionTypes | None = None,
         give_up_on: ExceptionTypes | None = None,
         on_final_failure: _final_failure.Hook | None = None,
+        partitioned: bool = False,
         **options: Any,
     ) -> Any:
         """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
@@ -145,6 +152,7 @@ class Functions(Generic[F]):
         - `concurrency`: how many of its jobs each worker process runs at once.
         - `retry_on`, `give_up_on`: an exception dead-letters the job at once if its type is in `give_up_on`, or if
           `retry_on` is given and lacks it.
+        - `partitioned`: `using(partition=KEY)` gives each customer a queue, which can have its own rate.
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
@@ -162,6 +170,8 @@ class Functions(Generic[F]):
         task's arguments. It is not called if the server dead-letters the job, as after a lost machine.
         """
         check_concurrency(concurrency)
+        if not isinstance(partitioned, bool):
+            raise TypeError(f"partitioned must be True or False, not {partitioned!r}")
         if on_final_failure is not None:
             _final_failure.check(on_final_failure)
         retry_rule = RetryRule(retry_on, give_up_on)
@@ -172,7 +182,12 @@ class Functions(Generic[F]):
             _handlers.check(function)
             name = self._queue_prefix + (queue or function.__name__)
             self._refuse_second(name, function)
+            if partitioned:
+                _partitions.check_task(name, map(str, self.by_queue))
             task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
+            if partitioned:
+                task._is_partitioned = True
+                self._partitioned.append(name)
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
                 cast(F, task._run_async if self._is_async else task._run)
             )
@@ -221,6 +236,8 @@ class Functions(Generic[F]):
         Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
         `missed` says how many jobs make up for ticks that the cluster has missed.
         """
+        if isinstance(task, Task) and task.queue != task._own_queue:
+            raise ValueError("a schedule takes no partition; schedule a task that enqueues a job for each customer")
         if not isinstance(task, Task) or task.queue not in self._tasks:
             raise TypeError("only a task of this worker can be scheduled")
         body, options = task._body(tuple(args), dict(kwargs or {})), task._add_options()
@@ -236,10 +253,15 @@ class Functions(Generic[F]):
         self._excluded = {queue for queue in self.by_queue if queue in exclude or (only and queue not in only)}
 
     def _refuse_second(self, queue: str, function: Callable[..., Any]) -> None:
+        _partitions.refuse_overlap(str(queue), self._partitioned)
         if queue in self.by_queue:
             first = self._tasks[queue].function if queue in self._tasks else self.by_queue[queue]
             names = f"{_full_name(first)} and {_full_name(function)}"
             raise ValueError(f"two functions for the queue {queue!r}: {names}; give one of them another queue")
+
+    def _with_task(self, job: Job) -> Job:
+        """Record in a job of a partition which task it belongs to."""
+        return job._of_task(_partitions.task_of(job.queue, self._partitioned)) if self._partitioned else job
 
     def _check(self) -> None:
         """Raise what keeps the worker from starting. A process that only enqueues is not concerned."""
@@ -278,7 +300,7 @@ class Functions(Generic[F]):
         raise NotImplementedError
 
     def _after_dead_letter(self, job: Job, error: BaseException) -> Call[None]:
-        if (task := self._tasks.get(job.queue)) and (failure := task._final_failure(job, error)):
+        if (task := self._tasks.get(job._task_queue)) and (failure := task._final_failure(job, error)):
             run = failure.run_in_task if self._is_async else failure.run_in_thread
             yield "call", lambda: run(lambda: self._final_hooks_deadline)
 
@@ -291,18 +313,18 @@ class Functions(Generic[F]):
         finally:
             self._final_hooks_deadline = math.inf
 
-    def _fetch_order(self) -> list[str]:
+    def _fetch_order(self, queues: Sequence[str] = ()) -> list[str]:
         """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""
         turns = self._turns.copy()
-        return sorted(self._queues(), key=lambda queue: turns.get(queue, -1))
+        return sorted(queues or self._queues(), key=lambda queue: turns.get(queue, -1))
 
     def _record_turn(self, queue: str) -> None:
         if queue in self._turns:
             self._turns[queue] = time.monotonic()
 
     def _time_limit(self, job: Job) -> float | None:
-        own = rules.time_limit(job) if (rules := self._rules.get(job.queue)) else None
-        return own or self._time_limits.get(job.queue) or self.time_limit
+        own = rules.time_limit(job) if (rules := self._rules.get(job._task_queue)) else None
+        return own or self._time_limits.get(job._task_queue) or self.time_limit
 
     def _queues(self) -> list[str]:
         if not self.by_queue:

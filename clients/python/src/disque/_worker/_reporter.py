@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import threading
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -37,14 +38,15 @@ class Reporter:
     def receive(self) -> list[Message]:
         return self._channel.receive() if self._channel else []
 
-    def beat(self, now: float, topology: Topology, grace: float) -> None:
+    def beat(self, now: float, topology: Topology, grace: float, partitioned: Sequence[str]) -> None:
         """Show that this process is responsive. The first call says that it is ready."""
         if not self._table:
             return
         self._table.beat(now)
         if not self._is_ready:
             self._is_ready = True
-            self.send("ready", grace=grace, seeds=list(map(asdict, topology.seeds)), handles_hangup=handles_hangup())
+            seeds = list(map(asdict, topology.seeds))
+            self.send("ready", grace=grace, seeds=seeds, handles_hangup=handles_hangup(), partitioned=partitioned)
         self.report_nodes(topology)
         if now >= self._next_counts:
             self._next_counts = now + COUNTS_INTERVAL
@@ -92,7 +94,7 @@ class Reporter:
                 if cell := self._cells.pop(delivery, 0):
                     self._table.free(cell)
                 if delivery.settled_as:
-                    self._attempts[delivery.job.queue, delivery.settled_as] += 1
+                    self._attempts[delivery.job._task_queue, delivery.settled_as] += 1
 
     def set_on_loop(self, delivery: Delivery | None) -> None:
         if self._table:

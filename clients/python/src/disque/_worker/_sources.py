@@ -1,0 +1,100 @@
+"""Shares the slots of a worker with partitioned tasks among its GETJOBs. docs/internals/workers.md has the rules.
+
+A GETJOB takes either names or one pattern, and reserves its slots while it blocks. So the queues are split into
+sources, each with at most one open fetch, which take turns while slots are scarce.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from .._work import WAIT
+
+#: The most jobs of one GETJOB. If the process dies before it has read the reply, they wait for their leases to end.
+LARGEST_BATCH = 16
+#: Seconds for which a fetch blocks while sources take turns: if the worker has jobs, and if it is idle.
+BUSY_TURN = 0.05
+IDLE_TURN = 0.25
+#: A source's next turn is due after so many times as long as its last fetch has blocked, up to `BUSY_TURN`.
+REST = 9
+
+
+class Limit(NamedTuple):
+    """How many jobs may run at once: of one task or queue, or with `None`, of all tasks that need a thread."""
+
+    queue: str | None
+    size: int
+
+
+@dataclass(eq=False)
+class Source:
+    """The partitions of one task, or all named queues that have the same limits."""
+
+    queues: list[str]
+    #: The limits that its jobs count against. `None` stands for the worker's slots.
+    limits: frozenset[Limit | None]
+    is_pattern: bool
+    #: How many jobs it asks for next. It doubles with each fetch that gets all it has asked for.
+    batch: int = 1
+    due: float = -math.inf
+    #: How long its open fetch blocks, if it has one.
+    open_wait: float | None = None
+
+    @property
+    def is_fetching_backlog(self) -> bool:
+        return self.batch > 2 and self.open_wait is not None and self.open_wait < WAIT
+
+
+@dataclass
+class Turn:
+    source: Source
+    count: int
+    wait: float
+    #: The shared limits whose last places it reserves.
+    exhausted: set[Limit | None]
+
+
+class Sources:
+    def __init__(
+        self, queues: Sequence[str], partitioned: Sequence[str], limits_of: Callable[[str], Sequence[Limit]]
+    ) -> None:
+        by_limits: dict[frozenset[Limit | None], list[str]] = {}
+        for queue in queues:
+            by_limits.setdefault(frozenset([None, *limits_of(queue)]), []).append(queue)
+        self._all = [Source(names, limits, is_pattern=False) for limits, names in by_limits.items()]
+        self._all += [Source([task], frozenset([None, *limits_of(task)]), is_pattern=True) for task in partitioned]
+        users = Counter(limit for source in self._all for limit in source.limits)
+        self._shared = {limit for limit, count in users.items() if count > 1}
+        self._scarce_until = dict.fromkeys(users, -math.inf)
+        self._busy_until = -math.inf
+
+    def next_turn(self, room: Callable[[Limit | None], int], now: float) -> Turn | None:
+        """The fetch that is to open next, if any. `room` returns the free places of a limit."""
+        for source in sorted(self._all, key=lambda source: source.due):
+            if source.open_wait is not None or (count := min(source.batch, *map(room, source.limits))) < 1:
+                continue
+            exhausted = {limit for limit in source.limits & self._shared if room(limit) == count}
+            scarce = exhausted | {limit for limit in source.limits if now < self._scarce_until[limit]}
+            is_resting = source.batch == 1 and now < source.due
+            if is_resting and any(other.is_fetching_backlog and other.limits & scarce for other in self._all):
+                continue
+            if count == 1 and not scarce:
+                return Turn(source, count, WAIT, exhausted)
+            is_busy = now < self._busy_until or any(other.batch > 1 for other in self._all)
+            return Turn(source, count, BUSY_TURN if is_busy else IDLE_TURN, exhausted)
+        return None
+
+    def begin(self, turn: Turn, now: float) -> None:
+        turn.source.open_wait = turn.wait
+        self._scarce_until.update(dict.fromkeys(turn.exhausted, now + WAIT))
+
+    def end(self, turn: Turn, jobs: int, began_at: float, now: float) -> None:
+        source = turn.source
+        source.open_wait, source.due = None, now + REST * min(now - began_at, BUSY_TURN)
+        source.batch = min(2 * source.batch, LARGEST_BATCH) if jobs >= turn.count else 1
+        if jobs:
+            self._busy_until = now + WAIT

@@ -1,0 +1,345 @@
+"""Tasks with a queue for each customer."""
+
+import collections
+import heapq
+import math
+import re
+import tempfile
+import threading
+import time
+import tracemalloc
+import unittest
+import urllib.request
+from unittest import mock
+
+import disque
+from disque import asyncio as aio
+from disque._worker._sources import Limit, Sources
+from disque.sqlalchemy import Outbox
+from disque.testing import capture
+from servers import PATIENCE, eventually
+from sqlalchemy import MetaData, create_engine
+from support import ServerTest, statistic
+from workers import WorkerTest
+
+#: partitions.test.js has the same table.
+QUEUES = {"a": "a", "a.dead": "a%2Edead", "*": "%2A", "ü/x": "%C3%BC%2Fx", 17: "17", "%41 ~_-\0": "%2541%20%7E_-%00"}
+APPLICATION = """
+import os, time, disque
+worker = disque.Worker(ADDRESS)
+
+def note(arguments, error):
+    print("final", disque.current_job().partition, type(error).__name__)
+
+@worker.task(partitioned=True, time_limit=0.1, max_attempts=1, on_final_failure=note)
+def fails(crashes: bool):
+    os._exit(1) if crashes else time.sleep(600)
+
+@worker.task(partitioned=True)
+def runs():
+    time.sleep(600)
+"""
+
+
+def partition():
+    return disque.current_job().partition
+
+
+def give_up(reason=""):
+    raise disque.GiveUp(reason)
+
+
+class Declarations(unittest.TestCase):
+    def setUp(self):
+        self.worker = disque.Worker(queue_prefix="shop.")
+        self.sync = self.worker.task(queue="sync", partitioned=True)(partition)
+
+    def test_each_key_has_a_queue_of_its_own(self):
+        for key, name in (QUEUES | {"x" * 128: "x" * 128, -1: "-1"}).items():
+            self.assertEqual(self.sync.queue_of(key), f"shop.sync/{name}")
+        self.assertEqual(self.sync.using(partition="a").using(delay=1).queue, "shop.sync/a")
+        self.assertEqual(self.sync.using(partition="a").using(partition="b").queue, "shop.sync/b")
+
+    def test_bad_keys_are_refused(self):
+        for key in (None, True, 1.0, b"a", ["a"]):
+            self.assertRaisesRegex(TypeError, "text or an integer", self.sync.using, partition=key)
+        for key in ("", "x" * 129, "." * 43):
+            self.assertRaisesRegex(ValueError, "1 to 128 bytes", self.sync.using, partition=key)
+        self.assertRaises(UnicodeError, self.sync.using, partition="\ud800")
+        plain = self.worker.task(queue="plain")(partition)
+        self.assertRaisesRegex(TypeError, "partitioned=True", plain.using, partition="a")
+        self.assertRaisesRegex(ValueError, "no partition", self.worker.schedule, self.sync.using(partition=1), every=1)
+        self.assertRaisesRegex(TypeError, "True or False", self.worker.task, partitioned="customer")
+
+    def test_no_other_function_may_have_a_queue_among_the_partitions(self):
+        self.worker.on("shop.mail/urgent", "shop.syncing", "shop.sync.dead")(print)
+        for register in (
+            self.worker.on("shop.sync/a"),
+            self.worker.task(queue="sync/a"),
+            self.worker.task(queue="mail", partitioned=True),
+        ):
+            self.assertRaisesRegex(ValueError, "is a partition of the task", register, partition)
+        for queue in ("a*", "a*.b", "a.#", "a.>.b"):
+            self.assertRaisesRegex(ValueError, "wildcard", self.worker.task(queue=queue, partitioned=True), partition)
+        self.worker.task(queue="a*b#/c", partitioned=True)(partition)
+
+    def test_capture_and_the_outbox(self):
+        engine = create_engine(f"sqlite:///{(directory := tempfile.TemporaryDirectory()).name}/shop.db")
+        self.addCleanup(directory.cleanup)
+        self.addCleanup(engine.dispose)
+        outbox = Outbox(self.worker, engine, metadata := MetaData())
+        metadata.create_all(engine)
+        with capture(eager=True, hooks=True) as captured, engine.begin() as connection:
+            handles = [self.sync.using(partition=key, key="k", window=60).enqueue() for key in ("a", "b", "a")]
+            outbox.enqueue(connection, self.sync.using(partition="ü/x"))
+            outbox.flush(connection)
+            handles.append(self.sync.handle(captured.enqueued[3].id))
+        self.assertEqual([handle.result() for handle in handles], ["a", "b", "a", "ü/x"])
+        self.assertEqual(handles[0].id, handles[2].id)
+        self.assertEqual(captured.enqueued[3].queue, "shop.sync/%C3%BC%2Fx")
+        self.assertEqual(len(captured.calls(self.sync)), 4)
+
+
+def simulate(slots, busy, length, concurrency=None):
+    """Count the jobs and the fetches of each source in 20 simulated seconds. The `busy` ones have a backlog."""
+    limits = {"sync": [Limit("sync", concurrency)] if concurrency else []}
+    sources = Sources(["plain", "sync"], ["sync"], lambda queue: limits.get(queue, []))
+    taken, jobs, fetches = collections.Counter(), collections.Counter(), collections.Counter()
+    events, now = [], 0.0
+    while now < 20:
+        while turn := sources.next_turn(lambda limit: (limit.size if limit else slots) - taken[limit], now):
+            sources.begin(turn, now)
+            taken.update(dict.fromkeys(turn.source.limits, turn.count))
+            name = turn.source.queues[0] + "/*" * turn.source.is_pattern
+            fetches[name] += 1
+            heapq.heappush(events, (now + (0.001 if name in busy else turn.wait), id(turn), turn, name, now))
+        now, _, turn, name, began_at = heapq.heappop(events)
+        if began_at is not None:
+            sources.end(turn, turn.count * (name in busy), began_at, now)
+        if began_at is not None and name in busy:
+            jobs[name] += turn.count
+            heapq.heappush(events, (now + length, id(turn), turn, name, None))
+        else:
+            taken.subtract(dict.fromkeys(turn.source.limits, turn.count))
+    return jobs, fetches
+
+
+class Turns(unittest.TestCase):
+    def test_an_idle_source_takes_little_from_a_busy_one_and_is_still_asked(self):
+        for slots, concurrency in ((1, None), (2, None), (3, None), (10, None), (10, 1), (10, 2)):
+            for length in (0.005, 0.02, 0.5):
+                for busy, idle in (("plain", "sync/*"), ("sync/*", "plain")):
+                    with self.subTest(slots=slots, concurrency=concurrency, length=length, busy=busy):
+                        jobs, fetches = simulate(slots, [busy], length, concurrency)
+                        places = concurrency if concurrency and busy == "sync/*" else slots
+                        self.assertGreater(jobs[busy], 0.75 * places * 20 / (length + 0.001))
+                        self.assertGreaterEqual(fetches[idle], 15)
+
+    def test_busy_sources_share_the_slots(self):
+        for slots in (1, 2, 10):
+            jobs, _ = simulate(slots, ["plain", "sync/*"], 0.02)
+            self.assertGreater(min(jobs["plain"], jobs["sync/*"]), 0.25 * jobs.total())
+
+    def test_an_idle_worker_with_enough_slots_sends_one_fetch_a_second_for_each_source(self):
+        self.assertLessEqual(max(simulate(10, [], math.inf)[1].values()), 21)
+
+
+class Threads(WorkerTest):
+    def task(self, function, queue="sync", **options):
+        return self.worker.task(queue=queue, partitioned=True, **options)(function)
+
+    def with_slots(self, slots):
+        self.worker = self.package.Worker(self.node.address, **{"tasks" if self.package is aio else "threads": slots})
+
+    def test_keys_arrive_unchanged_and_the_own_queue_is_served(self):
+        sync = self.task(partition)
+        handles = [sync.using(partition=key).enqueue() for key in QUEUES]
+        handles += [*sync.using(partition="many").enqueue_many([(), ()]), sync.enqueue()]
+        self.assertEqual([self.disque.show(each.id)["queue"] for each in handles], [each.queue for each in handles])
+        self.start()
+        self.assertEqual([handle.result(PATIENCE) for handle in handles], [*map(str, QUEUES), "many", "many", None])
+
+    def test_an_override_and_a_pause_affect_only_their_customer(self):
+        sync = self.task(partition)
+        self.disque.set_policy("sync/*", rate="1/h")
+        self.disque.set_policy(sync.queue_of("gold"), rate="1000/s")
+        self.disque.pause_for(sync.queue_of("*"), 600)
+        handles = {key: sync.using(partition=key).enqueue_many([()] * 5) for key in ("*", "free", "gold")}
+        self.start()
+        for handle in (handles["free"][0], *handles["gold"]):
+            handle.result(PATIENCE)
+        self.assertEqual([self.disque.length(sync.queue_of(key)) for key in handles], [5, 4, 0])
+        self.assertEqual(self.disque.show(handles["free"][1].id)["additional-deliveries"], 0)
+
+    def test_with_one_slot_all_tasks_progress(self):
+        self.with_slots(1)
+        order = []
+        plain = self.worker.task(queue="plain")(lambda: order.append("plain"))
+        tasks = [self.task(lambda: order.append(partition()), queue).using(partition=queue) for queue in "ab"]
+        for task in (plain, *tasks):
+            task.enqueue_many([()] * 200)
+        self.start()
+        eventually(lambda: len(order) == 600, "all jobs have run")
+        self.assertEqual(set(order[:150]), {"plain", "a", "b"})
+
+    def test_an_idle_task_leaves_all_slots_to_a_busy_one(self):
+        for busy in range(2):
+            self.with_slots(3)
+            together = threading.Barrier(3, timeout=PATIENCE).wait
+            tasks = [self.worker.task(queue="plain")(together), self.task(together).using(partition="a")]
+            stop = self.start()
+            handles = tasks[busy].enqueue_many([(PATIENCE,)] * 3)
+            self.assertEqual(sorted(handle.result(PATIENCE) for handle in handles), [0, 1, 2])
+            stop()
+
+    def test_concurrency_counts_all_partitions_and_the_own_queue(self):
+        running, most = set(), []
+
+        def run():
+            running.add(id := disque.current_job().id)
+            time.sleep(0.01)
+            most.append(len(running))
+            running.remove(id)
+
+        sync = self.task(run, concurrency=2)
+        handles = [each.enqueue() for key in range(20) for each in (sync, sync.using(partition=key))]
+        self.start()
+        for handle in handles:
+            handle.result(PATIENCE)
+        self.assertEqual(max(most), 2)
+
+    def test_select_covers_the_partitions_and_a_worker_without_any_sends_plain_fetches(self):
+        sync, plain = self.task(partition), self.worker.task(queue="plain")(partition)
+        handle = sync.using(partition="a").enqueue()
+        self.worker.select(exclude=["sync"])
+        stop = self.start()
+        plain.enqueue().result(PATIENCE)
+        eventually(lambda: statistic(self.disque, "clients", "blocked_clients") == 1, "one fetch waits")
+        stop()
+        self.assertEqual(handle.status().state, "waiting")
+        self.worker.select(["sync"])
+        self.start()
+        self.assertEqual(handle.result(PATIENCE), "a")
+
+    def test_successors_callbacks_and_final_hooks(self):
+        finals = []
+        fails = self.task(give_up, "fails", on_final_failure=lambda *_: finals.append(partition()))
+        last = self.task(lambda: finals.append(f"after {partition()}"), "last")
+        first = self.task(lambda: last.using(partition=partition()).successor(), "first")
+
+        def double(number: int) -> set[int]:
+            return {2 * number}
+
+        def report():
+            done, failed = disque.current_batch()
+            return [partition(), done.queue, done.result() == {2}, failed.status().state]
+
+        members = [self.task(double).using(partition="a").enqueue(1), fails.using(partition="b").enqueue()]
+        callback = self.task(report, "report").using(partition="c").after(members).enqueue()
+        first.using(partition="d").enqueue()
+        self.start()
+        self.assertEqual(callback.result(PATIENCE), ["c", "sync/a", True, "failed"])
+        eventually(lambda: sorted(finals) == ["after d", "b"], "the hook and the successor have run")
+
+    def test_a_barrier_waits_for_its_group_in_its_own_partition(self):
+        sync, finish = self.task(partition), self.task(partition, "finish")
+        for key in "ab":
+            sync.using(partition=key, group="g").enqueue()
+        self.disque.pause_for(sync.queue_of("b"), 600)
+        held, free = (finish.using(partition=key, group="g", barrier=True).enqueue() for key in "ba")
+        self.start()
+        self.assertEqual(free.result(PATIENCE), "a")
+        self.assertRaises(TimeoutError, held.result, 0.2)
+        self.disque.command("PAUSE", sync.queue_of("b"), "none", "BCAST")
+        self.assertEqual(held.result(PATIENCE), "b")
+
+    def test_a_handler_on_a_name_with_a_star_gets_one_warning_and_that_queue(self):
+        self.worker.on("api.*")(lambda job: [job.queue, job.partition])
+        self.start()
+        self.assertEqual(self.disque.call("api.*", "", timeout=PATIENCE), b'["api.*",null]')
+        self.assertEqual(sum("is no pattern" in line for line in self.logged), 1)
+
+
+class Asyncio(Threads):
+    package = aio
+
+
+class Processes(WorkerTest):
+    def test_crashes_and_time_limits_reach_the_hook_and_metrics_name_only_the_task(self):
+        process = self.program(APPLICATION, "-m", "disque", "app", "--health-port", "127.0.0.1:0", "--grace", "0")
+        self.addCleanup(process.wait)
+        self.addCleanup(process.terminate)
+        watchdog = threading.Timer(3 * PATIENCE, process.terminate)
+        watchdog.start()
+        self.addCleanup(watchdog.cancel)
+        address = next(line for line in process.stdout if "health checks are served" in line).split()[-1]
+        finals = (line for line in process.stdout if line.startswith("final"))
+
+        def metrics():
+            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            with opener.open(f"http://{address}/metrics") as response:
+                return response.read().decode()
+
+        def await_sample(sample):
+            eventually(lambda: sample in metrics(), sample)
+
+        for count, (crashes, error) in enumerate((("false", "JobAborted"), ("true", "ProcessDied")), 1):
+            self.disque.add(f"fails/{count}", f'{{"crashes": {crashes}}}')
+            self.assertEqual(next(finals), f"final {count} {error}\n")
+            await_sample(f'attempts_total{{queue="fails",outcome="dead_lettered"}} {count}')
+        for key in "ab":
+            self.disque.add(f"runs/{key}", "{}")
+        await_sample('jobs_running{queue="runs"} 2')
+        self.assertEqual(set(re.findall(r'queue="(.*?)"', metrics())), {"fails", "runs"})
+
+    def test_producer_and_worker_keep_nothing_for_each_key(self):
+        for name in ("_defaults.CACHED_QUEUES", "_tasks._producer.GROUPS"):
+            self.enter(mock.patch(f"disque.{name}", 10))
+        self.worker, done = disque.Worker(self.node.address), threading.Semaphore(0)
+        # A failure makes the worker read the queue's policy too.
+        sync = self.worker.task(
+            queue="sync", partitioned=True, max_attempts=1, on_final_failure=lambda *_: done.release()
+        )
+        sync = sync(lambda: 1 / 0)
+        self.start()
+
+        def memory_after(keys):
+            for key in keys:
+                sync.using(partition=key, group="g").enqueue()
+                self.assertTrue(done.acquire(timeout=PATIENCE))
+            self.logged.clear()
+            snapshot = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/disque/*")])
+            return sum(trace.size for trace in snapshot.traces)
+
+        tracemalloc.start()
+        self.addCleanup(tracemalloc.stop)
+        before = memory_after(range(30))
+        self.assertLess(memory_after(range(30, 230)) - before, 200 * 60)
+
+
+class DeadLetters(ServerTest):
+    def dead_letter(self, client, queue, reason=""):
+        id = client.add(queue, reason)
+        client.fetch(queue, timeout=PATIENCE)
+        client.nack(id, dead=True, reason=reason)
+
+    def test_a_prefix_lists_and_redrives_all_partitions_of_all_nodes(self):
+        clients = [self.client(node) for node in self.cluster()]
+        for client in clients:
+            client.set_policy("sync/own", dead_queue="graveyard")
+        queues = ["sync/a", "sync/b", "sync/a", "sync/own", "sync/c", "sync/a", "sync/a", "sync/a"]
+        for number, queue in enumerate([*queues, "sync", "syncing/a"]):
+            self.dead_letter(clients[number % 3], queue, f"error {number % 2} of {number}")
+        eventually(lambda: len(clients[0].dead_letters("*")) == 10, "all are dead letters")
+        for count in (1, 2, 5, 100):
+            listed = clients[0].dead_letters("sync/*", count=count)
+            self.assertEqual([letter.queue for letter in listed], queues[::-1][:count])
+        self.assertEqual(clients[0].redrive("sync/*", find="no such error"), 0)
+        self.assertEqual(clients[0].redrive("sync/*", find="error 1"), 4)
+        self.assertEqual(clients[0].redrive("sync/*"), 4)
+
+    def test_a_queue_with_exactly_that_name_keeps_its_meaning(self):
+        client = self.client(self.server())
+        for queue in ("api.*", "api.a"):
+            self.dead_letter(client, queue)
+        self.assertEqual([letter.queue for letter in client.dead_letters("api.*")], ["api.*"])
