@@ -60,7 +60,7 @@ class Health:
         states = Counter(child.state for child in children)
         attempts = dict(self.attempts)
         running = Counter({(queue,): 0 for queue, _ in attempts})
-        running.update((each.queue,) for child in children for each in child.table.records() if each.is_running)
+        running.update((queue,) for child in children for queue in child.running_tasks())
         processes = {(state,): states[state] for state in get_args(State)}
         exits = {(reason,): count for reason, count in self.exits.items()}
         families = [
