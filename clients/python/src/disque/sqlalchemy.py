@@ -25,7 +25,7 @@ from ._outbox._sender import Sender
 from ._outbox._sessions import SessionRouter
 from ._outbox._table import OutboxTable, outbox_table
 from ._outbox._turns import insert_in_turn
-from ._tasks import _capture
+from ._tasks import _capture, _partitions
 from ._worker._senders import Report
 from .tasks import Task
 from .worker import Worker
@@ -132,7 +132,7 @@ class Outbox:
         body, options = task._single_job(args, kwargs)
         if "ttl" in task.options:  # The sender extends it by what is then left of the delay.
             options["ttl"] = task.options["ttl"]
-        self._tasks[task.queue] = task
+        self._tasks[task._own_queue] = task
         with _tracing.tracer.send(task.queue, options.get("attributes")) as sending:
             if sending.attributes:
                 options["attributes"] = sending.attributes
@@ -147,7 +147,9 @@ class Outbox:
         """Move one row at a time, because an eager capture runs its task, which may raise, enqueue or flush."""
         while rows := (yield from driver.query(table.read((), 1))):
             row, job = rows[0], _format.decode(rows[0].job)
-            if not (task := self._tasks.get(row.queue) or self._worker._tasks.get(row.queue)):
+            tasks = self._worker._tasks | self._tasks
+            partitioned = [queue for queue, task in tasks.items() if task._is_partitioned]
+            if not (task := tasks.get(row.queue) or tasks.get(_partitions.task_of(row.queue, partitioned))):
                 raise LookupError(f"disque_outbox has a row for {row.queue}, which is no task of this worker")
             yield from driver.query(table.delete([row.id]))
             if job.token not in tokens:

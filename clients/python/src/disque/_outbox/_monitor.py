@@ -6,6 +6,7 @@ import time
 from typing import Literal
 
 from .._connection._protocol import Call
+from .._defaults import CACHED_QUEUES
 from .._work import log
 from .._worker._senders import Report
 from ._drivers import Driver
@@ -22,6 +23,8 @@ class RateLimitedLog:
 
     def warn(self, subject: str, error: object) -> None:
         if (now := time.monotonic()) >= self._silent_until.get(subject, 0):
+            if len(self._silent_until) >= CACHED_QUEUES:
+                self._silent_until.clear()
             self._silent_until[subject] = now + LOG_INTERVAL
             log.warning("disque_outbox: %s: %s", subject, error)
 
