@@ -9,7 +9,7 @@ const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { commit } = require('./commit.js');
-const { listDeadLetters } = require('./dead-letters.js');
+const { checkRedrive, listDeadLetters } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
@@ -44,7 +44,7 @@ class Job {
     const told = new Map();
     for (let n = 3; n < row.length; n += 2) told.set(row[n].toString(), row[n + 1]);
     this.#disque = disque;
-    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined };
+    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
     this.id = row[1].toString();
     this.queue = row[0].toString();
     this.body = row[2];
@@ -489,7 +489,7 @@ class Disque {
     const { count = 100 } = checked(options, ['count']);
     if (!Number.isInteger(count) || count < 1) throw new TypeError(`count must be a positive integer, not ${count}`);
     const { deadQueue } = await this.policy(queue);
-    return listDeadLetters(this.#cluster, queue, deadQueue === 'default' ? `${queue}.dead` : deadQueue, count);
+    return listDeadLetters(this.#cluster, queue, deadQueue, count);
   }
 
   redrive(queue, options) {
@@ -497,7 +497,10 @@ class Disque {
     if (['contains', 'where'].some((name) => options?.[name] !== undefined)) refuseUnknown(options, ['find']);
     const { find } = checked(options, ['find']);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
-    return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
+    return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT }).then(async (count) => {
+      if (count === 0) await checkRedrive(this.#cluster, queue, () => this.deadLetters(queue, { count: 1 }));
+      return count;
+    });
   }
 
   command(...words) {
