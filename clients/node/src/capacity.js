@@ -30,6 +30,12 @@ class Capacity {
     if (places) places.running += change;
   }
 
+  /** How many more jobs of a queue may run, including those that are reserved. @param {string} queue */
+  placesOf(queue) {
+    const places = this.#places.get(queue);
+    return places ? places.limit - places.running : Infinity;
+  }
+
   /**
    * Returns a reservation for a fetch, or nothing if the open ones name all queues that have a free place.
    *

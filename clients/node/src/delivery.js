@@ -241,7 +241,7 @@ class Delivery {
   #warnOfLongRun() {
     const { id, queue } = this.#job;
     const text = `job ${id} of ${queue} has run for ${LONG_RUN / 1000} s. If it hangs, it keeps its slot for good: give the task a timeLimit`;
-    warnOnce('DISQUE_NO_TIME_LIMIT', text, `time limit ${queue}`);
+    warnOnce('DISQUE_NO_TIME_LIMIT', text, `time limit ${this.#job[STATE].taskQueue ?? queue}`);
   }
 
   /**
@@ -353,7 +353,7 @@ class Delivery {
       return json;
     } catch (error) {
       // Many handlers return an object by accident, for every job, so this is no 'error' event.
-      const { queue } = this.#job;
+      const queue = this.#job[STATE].taskQueue ?? this.#job.queue;
       warnOnce(
         'DISQUE_RESULT_DISCARDED',
         `results of ${queue} are discarded: ${/** @type {Error} */ (error)?.message}`,

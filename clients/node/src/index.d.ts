@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
 import type { OutboxAdapter, OutboxCall, OutboxClient, OutboxOptions, OutboxPool } from './outbox.js';
-import type { JsonTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
+import type { JsonTask, PartitionedOption, PartitionedTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
 export * from './outbox.js';
 export * from './tasks.js';
@@ -298,9 +298,13 @@ export class Disque {
   /** A task that runs elsewhere, for a producer that lacks its code. See `Worker.task`. */
   task<Data = unknown, Result = unknown, Marker = unknown>(
     queue: string,
-    options: TaskOptions & { schema: Schema<Data> },
+    options: TaskOptions & { partitioned: true; schema?: Schema<Data> },
+  ): Replaceable<Marker, PartitionedTask<Data, Result>, Task<Data, Result>>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(
+    queue: string,
+    options: TaskOptions & PartitionedOption & { schema: Schema<Data> },
   ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
-  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions & PartitionedOption): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
@@ -346,11 +350,11 @@ export class Disque {
   bindings(topic?: string): Promise<Binding[]>;
   /** The first and the last four failures of a job or dead letter, oldest first. Null if no reachable node knows it. */
   history(id: string): Promise<FailedAttempt[] | null>;
-  /** The newest `count` (100 by default) jobs that failed in `queue`, from all reachable nodes. */
+  /** The newest `count` (100 by default) jobs that failed in `queue`, from all reachable nodes. A name that ends with `*` is a prefix. */
   deadLetters(queue: string, options?: { count?: number }): Promise<DeadLetter[]>;
   /**
    * Sends the dead letters of `queue` back to it, and resolves to their number. `find` selects by ID, or by text in the attributes, the last
-   * error or the start of the body.
+   * error or the start of the body. A name that ends with `*` is a prefix, for which servers before 0.11.0 reject with `Unsupported`.
    */
   redrive(queue: string, options?: { find?: string }): Promise<number>;
   /** Sends any command, once. Texts in the reply are buffers. */
@@ -389,7 +393,7 @@ export interface HandlerOptions {
 export type ErrorClass = abstract new (...args: any[]) => unknown;
 
 /** How a worker runs the jobs of one task. `retryOn` and `giveUpOn` do not apply to `TryAgain`, a time limit, a shutdown or a crash. */
-export interface RunOptions {
+export interface RunOptions extends PartitionedOption {
   /** How many of its jobs run at a time in each process. The others stay in the queue. */
   concurrency?: number;
   /** Only errors of these classes are retried. Any other dead-letters the job at once. */
@@ -427,12 +431,24 @@ export class Worker extends EventEmitter {
   /** Queues that were named first are served first. The text, buffer or JSON value that the handler returns is the result for whoever waits. */
   handle<T = any>(queues: string | string[], handler: Handler<T>, options?: HandlerOptions): this;
   handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
+  /** A partitioned task with a schema. */
+  task<Input, Data, Result, Marker = unknown>(
+    queue: string,
+    run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
+    options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { partitioned: true; schema: Schema<Input, Data> },
+  ): Replaceable<Marker, PartitionedTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** A task whose data is validated and converted by a schema, when it is enqueued and before it runs. */
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
     options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
+  /** A task with a queue for each customer, which can have its own rate. Enqueue it with the option `partition`. */
+  task<Data = void, Result = void, Marker = unknown>(
+    queue: string,
+    run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
+    options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { partitioned: true },
+  ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>, PartitionedTask<Data, ResultOf<Awaited<Result>>>>, Task<Data, any>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,

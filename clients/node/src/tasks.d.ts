@@ -10,7 +10,14 @@ export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null
   enqueueTimeout?: number | null;
 };
 
+export interface PartitionedOption {
+  /** Lets the option `partition` give each customer a queue, which can have its own rate. */
+  partitioned?: boolean;
+}
+
 export type EnqueueOptions = TaskOptions & {
+  /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */
+  partition?: string | number | bigint;
   /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
   /** With `after`: the job is dead-lettered instead if one of those has not succeeded, or has ended longer ago than its `keep`. */
@@ -85,6 +92,12 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
   handle<Marker>(id: string): Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>;
 }
 
+/** A task with `partitioned: true`. */
+export interface PartitionedTask<Data, Result> extends QueueTask<Data, Result> {
+  /** The name of a partition's queue, for `setPolicy`, `pauseFor` and the like. */
+  queueOf(partition: string | number | bigint): string;
+}
+
 export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   readonly queue: string;
   /** Where the job is now. It does not wait for the job. */
@@ -129,6 +142,8 @@ export interface TaskJob<T = unknown> extends RunningJob<T> {
   /** For a callback, the jobs that it was enqueued `after`, in their order. Otherwise it is empty. */
   readonly batch: JobHandle[];
   readonly failures: number;
+  /** In a partitioned task, the key that the job was enqueued with, as text. */
+  readonly partition?: string;
 }
 
 /** Give either `cron` or `every`. `data` may be left out if the task needs none. */
@@ -173,12 +188,8 @@ type DateNeedsSchema = { 'a Date arrives as text: give the task a schema': true 
 };
 
 /** A task without a schema. It cannot be used if its data contains a `Date` in a place where its type allows no string. */
-export type JsonTask<Data, Result> =
-  true extends HasDate<Data>
-    ? [DatesAsText<Data>] extends [Data]
-      ? QueueTask<Data, Result>
-      : DateNeedsSchema
-    : QueueTask<Data, Result>;
+export type JsonTask<Data, Result, Kind = QueueTask<Data, Result>> =
+  true extends HasDate<Data> ? ([DatesAsText<Data>] extends [Data] ? Kind : DateNeedsSchema) : Kind;
 
 // Without this, a declaration file exports all of its types.
 export {};

@@ -14,11 +14,11 @@ const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, DECLARATION, REPORT, RUN_HERE, SERVICES, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
-const { CLIENT_OPTIONS, checked, given } = require('./options.js');
+const { CLIENT_OPTIONS, checked, given, warnOnce } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
@@ -26,7 +26,9 @@ const { isOutage } = require('./replies.js');
 const { Services } = require('./services.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
+const { BATCH, Sources, WAIT } = require('./sources.js');
 const { screen } = require('./tasks/limits.js');
+const { keyOf, refuseOverlap, taskOf } = require('./tasks/partitions.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
 const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
 const { TaskRunner } = require('./tasks/runner.js');
@@ -36,8 +38,6 @@ const { abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
 
-/** How long an idle worker waits at most until it notices that it is to stop. */
-const WAIT = 1000;
 const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
@@ -48,8 +48,6 @@ const LONGEST_SUSPECT_WAIT = 300_000;
 const START_AFTER_STOP = 3000;
 /** For how long hooks that were entered again are watched for blocking the event loop. */
 const HOOK_WATCH = 10_000;
-/** How many jobs are fetched at a time at most. */
-const BATCH = 100;
 const NOTHING_TO_RUN =
   'there is no handler or task: load the modules that call worker.task(…) or worker.handle(…) before the worker starts. ' +
   'If that is asynchronous, give disque-worker a promise of the worker';
@@ -59,6 +57,10 @@ class Worker extends EventEmitter {
   #handlers = new Map();
   /** The `TaskRunner` for each queue of a task. */
   #tasks = new Map();
+  /** The queues of the partitioned tasks. */
+  #partitioned = [];
+  /** The `Sources`, if this run serves a partitioned task, and the number of handlers that they were made for. */
+  #sources = {};
   #fetcher = new Fetcher();
   #capacity = new Capacity();
   /** The promises of the fetches that are under way. */
@@ -117,6 +119,11 @@ class Worker extends EventEmitter {
     for (const queue of [queues].flat()) {
       queueName(queue);
       if (this.#handlers.has(queue)) throw new TypeError(`two handlers for the queue '${queue}'`);
+      refuseOverlap(String(queue), this.#partitioned);
+      if (String(queue).endsWith('*')) {
+        const advice = 'For a queue per customer, use a task with { partitioned: true }';
+        warnOnce('DISQUE_NO_PATTERN', `'${queue}' is no pattern: only the queue with exactly this name is served. ${advice}`);
+      }
       this.#handlers.set(queue, { handler: refuseGenerator(handler), timeLimit: checkTimeLimit(timeLimit) });
     }
     return this;
@@ -125,7 +132,8 @@ class Worker extends EventEmitter {
   task(name, run, options) {
     const queue = this.#queuePrefix ? this.#queuePrefix + queueName(name) : name;
     const task = new Task(this.disque, queue, options, 'worker');
-    const { timeLimit, concurrency, retryOn, giveUpOn, onFinalFailure } = given(options);
+    const { timeLimit, concurrency, retryOn, giveUpOn, onFinalFailure, partitioned } = given(options);
+    if (partitioned) for (const other of this.#handlers.keys()) refuseOverlap(String(other), [queue]);
     if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency > 0)) {
       throw new TypeError(`the concurrency of a task must be a positive whole number, not ${concurrency}`);
     }
@@ -133,6 +141,7 @@ class Worker extends EventEmitter {
     this.handle(queue, (job) => runner.handle(job), { timeLimit });
     if (concurrency !== undefined) this.#capacity.limit(queue, concurrency);
     this.#tasks.set(queue, runner);
+    if (partitioned) this.#partitioned.push(queue);
     return task;
   }
 
@@ -170,8 +179,8 @@ class Worker extends EventEmitter {
   }
 
   [RUN_HERE](queue) {
-    const task = this.#tasks.get(queue);
-    return task && { run: (job) => this.#call(() => task.handleInTest(job), job), afterDeadLetter: (job, error) => task.afterDeadLetter(job, error) };
+    const task = this.#tasks.get(taskOf(queue, this.#partitioned));
+    return task && { run: (job) => (this.#identify(job), this.#call(() => task.handleInTest(job), job)), afterDeadLetter: (job, error) => task.afterDeadLetter(job, error) };
   }
 
   stop() {
@@ -186,6 +195,7 @@ class Worker extends EventEmitter {
     if (globalThis[IS_LOADING]) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError(NOTHING_TO_RUN);
     this.#isChosen = chooseQueues([...this.#handlers.keys()], this.#withPrefix(only), this.#withPrefix(exclude));
+    this.#sources = {};
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
@@ -316,13 +326,14 @@ class Worker extends EventEmitter {
       const quota = this.#supervisor?.quota ?? Infinity;
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       const free = Math.min(BATCH, quota, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
-      const reservation = this.#capacity.reserve(this.#served(), free);
-      if (!reservation) {
+      const sources = this.#currentSources();
+      const plan = sources ? this.#planTurn(sources, free, signal) : this.#planFetch(free, signal);
+      if (!plan) {
         await new Promise((resolve) => (this.#wake = resolve));
         continue;
       }
-      const fetching = this.#fetchReserved(reservation, signal, stopping).then(() => {
-        this.#capacity.release(reservation);
+      const fetching = this.#fetchReserved(plan.fetch, signal, stopping).then(() => {
+        plan.release();
         this.#fetches.delete(fetching);
         this.#wake();
       });
@@ -331,10 +342,55 @@ class Worker extends EventEmitter {
     await Promise.all(this.#fetches);
   }
 
+  /** Reserves slots, if a fetch is to be sent now. Returns the functions that send it and that release them. */
+  #planFetch(free, signal) {
+    const reservation = this.#capacity.reserve(this.#served(), free);
+    if (!reservation) return undefined;
+    const ask = (queues, count, mode) => this.#fetch(queues, count, mode === 'block' ? WAIT : 0, signal);
+    const fetch = () => this.#fetcher.next(this.#queues([...reservation.queues]), reservation.count, ask);
+    return { fetch, release: () => this.#capacity.release(reservation) };
+  }
+
+  /** Like `#planFetch`, for a worker with partitioned tasks. */
+  #planTurn(sources, free, signal) {
+    const turn = sources.begin(free, performance.now());
+    if (!turn) return undefined;
+    const [{ source }, counts] = [turn, { asked: 0, got: 0 }];
+    const ask = async (queues, count, mode) => {
+      counts.asked += count;
+      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal);
+      counts.got += jobs.length;
+      return jobs;
+    };
+    const fetch = () =>
+      source.isPattern ? ask(['PATTERN', `${source.queues[0]}/*`], turn.count, 'block') : this.#fetcher.next(this.#queues(source.queues), turn.count, ask);
+    return { fetch, release: () => sources.end(turn, counts, performance.now()) };
+  }
+
+  /** Tasks can be added while the worker runs. An isolator fetches nothing, so it needs no sources. */
+  #currentSources() {
+    if (this.#partitioned.length === 0 || this.#supervisor?.isIsolator) return undefined;
+    if (this.#sources.handlers !== this.#handlers.size) {
+      const partitioned = this.#partitioned.filter(this.#isChosen);
+      // New sources would not know what the open fetches have reserved.
+      if (partitioned.length > 0 && this.#fetches.size > 0) return { begin: () => undefined };
+      const sources = partitioned.length > 0 ? new Sources(this.#served(), partitioned, (queue) => this.#capacity.placesOf(queue)) : undefined;
+      this.#sources = { sources, handlers: this.#handlers.size };
+    }
+    return this.#sources.sources;
+  }
+
+  /** Returns the queue under which a job's task or handler is registered. A job of a partition also gets its key. */
+  #identify(job) {
+    const queue = taskOf(job.queue, this.#partitioned);
+    if (queue !== job.queue) [job.partition, job[STATE].taskQueue] = [keyOf(queue, job.queue), queue];
+    return queue;
+  }
+
   /** Never rejects. After an error it pauses, and keeps the reservation meanwhile. */
-  async #fetchReserved({ queues, count }, signal, stopping) {
+  async #fetchReserved(fetch, signal, stopping) {
     try {
-      await this.#fetcher.next(this.#queues([...queues]), count, (...request) => this.#fetch(...request, signal)).finally(() => this.#isolation.screened());
+      await fetch().finally(() => this.#isolation.screened());
       this.#fetchFailures = 0;
     } catch (error) {
       if (signal.aborted) return;
@@ -355,20 +411,26 @@ class Worker extends EventEmitter {
   }
 
   /** Fetches and starts up to `count` jobs, and resolves to them. */
-  async #fetch(queues, count, mode, signal) {
+  async #fetch(queues, count, timeout, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const { keeper } = this.#context;
     const { blocks } = keeper;
     let jobs = await (this.#supervisor?.isIsolator
       ? this.#supervisor.takeSuspects(WAIT)
-      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout: mode === 'block' ? WAIT : 0, signal })));
+      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout, signal })));
     if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
-    if (this.#supervisor) await this.#supervisor.hold(Array.from(timely, ({ id, queue, token }) => ({ id, queue, token, isTask: this.#tasks.has(queue) })));
+    if (this.#supervisor) await this.#supervisor.hold(timely.map((job) => this.#held(job)));
     for (const job of timely) this.#start(job);
     if (late.length > 0) await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
+  }
+
+  /** What the supervisor is told of a job. */
+  #held({ id, queue, token }) {
+    const taskQueue = taskOf(queue, this.#partitioned);
+    return { id, queue, token, isTask: this.#tasks.has(taskQueue), taskQueue: taskQueue === queue ? undefined : taskQueue };
   }
 
   /** A job that arrived while the event loop was blocked may be with another worker by now. */
@@ -380,25 +442,26 @@ class Worker extends EventEmitter {
 
   #start(job) {
     if (this.#slots.latest(job.id)?.absorb(job)) return;
-    const delivery = new Delivery(job, this.#context, this.#tasks.get(job.queue));
-    this.#capacity.countRunning(job.queue, 1);
-    this.#slots.occupy(delivery, (slot) => this.#work(job, delivery, slot));
+    const queue = this.#identify(job);
+    const delivery = new Delivery(job, this.#context, this.#tasks.get(queue));
+    this.#capacity.countRunning(queue, 1);
+    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot));
   }
 
-  async #work(job, delivery, slot) {
-    const hasSucceeded = await delivery.run(() => this.#prepare(job, delivery));
-    this.#fetcher.record(job.queue, hasSucceeded);
+  async #work(job, queue, delivery, slot) {
+    const hasSucceeded = await delivery.run(() => this.#prepare(job, queue, delivery));
+    this.#fetcher.record(queue, hasSucceeded);
     // Without backoff on the server, a job that always fails would spin.
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     this.#slots.free(slot);
-    this.#capacity.countRunning(job.queue, -1);
+    this.#capacity.countRunning(queue, -1);
     this.#isolation.release(job);
     this.#wake();
   }
 
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
-  async #prepare(job, delivery) {
-    const task = this.#tasks.get(job.queue);
+  async #prepare(job, queue, delivery) {
+    const task = this.#tasks.get(queue);
     const { body } = job;
     const { isSuspect, finalError } = deliveryNumber(job) === 1 ? {} : await this.#screen(job, task);
     if (finalError) throw new NoAttemptLeft(finalError);
@@ -411,7 +474,7 @@ class Worker extends EventEmitter {
       this.#isolation.reserve(job);
     }
     const isAlone = this.#supervisor?.isIsolator || (isSuspect === true && (await this.#waitForOthers(delivery)));
-    const { handler, timeLimit: limit } = this.#handlers.get(job.queue);
+    const { handler, timeLimit: limit } = this.#handlers.get(queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
     const run = (guard) => tracing.tracer.process(job, () => this.#call(guard ? () => guard(() => handler(job)) : handler, job));
     return { handler: run, timeLimit, isAlone };
@@ -458,13 +521,13 @@ class Worker extends EventEmitter {
 
   /** Reports a job of a process that has died. */
   #onLoss(error, job) {
-    this.#tasks.get(job.queue)?.unpack(job);
+    this.#tasks.get(this.#identify(job))?.unpack(job);
     if (this.listenerCount('error') > 0) this.#tell(error, job);
     this.#showToHooks(error, job);
   }
 
   #onDeadLetter(error, job) {
-    const [earlier, hook] = [this.#lateHooks, this.#tasks.get(job.queue)?.afterDeadLetter(job, error)];
+    const [earlier, hook] = [this.#lateHooks, this.#tasks.get(this.#identify(job))?.afterDeadLetter(job, error)];
     this.#lateHooks = earlier.then(() => hook);
   }
 

@@ -192,6 +192,25 @@ describe('the supervisor', { concurrency: 4, timeout: 300_000 }, () => {
     assert.equal(app.log.match(/process \d+ was killed/g).length, 1);
   });
 
+  test('in partitions, crashes and time limits reach the hook, and metrics name only the task', async (t) => {
+    const code = `
+      const onFinalFailure = (data, error, job) => note('final', job.partition, error.constructor.name);
+      worker.task('fails', (crashes) => (crashes ? process.exit(1) : never()), { partitioned: true, timeLimit: 100, onFinalFailure });
+      worker.task('runs', never, { partitioned: true });`;
+    const app = await supervise(t, code, '--health-port', '127.0.0.1:0');
+    const [fails, runs] = ['fails', 'runs'].map((name) => app.disque.task(name, { partitioned: true, maxAttempts: 1 }));
+    for (const [at, partition] of ['a', 'b'].entries()) {
+      await fails.enqueue(partition === 'b', { partition });
+      await app.noted('final', at + 1);
+    }
+    assert.deepEqual(app.notes('final'), ['a JobAborted', 'b ProcessDied']);
+    for (const partition of 'ab') await runs.enqueue(null, { partition });
+    const metrics = async () => (await fetch(`http://${/served on (\S+)/.exec(app.log)[1]}/metrics`)).text();
+    for (const sample of ['jobs_running{queue="runs"} 2', 'attempts_total{queue="fails",outcome="dead_lettered"} 2'])
+      await eventually(async () => (await metrics()).includes(sample), sample);
+    assert.doesNotMatch(await metrics(), /queue="\w+\//);
+  });
+
   test('health checks follow the start, the cluster and the stop', async (t) => {
     const app = await supervise(
       t,

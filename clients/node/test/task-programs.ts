@@ -195,3 +195,18 @@ export function cancellingWithoutResult(handle: import('../src/index.js').JobHan
   const all: Promise<void[]> = Promise.all([handle].map((each) => each.cancel()));
   return [...one, all];
 }
+
+// Only a partitioned task names its queues, with or without a schema or its code.
+const sync = worker.task('sync', (data: { id: number }, job) => job.partition ?? data.id, { partitioned: true });
+const checked = worker.task('checked', ({ at }) => at.getTime(), {
+  partitioned: true,
+  schema: z.object({ at: z.date() }),
+});
+export const queues: string[] = [sync, checked, new Disque().task('far', { partitioned: true })].map((task) =>
+  task.queueOf(17),
+);
+export const time: number = await (await checked.enqueue({ at: new Date() }, { partition: 'acme' })).result();
+// @ts-expect-error A key is text or an integer.
+await sync.enqueue({ id: 1 }, { partition: null });
+// @ts-expect-error It is not partitioned.
+worker.task('whole', () => {}).queueOf('acme');

@@ -53,7 +53,11 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   // The hooks have already seen the error of a hung job, a hook that blocks would do so again, and an isolator may end before its job begins.
   if (!(isHung || job.isInHook || (isIsolator && !isAlone))) orders.push({ type: 'loss', loss });
   if (isDead && isTask) orders.push({ type: 'dead-letter', loss });
-  return { queue, orders, ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned' };
+  return {
+    queue: job.taskQueue ?? queue,
+    orders,
+    ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned',
+  };
 }
 
 /**

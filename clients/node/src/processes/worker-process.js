@@ -110,9 +110,9 @@ class WorkerProcess {
     );
   }
 
-  /** The queue of each job that it holds. */
+  /** The queue of each job that it holds, or for a partition, that of its task. */
   get queues() {
-    return this.#isClosed ? [] : [...this.#jobs.values()].map(({ queue }) => queue).filter(Boolean);
+    return this.#isClosed ? [] : [...this.#jobs.values()].map((job) => job.taskQueue ?? job.queue).filter(Boolean);
   }
 
   /** Whether it can take no suspect, since it has a job or has ended. */
@@ -213,7 +213,7 @@ class WorkerProcess {
   #updateJobs({ released, held }) {
     for (const { id, token, ending } of released) {
       const job = this.#jobs.get(id);
-      if (job && ending) this.#listener.onJobEnd({ queue: job.queue, ending });
+      if (job && ending) this.#listener.onJobEnd({ queue: job.taskQueue ?? job.queue, ending });
       if (job?.token === token) this.#jobs.delete(id);
     }
     // A job that is fetched again while it runs gets a new token.

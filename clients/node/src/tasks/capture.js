@@ -7,13 +7,15 @@ const { randomBytes } = require('node:crypto');
 const { Job } = require('../client.js');
 const { JobFailed, NoResult, ResultExpired, Snooze, TimedOut } = require('../errors.js');
 const { failureText } = require('../failure-text.js');
-const { CAPTURE, PREPARE, RUN_HERE, STATE } = require('../internal.js');
+const { CAPTURE, DECLARATION, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { rerunKeys, secondKey } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
 const { decodeBody } = require('./body.js');
+const { taskOf } = require('./partitions.js');
 const { unwrap } = require('./runner.js');
+const { Task } = require('./task.js');
 
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
@@ -63,9 +65,9 @@ class Capture {
 
   /** @param {{ queue: string } | string} task */
   dataOf(task) {
-    return this.enqueued
-      .filter(({ queue }) => queue === (typeof task === 'string' ? task : task.queue))
-      .map(({ data }) => data);
+    const name = typeof task === 'string' ? task : task.queue;
+    const partitioned = task instanceof Task && task[DECLARATION].isPartitioned ? [name] : [];
+    return this.enqueued.filter(({ queue }) => taskOf(queue, partitioned) === name).map(({ data }) => data);
   }
 
   async run() {

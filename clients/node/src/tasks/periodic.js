@@ -19,6 +19,8 @@ class PeriodicTasks {
    * @param {import('../index.d.ts').PeriodicOptions<unknown>} options
    */
   add(task, options) {
+    if (options && 'partition' in options)
+      throw new TypeError('a schedule takes no partition; schedule a task that enqueues a job for each customer');
     refuseUnknown(options, ['cron', 'every', 'tz', 'missed', 'name', 'overlap', 'data']);
     const { cron, every, tz, missed, name, overlap, data } = given(options);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');

@@ -137,7 +137,8 @@ class TaskRunner {
     }
     if (!(returned instanceof Then)) return result;
     const prepare = /** @type {any} */ (returned)[PREPARE];
-    const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job.queue) } : {};
+    const ofGroup =
+      prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare({ task: nameOf(job), queue: job.queue }) } : {};
     return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
   }
 
@@ -197,14 +198,14 @@ class TaskRunner {
     const data = parseBody(job);
     if (!this.#schema) return data;
     const { value, problem, unknown, findShadowed } = await applySchema(this.#schema, job.text, 'worker');
-    const mismatch = (/** @type {string} */ why) => onMismatch(`the body does not fit the task ${job.queue}: ${why}`);
+    const mismatch = (/** @type {string} */ why) => onMismatch(`the body does not fit the task ${nameOf(job)}: ${why}`);
     if (problem) throw await mismatch(problem);
     if (!unknown?.length) return value;
     // A newer worker may know the field. The body of a plain job, such as a webhook's, often has more than its task wants.
     const loss = describeLoss(unknown);
     const verdict = (await this.#wasEnqueuedAsTask(job)) && (await mismatch(loss));
     if (verdict && (verdict instanceof Snooze || (await findShadowed?.()))) throw verdict;
-    warnOnce('DISQUE_FIELD_DROPPED', `task ${job.queue} runs a job, although ${loss}`, `dropped ${job.queue}`);
+    warnOnce('DISQUE_FIELD_DROPPED', `task ${nameOf(job)} runs a job, although ${loss}`, `dropped ${nameOf(job)}`);
     return value;
   }
 
@@ -247,12 +248,15 @@ class TaskRunner {
   }
 }
 
+/** The queue of a job's task, without a partition. @param {Job} job */
+const nameOf = (job) => job[STATE].taskQueue ?? job.queue;
+
 /** @param {Job} job */
 function parseBody(job) {
   try {
     return job.json();
   } catch {
-    throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
+    throw new GiveUp(`the body does not fit the task ${nameOf(job)}: it is not JSON`);
   }
 }
 

@@ -18,6 +18,7 @@ const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
 const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
+const { checkPartitioned, queueOf } = require('./partitions.js');
 const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
 const { runSteps } = require('./steps.js');
 
@@ -26,9 +27,10 @@ const { runSteps } = require('./steps.js');
  * @typedef {import('./options.js').Options} Options
  * @typedef {import('./body.js').Member} Member
  * @typedef {import('./body.js').Batch} Batch
- * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema }} Declaration
+ * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema, isPartitioned: boolean }} Declaration
  * @typedef {import('./data.js').Change} Change
- * @typedef {{ jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline, isResent?: boolean }} Request What a caller asks to enqueue.
+ * @typedef {{ task: string, queue: string }} Predecessor The grouped job that has returned a successor: the queue of its task, and its own.
+ * @typedef {{ queue: string, jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline, isResent?: boolean }} Request What a caller asks to enqueue.
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
@@ -45,6 +47,7 @@ class Task {
   #declared;
   #schema;
   #origin;
+  #isPartitioned;
 
   /**
    * @param {Disque} disque
@@ -55,7 +58,8 @@ class Task {
   constructor(disque, queue, options, origin = 'producer') {
     this.#disque = disque;
     this.queue = queueName(queue);
-    this.#options = readOptions(queue, options, origin === 'worker' ? ['schema', ...RUN_OPTIONS] : ['schema']);
+    this.#options = readOptions(queue, options, ['schema', 'partitioned', ...(origin === 'worker' ? RUN_OPTIONS : [])]);
+    this.#isPartitioned = checkPartitioned(queue, options?.partitioned ?? undefined);
     this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
     this.#origin = origin;
@@ -63,7 +67,14 @@ class Task {
 
   /** @returns {Declaration} */
   get [DECLARATION]() {
-    return { options: this.#options, schema: this.#schema };
+    return { options: this.#options, schema: this.#schema, isPartitioned: this.#isPartitioned };
+  }
+
+  /** @param {unknown} partition */
+  queueOf(partition) {
+    if (!this.#isPartitioned)
+      throw new TypeError(`the task ${this.queue} has no partitions; declare it with { partitioned: true }`);
+    return queueOf(this.queue, partition);
   }
 
   /**
@@ -75,8 +86,9 @@ class Task {
     request.isResent = true;
     if (request.options.rerun) checkRerun(request.options, request.batch !== undefined);
     const { bodies, options: adding } = await this.#prepare(request);
-    if (CAPTURE.current) return this.handle((await CAPTURE.current.add(this.queue, bodies, adding))[0]);
-    return this.handle(await this.#disque.add(this.queue, bodies[0], adding));
+    const { queue } = request;
+    if (CAPTURE.current) return this.#handleIn(queue, (await CAPTURE.current.add(queue, bodies, adding))[0]);
+    return this.#handleIn(queue, await this.#disque.add(queue, bodies[0], adding));
   }
 
   /**
@@ -90,9 +102,9 @@ class Task {
     refuseRerun(request.options);
     const { bodies, options: adding } = await this.#prepare(request);
     /** @type {string[]} */
-    const ids = await (CAPTURE.current?.add(this.queue, bodies, adding) ??
-      this.#disque.addMany(this.queue, bodies, adding));
-    return ids.map((id) => this.handle(id));
+    const ids = await (CAPTURE.current?.add(request.queue, bodies, adding) ??
+      this.#disque.addMany(request.queue, bodies, adding));
+    return ids.map((id) => this.#handleIn(request.queue, id));
   }
 
   /**
@@ -101,10 +113,14 @@ class Task {
    */
   successor(data, options) {
     const request = this.#request([data], options);
-    const then = new Then(this.queue, encodeBody(request.jsons[0], request.batch), withPlainDefaults(request.options));
+    const then = new Then(
+      request.queue,
+      encodeBody(request.jsons[0], request.batch),
+      withPlainDefaults(request.options),
+    );
     return Object.assign(then, {
-      [PREPARE]: (/** @type {string | undefined} */ predecessorQueue = undefined) =>
-        this.#prepare(request, predecessorQueue),
+      [PREPARE]: (/** @type {Predecessor | undefined} */ predecessor = undefined) =>
+        this.#prepare(request, predecessor),
     });
   }
 
@@ -113,11 +129,16 @@ class Task {
    * @param {Options} [given]
    */
   *[SERIALIZE](data, given) {
-    const { jsons, changes, options, batch } = this.#request([data], given);
+    const { queue, jsons, changes, options, batch } = this.#request([data], given);
     if (options.rerun) checkRerun(options, batch !== undefined);
     const json = yield* this.#check(jsons[0], changes[0]);
     const marker = this.#schema && options.key != null ? TYPED : '';
-    return { body: encodeBody(json + marker, batch), options, members: batch?.members.map(([, id]) => id) };
+    return {
+      queue: String(queue),
+      body: encodeBody(json + marker, batch),
+      options,
+      members: batch?.members.map(([, id]) => id),
+    };
   }
 
   /** @param {string} id */
@@ -125,6 +146,14 @@ class Task {
     return (
       CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options.timeout)
     );
+  }
+
+  /**
+   * @param {string} queue
+   * @param {string} id
+   */
+  #handleIn(queue, id) {
+    return queue === this.queue ? this.handle(id) : Object.assign(this.handle(id), { queue });
   }
 
   /**
@@ -153,26 +182,27 @@ class Task {
     const changes = items.map((data) => findChanges(data));
     // A schema may drop such a value, or need only what JSON keeps of it.
     if (!this.#schema) changes.flat().forEach(refuseLoss);
-    const own = readOptions(this.queue, options, [...BATCH_OPTIONS, ...others]);
+    const own = readOptions(this.queue, options, [...BATCH_OPTIONS, 'partition', ...others]);
+    const queue = options?.partition === undefined ? this.queue : this.queueOf(options.partition);
     const merged = mergeOptions(this.#options, own, this.#declared);
     warnOfShortTtl(this.queue, merged);
-    return { jsons, changes, options: merged, batch: batchOf(options ?? {}) };
+    return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
   }
 
   /**
    * Resolves to the bodies and options for `add`.
    *
    * @param {Request} request
-   * @param {string} [predecessorQueue] For a successor, the queue of the grouped task that has returned it.
+   * @param {Predecessor} [predecessor]
    */
-  async #prepare({ jsons, changes, options, batch, deadline, isResent }, predecessorQueue) {
+  async #prepare({ queue, jsons, changes, options, batch, deadline, isResent }, predecessor) {
     for (const [at, json] of jsons.entries())
       if (this.#schema || changes[at].length > 0) jsons[at] = await runSteps(this.#check(json, changes[at]));
     if (CAPTURE.current)
       return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
-    const barriers = options.group == null ? [] : await this.#joinGroup(options, deadline, predecessorQueue);
+    const barriers = options.group == null ? [] : await this.#joinGroup(queue, options, deadline, predecessor);
     const awaited = barriers.length > 0 ? { ...batch, members: [...(batch?.members ?? []), ...barriers] } : batch;
-    const adding = await this.#addOptions(this.queue, options, deadline, awaited);
+    const adding = await this.#addOptions(queue, options, deadline, awaited);
     const hasGeneratedKey = isResent && Reflect.get(adding, CALL).window;
     const marker = this.#schema && !hasGeneratedKey ? TYPED : '';
     return { bodies: jsons.map((json) => encodeBody(json + marker, awaited)), options: adding };
@@ -234,22 +264,26 @@ class Task {
 
   /**
    * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
+   * A group counts among the partitions with the same key.
    *
+   * @param {string} ownQueue
    * @param {Options} options
    * @param {Deadline | undefined} deadline
-   * @param {string} [predecessorQueue]
+   * @param {Predecessor} [predecessor]
    * @returns {Promise<Member[]>}
    */
-  async #joinGroup({ group, barrier }, deadline, predecessorQueue) {
+  async #joinGroup(ownQueue, { group, barrier }, deadline, predecessor) {
     const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
     groupsByClient.set(this.#disque, groups);
+    const partition = String(ownQueue).slice(String(this.queue).length);
+    const name = `${partition} ${group}`;
     if (!barrier) {
-      groups.add(group, this.queue);
+      groups.add(name, ownQueue);
       return [];
     }
     // Another process may have enqueued the group. The job that returns the barrier is then the only member that this one knows.
-    if (predecessorQueue !== undefined) groups.add(group, predecessorQueue);
-    const queues = groups.of(group);
+    if (predecessor?.queue.slice(predecessor.task.length) === partition) groups.add(name, predecessor.queue);
+    const queues = [...new Set([...groups.of(name), ...(predecessor ? [predecessor.queue] : [])])];
     if (queues.length === 0) {
       const text = `task ${this.queue}: a barrier waits only within its own queue. To wait for other tasks, enqueue it with { after: handles }`;
       warnOnce('DISQUE_MISLEADING_OPTION', text);
@@ -259,7 +293,7 @@ class Task {
       queue,
       await this.#disque.add(queue, BARRIER_BODY, await this.#addOptions(queue, { group, barrier }, deadline)),
     ];
-    return Promise.all(queues.filter((queue) => queue !== this.queue).map(addBarrier));
+    return Promise.all(queues.filter((queue) => queue !== ownQueue).map(addBarrier));
   }
 }
 

@@ -1,0 +1,108 @@
+// Shares the slots of a worker with partitioned tasks among its GETJOBs. docs/internals/workers.md has the rules.
+//
+// A GETJOB takes either names or one pattern, and reserves its slots while it blocks. So the queues are split into
+// sources, each with at most one open fetch, which take turns while slots are scarce.
+
+'use strict';
+
+/** How long an idle worker waits at most until it notices that it is to stop. */
+const WAIT = 1000;
+/** How long a fetch blocks while sources take turns: if the worker has jobs, and if it is idle. */
+const BUSY_TURN = 50;
+const IDLE_TURN = 250;
+/** A source's next turn is due after so many times as long as its last fetch has blocked, up to `BUSY_TURN`. */
+const REST = 9;
+/** How many jobs are fetched at a time at most. */
+const BATCH = 100;
+
+/**
+ * @typedef {string | null} Limit The task whose `concurrency` it is, or null for the worker's slots.
+ *
+ * @typedef {object} Source The partitions of one task, or all named queues that have the same limits.
+ * @property {string[]} queues
+ * @property {Limit[]} limits
+ * @property {boolean} isPattern
+ * @property {number} batch How many jobs it asks for next. It doubles with each fetch that gets all it has asked for.
+ * @property {number} due
+ * @property {Turn} [open]
+ *
+ * @typedef {{ source: Source, count: number, wait: number, beganAt: number }} Turn A fetch, which blocks for `wait`.
+ */
+
+class Sources {
+  /** @type {Source[]} */
+  #all;
+  #placesOf;
+  /** @type {Map<Limit, number>} Only for the limits that several sources share. */
+  #scarceUntil = new Map();
+  #busyUntil = -Infinity;
+
+  /**
+   * @param {string[]} queues
+   * @param {string[]} partitioned
+   * @param {(queue: string) => number} placesOf How many more jobs of a task may run. Infinite without a `concurrency`.
+   */
+  constructor(queues, partitioned, placesOf) {
+    const isLimited = (/** @type {string} */ queue) => placesOf(queue) < Infinity;
+    /** @type {(queues: string[], isPattern: boolean) => Source} */
+    const source = (queues, isPattern) => {
+      return { queues, limits: [null, ...queues.filter(isLimited)], isPattern, batch: 1, due: -Infinity };
+    };
+    const named = [queues.filter((queue) => !isLimited(queue)), ...queues.filter(isLimited).map((queue) => [queue])];
+    this.#all = [
+      ...named.filter((names) => names.length > 0).map((names) => source(names, false)),
+      ...partitioned.map((task) => source([task], true)),
+    ];
+    this.#placesOf = placesOf;
+    for (const limit of [null, ...partitioned.filter(isLimited)]) this.#scarceUntil.set(limit, -Infinity);
+  }
+
+  /**
+   * Opens the next fetch, if there is to be one now.
+   *
+   * @param {number} free How many more jobs the worker can start, including those that are reserved.
+   * @param {number} now
+   * @returns {Turn | undefined}
+   */
+  begin(free, now) {
+    const room = (/** @type {Limit} */ limit) =>
+      this.#all.reduce(
+        (left, { open, limits }) => (open && limits.includes(limit) ? left - open.count : left),
+        limit === null ? free : this.#placesOf(limit),
+      );
+    if (room(null) < 1) return undefined;
+    for (const source of this.#all.filter(({ open }) => !open).sort((a, b) => a.due - b.due || 0)) {
+      const count = Math.min(source.batch, ...source.limits.map(room));
+      if (count < 1) continue;
+      const exhausted = source.limits.filter((limit) => this.#scarceUntil.has(limit) && room(limit) === count);
+      const scarce = source.limits.filter(
+        (each) => exhausted.includes(each) || now < (this.#scarceUntil.get(each) ?? 0),
+      );
+      const isResting = source.batch === 1 && now < source.due;
+      const isRival = (/** @type {Source} */ other) => other.limits.some((limit) => scarce.includes(limit));
+      if (isResting && this.#all.some((other) => isFetchingBacklog(other) && isRival(other))) continue;
+      const isBusy = now < this.#busyUntil || this.#all.some(({ batch }) => batch > 1);
+      const turn = isBusy ? BUSY_TURN : IDLE_TURN;
+      for (const limit of exhausted) this.#scarceUntil.set(limit, now + WAIT);
+      return (source.open = { source, count, wait: count === 1 && scarce.length === 0 ? WAIT : turn, beganAt: now });
+    }
+    return undefined;
+  }
+
+  /**
+   * @param {Turn} turn
+   * @param {{ asked: number, got: number }} jobs A fetch for handlers may ask for fewer jobs than it has reserved.
+   * @param {number} now
+   */
+  end({ source, beganAt }, { asked, got }, now) {
+    source.open = undefined;
+    source.due = now + REST * Math.min(now - beganAt, BUSY_TURN);
+    source.batch = got > 0 && got >= asked ? Math.min(2 * source.batch, BATCH) : 1;
+    if (got > 0) this.#busyUntil = now + WAIT;
+  }
+}
+
+/** @param {Source} source */
+const isFetchingBacklog = ({ batch, open }) => batch > 2 && open !== undefined && open.wait < WAIT;
+
+module.exports = { BATCH, WAIT, Sources };

@@ -1,0 +1,74 @@
+// The names of partitions. A partition is the queue TASK/KEY, whose limits apply to one customer.
+
+'use strict';
+
+const { unescape } = require('node:querystring');
+
+/** The most bytes of an encoded key. */
+const LONGEST_KEY = 128;
+/** Matches the names that the server refuses in a pattern, because they look like the wildcards of other brokers. */
+const WILDCARD = /^\*|\*([.:/]|$)|(^|[.:/])[#>]([.:/]|$)/;
+
+/**
+ * The key is percent-encoded. Otherwise `a.dead` would name the dead letters of `a`, and `*` all partitions.
+ *
+ * @param {string} task
+ * @param {unknown} key
+ */
+function queueOf(task, key) {
+  if (typeof key !== 'string' && typeof key !== 'bigint' && !Number.isSafeInteger(key)) {
+    const kind = key === null || typeof key === 'number' ? key : typeof key;
+    throw new TypeError(`a partition must be text or an integer, not ${kind}`);
+  }
+  if (/\p{Surrogate}/u.test(String(key))) throw new TypeError('a partition cannot contain half of a surrogate pair');
+  const encoded = encodeURIComponent(String(key)).replace(
+    /[.!~*'()]/g,
+    (mark) => `%${mark.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
+  if (encoded.length === 0 || encoded.length > LONGEST_KEY)
+    throw new TypeError(`a partition must have 1 to ${LONGEST_KEY} bytes once percent-encoded, not ${encoded.length}`);
+  return `${task}/${encoded}`;
+}
+
+/**
+ * Returns the one of the `partitioned` tasks that has `queue` as a partition, or else `queue`.
+ *
+ * @param {string} queue
+ * @param {string[]} partitioned
+ */
+const taskOf = (queue, partitioned) => partitioned.find((task) => queue.startsWith(`${task}/`)) ?? queue;
+
+/**
+ * Returns the key of a task's partition. Unlike `decodeURIComponent`, it accepts any name that a plain producer has used.
+ *
+ * @param {string} task
+ * @param {string} queue
+ */
+const keyOf = (task, queue) => unescape(queue.slice(task.length + 1));
+
+/**
+ * Checks the option `partitioned`, and returns it.
+ *
+ * @param {string} task
+ * @param {unknown} partitioned
+ */
+function checkPartitioned(task, partitioned = false) {
+  if (typeof partitioned !== 'boolean') throw new TypeError(`partitioned must be true or false, not ${partitioned}`);
+  if (partitioned && WILDCARD.test(task))
+    throw new TypeError(`the queue of a partitioned task cannot contain a wildcard, as '${task}' does`);
+  return partitioned;
+}
+
+/**
+ * The fetch of a partitioned task would take the jobs of any other queue that begins with `TASK/`.
+ *
+ * @param {string} queue
+ * @param {string[]} partitioned
+ */
+function refuseOverlap(queue, partitioned) {
+  const task = taskOf(queue, partitioned);
+  if (task !== queue)
+    throw new TypeError(`the queue '${queue}' is a partition of the task ${task}; give its function another queue`);
+}
+
+module.exports = { queueOf, taskOf, keyOf, checkPartitioned, refuseOverlap };
