@@ -201,6 +201,15 @@ test('an asynchronous schema may query in the transaction of its call', async ()
   assert.deepEqual(await numbers(), [1]);
 });
 
+test('a row names the queue of its partition', async (t) => {
+  const sync = worker.task('sync', (_, job) => job.partition, { partitioned: true });
+  const jobs = captured(t, { worker, eager: true });
+  await transaction((client) => outbox.enqueue(client, sync, null, { partition: 'a.b' }));
+  assert.equal((await rows())[0].queue, 'sync/a%2Eb');
+  await outbox.flush();
+  assert.equal(await sync.handle(jobs.enqueued[0].id).result(), 'a.b');
+});
+
 test('a COMMIT that resolves after a failed statement leaves no row', async () => {
   await transaction(async (client) => {
     await outbox.enqueue(client, ship, { name: 'a' });

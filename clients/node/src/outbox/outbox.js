@@ -5,6 +5,7 @@
 const { DisqueError } = require('../errors.js');
 const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
 const { given, refuseUnknown, warnOnce } = require('../options.js');
+const { CACHED_QUEUES } = require('../policies.js');
 const { withPlainDefaults } = require('../tasks/options.js');
 const { runSteps } = require('../tasks/steps.js');
 const { Task } = require('../tasks/task.js');
@@ -95,9 +96,9 @@ class Outbox {
   async #insert(client, task, data, options) {
     const table = OutboxTable.inTransaction(this.#name, client);
     if (!(task instanceof Task)) throw new TypeError('the outbox needs a task, as worker.task returns it');
-    const queue = String(task.queue);
     const checked = runSteps(task[SERIALIZE](data, options));
-    const [job, reservation] = checked instanceof Promise ? await reserveDuring(checked, table) : [checked];
+    const [{ queue, ...job }, reservation] =
+      checked instanceof Promise ? await reserveDuring(checked, table) : [checked];
     await tracing.tracer.send({ queue, attributes: job.options.attributes }, async (attributes) => {
       const text = encodeJob(queue, { ...job, options: { ...job.options, attributes } });
       if (!reservation) return table.insert(queue, text);
@@ -161,6 +162,7 @@ class Outbox {
   /** @type {(subject: string, text: string, cause: unknown) => void} */
   #warn = (subject, text, cause) => {
     if (performance.now() < (this.#silentUntil.get(subject) ?? 0)) return;
+    if (this.#silentUntil.size >= CACHED_QUEUES) this.#silentUntil.clear();
     this.#silentUntil.set(subject, performance.now() + LOG_INTERVAL);
     this.#worker[REPORT](new DisqueError(`disque_outbox: ${subject}: ${text}`, { cause }));
   };
