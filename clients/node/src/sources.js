@@ -71,16 +71,17 @@ class Sources {
         limit === null ? free : this.#placesOf(limit),
       );
     if (room(null) < 1) return undefined;
-    for (const source of this.#all.filter(({ open }) => !open).sort((a, b) => a.due - b.due || 0)) {
+    const isResting = (/** @type {Source} */ { batch, due }) => batch === 1 && now < due;
+    const closed = this.#all.filter(({ open }) => !open);
+    for (const source of closed.sort((a, b) => Number(isResting(a)) - Number(isResting(b)) || a.due - b.due || 0)) {
       const count = Math.min(source.batch, ...source.limits.map(room));
       if (count < 1) continue;
       const exhausted = source.limits.filter((limit) => this.#scarceUntil.has(limit) && room(limit) === count);
       const scarce = source.limits.filter(
         (each) => exhausted.includes(each) || now < (this.#scarceUntil.get(each) ?? 0),
       );
-      const isResting = source.batch === 1 && now < source.due;
       const isRival = (/** @type {Source} */ other) => other.limits.some((limit) => scarce.includes(limit));
-      if (isResting && this.#all.some((other) => isFetchingBacklog(other) && isRival(other))) continue;
+      if (isResting(source) && this.#all.some((other) => isFetchingBacklog(other) && isRival(other))) continue;
       const isBusy = now < this.#busyUntil || this.#all.some(({ batch }) => batch > 1);
       const turn = isBusy ? BUSY_TURN : IDLE_TURN;
       for (const limit of exhausted) this.#scarceUntil.set(limit, now + WAIT);

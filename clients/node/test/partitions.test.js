@@ -82,7 +82,7 @@ test('a capture runs partitions, and keys count within each', async (t) => {
 });
 
 /** Counts the jobs and the fetches of each source in 20 simulated seconds. The `busy` ones have a backlog. */
-function simulate(slots, busy, length, concurrency = Infinity) {
+function simulate(slots, busy, length, concurrency = Infinity, roundTrip = 1) {
   const running = { all: 0, plain: 0, sync: 0 };
   const sources = new Sources(['plain', 'sync'], ['sync'], (queue) =>
     queue === 'sync' ? concurrency - running.sync : Infinity,
@@ -93,7 +93,7 @@ function simulate(slots, busy, length, concurrency = Infinity) {
     for (let turn; (turn = sources.begin(slots - running.all, now));) {
       const name = turn.source.isPattern ? 'sync/*' : turn.source.queues[0];
       fetches[name]++;
-      events.push({ at: now + (busy.includes(name) ? 1 : turn.wait), turn, name });
+      events.push({ at: now + (busy.includes(name) ? roundTrip : turn.wait), turn, name });
     }
     const { at, turn, name, isJobEnd } = events.sort((a, b) => b.at - a.at).pop();
     now = at;
@@ -121,6 +121,10 @@ test('an idle source takes little from a busy one, and is still asked', () => {
       }
     }
   }
+});
+
+test('a distant server gives an idle source no more turns', () => {
+  assert.ok(simulate(1, ['plain'], 0, Infinity, 50).jobs.plain > (0.85 * 20_000) / 50);
 });
 
 test('busy sources share the slots, and idle ones with enough slots send one fetch a second', () => {

@@ -205,7 +205,7 @@ const checked = worker.task('checked', ({ at }) => at.getTime(), {
 export const queues: string[] = [sync, checked, new Disque().task('far', { partitioned: true })].map((task) =>
   task.queueOf(17),
 );
-export const time: number = await (await checked.enqueue({ at: new Date() }, { partition: 'acme' })).result();
+export const checkedTime: number = await (await checked.enqueue({ at: new Date() }, { partition: 'acme' })).result();
 // @ts-expect-error A key is text or an integer.
 await sync.enqueue({ id: 1 }, { partition: null });
 // @ts-expect-error It is not partitioned.

@@ -100,7 +100,7 @@ class Declarations(unittest.TestCase):
         self.assertEqual(len(captured.calls(self.sync)), 4)
 
 
-def simulate(slots, busy, length, concurrency=None):
+def simulate(slots, busy, length, concurrency=None, round_trip=0.001):
     """Count the jobs and the fetches of each source in 20 simulated seconds. The `busy` ones have a backlog."""
     limits = {"sync": [Limit("sync", concurrency)] if concurrency else []}
     sources = Sources(["plain", "sync"], ["sync"], lambda queue: limits.get(queue, []))
@@ -112,7 +112,7 @@ def simulate(slots, busy, length, concurrency=None):
             taken.update(dict.fromkeys(turn.source.limits, turn.count))
             name = turn.source.queues[0] + "/*" * turn.source.is_pattern
             fetches[name] += 1
-            heapq.heappush(events, (now + (0.001 if name in busy else turn.wait), id(turn), turn, name, now))
+            heapq.heappush(events, (now + (round_trip if name in busy else turn.wait), id(turn), turn, name, now))
         now, _, turn, name, began_at = heapq.heappop(events)
         if began_at is not None:
             sources.end(turn, turn.count * (name in busy), began_at, now)
@@ -134,6 +134,9 @@ class Turns(unittest.TestCase):
                         places = concurrency if concurrency and busy == "sync/*" else slots
                         self.assertGreater(jobs[busy], 0.75 * places * 20 / (length + 0.001))
                         self.assertGreaterEqual(fetches[idle], 15)
+
+    def test_a_distant_server_gives_an_idle_source_no_more_turns(self):
+        self.assertGreater(simulate(1, ["plain"], 0, round_trip=0.05)[0]["plain"], 0.85 * 20 / 0.05)
 
     def test_busy_sources_share_the_slots(self):
         for slots in (1, 2, 10):
@@ -343,3 +346,17 @@ class DeadLetters(ServerTest):
         for queue in ("api.*", "api.a"):
             self.dead_letter(client, queue)
         self.assertEqual([letter.queue for letter in client.dead_letters("api.*")], ["api.*"])
+
+
+class Permissions(WorkerTest):
+    def test_the_patterns_of_the_guide_are_enough(self):
+        rules = "~sync ~sync.* ~sync/* +@connection +@consume +@inspect +@produce +qconf|get +enqueue"
+        self.disque.command("ACL", "SETUSER", "shop", "on", ">secret", *rules.split())
+        url = f"disque://shop:secret@{self.node.address}"
+        self.worker = disque.Worker(url)
+        handle = self.worker.task(queue="sync", partitioned=True)(give_up).using(partition="a").enqueue()
+        self.start()
+        self.assertRaises(disque.JobFailed, handle.result, PATIENCE)
+        client = self.enter(disque.Disque(url))
+        self.assertEqual([letter.queue for letter in client.dead_letters("sync/*")], ["sync/a"])
+        self.assertEqual(client.redrive("sync/*"), 1)

@@ -44,6 +44,9 @@ class Source:
     #: How long its open fetch blocks, if it has one.
     open_wait: float | None = None
 
+    def is_resting(self, now: float) -> bool:
+        return self.batch == 1 and now < self.due
+
     @property
     def is_fetching_backlog(self) -> bool:
         return self.batch > 2 and self.open_wait is not None and self.open_wait < WAIT
@@ -74,13 +77,12 @@ class Sources:
 
     def next_turn(self, room: Callable[[Limit | None], int], now: float) -> Turn | None:
         """The fetch that is to open next, if any. `room` returns the free places of a limit."""
-        for source in sorted(self._all, key=lambda source: source.due):
+        for source in sorted(self._all, key=lambda source: (source.is_resting(now), source.due)):
             if source.open_wait is not None or (count := min(source.batch, *map(room, source.limits))) < 1:
                 continue
             exhausted = {limit for limit in source.limits & self._shared if room(limit) == count}
             scarce = exhausted | {limit for limit in source.limits if now < self._scarce_until[limit]}
-            is_resting = source.batch == 1 and now < source.due
-            if is_resting and any(other.is_fetching_backlog and other.limits & scarce for other in self._all):
+            if source.is_resting(now) and any(each.is_fetching_backlog and each.limits & scarce for each in self._all):
                 continue
             if count == 1 and not scarce:
                 return Turn(source, count, WAIT, exhausted)
