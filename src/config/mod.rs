@@ -25,6 +25,7 @@ mod kinds;
 mod load;
 mod manual;
 mod parameters;
+mod prefixes;
 mod reference;
 mod released;
 mod retired;
@@ -49,6 +50,7 @@ pub use kinds::{
 pub use load::{Invocation, ReadSource, RenamedCommand, Startup, parse};
 pub use manual::manual;
 pub use parameters::{Configuration, Setting};
+pub use prefixes::QueuePrefixes;
 pub use released::{Config, Loaded, Parameter, ParameterSet, Section, StartAction, load};
 pub use sample::sample;
 pub use secret::{ClusterAuth, ClusterName, ClusterSecret};

@@ -15,6 +15,7 @@ use super::kinds::{
     Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel, OutputLimit,
     Password, SlowerThan,
 };
+use super::prefixes::QueuePrefixes;
 use super::secret::{ClusterAuth, ClusterName, ClusterSecret};
 use super::seeds::{AnnouncedIp, Hostname, Seeds, Zone};
 use super::table::{Change, Group, SettingSet, parameters};
@@ -149,6 +150,11 @@ parameters! {
 
         /// How many queues, busiest first, get their own time series in /metrics. The others are summed.
         HttpMetricsQueues = "http-metrics-queues", http_metrics_queues: u32 = 1000, AtRunTime, in 0..=100_000;
+
+        /// Prefixes whose queues share one time series in /metrics, such as the partitions of a task.
+        /// Example: http-metrics-prefixes sync/* export/*
+        HttpMetricsPrefixes = "http-metrics-prefixes", http_metrics_prefixes: QueuePrefixes = QueuePrefixes::default(),
+            AtRunTime;
     }
 
     "Process, files and log" {

@@ -94,7 +94,7 @@ pub(crate) mod internal {
     pub use super::router::Engine;
     pub(crate) use super::sentinel::MASTER_NAME;
     pub use super::sentinel::{Demotion, Failover, FailoverDetector, SentinelView};
-    pub(crate) use super::store::derived::{is_derived_queue_hidden_from, is_result_queue};
+    pub(crate) use super::store::derived::{derived_suffix, is_derived_queue_hidden_from, is_result_queue};
     pub use super::store::disk::DiskBudget;
 }
 

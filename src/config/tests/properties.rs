@@ -45,6 +45,9 @@ fn value(parameter: Setting) -> BoxedStrategy<String> {
         P::LogFormat => prop_oneof!["plain", "JSON"].boxed(),
         P::HttpPort => number(0..65_536),
         P::HttpPage | P::TlsHttp | P::CoreDumps | P::HttpCommands | P::ProtectedMode => yes_no(),
+        P::HttpMetricsPrefixes => {
+            prop_oneof![Just("\"\"".to_owned()), "[a-z./]{0,9}\\*( [a-z./]{1,9}\\*){0,3}"].boxed()
+        }
         P::HttpMetricsQueues => number(0..100_001),
         P::DefaultReplicateMin => number(1..4),
         P::LogLevel => prop_oneof!["debug", "verbose", "notice", "WARNING"].boxed(),

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::rc::Rc;
 
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use super::failures::{Failures, Group};
 use super::request::Request;
 use super::response::Response;
 use super::steps::{Scope, Steps};
-use super::{App, json};
+use super::{App, json, partitions};
 use crate::types::text_search::Needle;
 use crate::types::{QueueFigures, callback, failure};
 
@@ -51,13 +52,14 @@ impl Row<'_> {
         texts.chain(self.queues()).any(|text| needle.is_in(text))
     }
 
-    fn to_json(&self, caller: &Caller) -> Value {
+    fn to_json(&self, failures: &Failures, caller: &Caller) -> Value {
         let mut queues = Vec::from_iter(&self.later);
         queues.sort_by_key(|(_, count)| Reverse(**count));
         let queues = queues.iter().take(LATER_QUEUES_SHOWN);
         let queues = queues.map(|(name, count)| json!({ "name": json::bytes(name), "count": count }));
         let mut row = self.group.to_json(caller);
         row["count"] = self.count.into();
+        row["is_sum"] = failures.is_sum(&self.group.scope.1).into();
         row["blames_member"] = self.blames_member().into();
         row["later"] = json!({
             "waiting": self.later.values().sum::<u64>(),
@@ -76,12 +78,16 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     if queue.is_some() {
         caller.check_queue(queue.as_deref())?;
     }
-    let failures = app.cluster_failures().await?;
+    let is_folded = request.parameter("fold").is_some();
+    let mut failures = app.cluster_failures().await?;
+    if is_folded {
+        failures = fold(&failures, request, caller);
+    }
     let groups = failures.groups(|name| caller.user.may_read(name)).into_iter();
     let mut rows: Vec<Row<'_>> = groups
         .map(|group| Row { count: group.cause.group.count, group, later: BTreeMap::new(), resumed: 0 })
         .collect();
-    let failing = failing_without_steps(&rows, caller, app).await?;
+    let failing = failing_without_steps(&rows, is_folded, caller, app).await?;
     let is_brief = request.parameter("brief").is_some();
     let needs_steps = !is_brief && rows.iter().any(Row::blames_member);
     let steps = if needs_steps { app.cluster_steps(Scope::Dead).await? } else { Default::default() };
@@ -100,10 +106,27 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     rows.sort_by_cached_key(|row| {
         (row.blames_member(), Reverse(row.count + row.later.values().sum::<u64>()))
     });
-    let mut answer = failures.response(rows.iter().map(|row| row.to_json(caller)), request, app).await?;
+    let mut answer =
+        failures.response(rows.iter().map(|row| row.to_json(&failures, caller)), request, app).await?;
     answer["failing"] = failing;
     answer["truncated"] = (!is_complete).into();
     Ok(answer)
+}
+
+/// Merges the groups of the prefix that the request names, or without a queue, those of each partitioned task.
+fn fold(failures: &Rc<Failures>, request: &Request, caller: &Caller) -> Rc<Failures> {
+    let (queue, names) = (request.parameter("queue"), failures.queues(caller));
+    let mut prefixes = match queue.as_deref() {
+        Some(name) => Vec::from_iter(name.strip_suffix(b"*").filter(|_| !names.contains(name))),
+        None => partitions::shared_prefixes(names.iter().copied(), partitions::MIN_FAILING, caller),
+    };
+    if let Some(text) = request.parameter("find").filter(|text| !text.is_empty() && queue.is_none()) {
+        // A search for a customer shows that customer's own groups.
+        let needle = Needle::new(&text);
+        let found = Vec::from_iter(names.iter().filter(|name| needle.is_in(name)));
+        prefixes.retain(|prefix| needle.is_in(prefix) || !found.iter().any(|name| name.starts_with(prefix)));
+    }
+    if prefixes.is_empty() { Rc::clone(failures) } else { Rc::new(failures.fold(&prefixes, caller)) }
 }
 
 /// Moves the blocked steps from their own rows to those of their causes. Returns whether it has covered all of them.
@@ -111,10 +134,10 @@ fn attribute<'a>(rows: &mut [Row<'a>], failures: &Failures, steps: &'a Steps, ca
     let dead_rows = rows.iter().enumerate().filter(|(_, row)| row.group.scope.0);
     let by_group: HashMap<(&[u8], &[u8]), usize> =
         dead_rows.map(|(at, row)| ((&row.group.scope.1[..], row.group.pattern), at)).collect();
-    let row_of_kind = Vec::from_iter(steps.kinds().iter().map(|kind| {
-        let pattern = failures.dead_group_of(&kind.queue, kind.pattern.as_ref()?)?;
-        by_group.get(&(&kind.queue[..], pattern)).copied()
-    }));
+    let row_of_kind =
+        Vec::from_iter(steps.kinds().iter().map(|kind| {
+            by_group.get(&failures.dead_group_of(&kind.queue, kind.pattern.as_ref()?)?).copied()
+        }));
     let consequences = Consequences::new(steps, caller);
     let mut causes: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for at in steps.positions().filter(|at| !consequences.is_blocked(*at)) {
@@ -141,13 +164,20 @@ fn attribute<'a>(rows: &mut [Row<'a>], failures: &Failures, steps: &'a Steps, ca
 }
 
 /// Like [`failing_queues`], but counts the dead letters that blame a member apart, as `later`.
-async fn failing_without_steps(rows: &[Row<'_>], caller: &Caller, app: &App) -> Result<Value, Response> {
+async fn failing_without_steps(
+    rows: &[Row<'_>],
+    is_folded: bool,
+    caller: &Caller,
+    app: &App,
+) -> Result<Value, Response> {
     let mut later: HashMap<&[u8], u64> = HashMap::new();
     for row in rows.iter().filter(|row| row.blames_member()) {
         *later.entry(&row.group.scope.1).or_default() += row.count;
     }
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
-    let mut failing = failing_queues(&queues.rows, |name| later.get(name).copied().unwrap_or(0));
+    let folded = is_folded.then(|| partitions::failing(&queues.rows, caller));
+    let mut failing =
+        failing_queues(folded.as_ref().unwrap_or(&queues.rows), |name| later.get(name).copied().unwrap_or(0));
     failing["later"] = later.values().sum::<u64>().into();
     Ok(failing)
 }

@@ -258,9 +258,18 @@ impl App {
         }
         // Dead letters are stored in a different queue from the one that the search names.
         let named = search.queue.clone().filter(|_| !search.dead);
-        let is_shown = |job: &FoundJob<'_>| {
-            caller.sees(job) && named.as_deref().is_none_or(|named| queue_of(job) == Some(named))
+        // A name that ends with `*` is a prefix, unless a queue has exactly that name.
+        let prefix = match named.as_deref() {
+            Some(name @ [prefix @ .., b'*']) => {
+                self.cluster_queues().await?.get(name).is_none().then_some(prefix)
+            }
+            _ => None,
         };
+        let is_named = |queue: Option<&[u8]>| match prefix {
+            Some(prefix) => queue.is_some_and(|queue| queue.starts_with(prefix)),
+            None => named.is_none() || queue == named.as_deref(),
+        };
+        let is_shown = |job: &FoundJob<'_>| caller.sees(job) && is_named(queue_of(job));
         let _permit = self.searches.begin(caller).await;
         let mut found = Jobs::default();
         for scope in scopes {

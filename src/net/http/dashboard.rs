@@ -4,20 +4,25 @@
 //! A *view* is a GET request for data, and an *action* is a POST request that changes something. The `Caller` is the
 //! authenticated user of the request.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use percent_encoding::percent_decode;
 use serde_json::{Value, json};
 
 use super::call::Call;
 use super::caller::Caller;
+use super::cluster::Queues;
+use super::partitions::{self, Sum};
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
-use super::traffic::Interval;
+use super::traffic::{Counters, Interval};
 use super::{
     App, actions, batches, bulk, causes, edits, failures, jobs, json, policy, reports, schedules, workflow,
 };
+use crate::engine::internal::is_derived_queue_hidden_from;
 use crate::types::pages::Report;
 use crate::types::{EndReason, QueueFigures};
 
@@ -149,35 +154,94 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
     Ok(overview)
 }
 
+/// A line of the queue list: one queue, or the sum of a prefix.
+struct Line<'a> {
+    figures: &'a QueueFigures,
+    traffic: Counters,
+    sum: Option<&'a Sum>,
+}
+
+impl<'a> Line<'a> {
+    fn of_queue(figures: &'a QueueFigures, interval: &Interval) -> Line<'a> {
+        Line { figures, traffic: interval.of(&figures.name), sum: None }
+    }
+
+    fn of_sum(sum: &'a Sum, interval: &Interval, caller: &Caller) -> Line<'a> {
+        let prefix = sum.figures.name.strip_suffix(b"*").unwrap_or_default();
+        let traffic = interval.total(|name| {
+            name.starts_with(prefix)
+                && !is_derived_queue_hidden_from(prefix, name)
+                && caller.user.may_read(name)
+        });
+        Line { figures: &sum.figures, traffic, sum: Some(sum) }
+    }
+
+    fn to_json(&self, interval: &Interval) -> Value {
+        let mut queue = json::queue_with_rates(self.figures, self.traffic, interval);
+        if let Some(Sum { queues, paused, .. }) = self.sum {
+            queue["sum"] = json!({ "queues": queues, "paused": paused });
+        }
+        queue
+    }
+}
+
+/// Returns the queues whose names contain `find`, and with `is_folded` the sums of prefixes.
+fn select<'a>(
+    all: &'a Queues,
+    find: &[u8],
+    is_folded: bool,
+    caller: &Caller,
+) -> (Vec<&'a QueueFigures>, Vec<Sum>) {
+    let mut rows: Vec<&QueueFigures> = all.rows.iter().collect();
+    if find.is_empty() {
+        let names = all.rows.iter().map(|row| &*row.name).filter(|_| is_folded);
+        let prefixes = partitions::shared_prefixes(names, partitions::MIN_LISTED, caller);
+        rows.retain(|row| partitions::folded_under(&row.name, &prefixes).is_none());
+        return (rows, prefixes.iter().map(|prefix| Sum::of(prefix, &all.rows)).collect());
+    }
+    // A search for `sync/` or `api.*` begins with the sum of that prefix.
+    let prefix = find.strip_suffix(b"*").or(find.ends_with(b"/").then_some(find)).filter(|prefix| {
+        let pattern = partitions::pattern(prefix);
+        is_folded && !prefix.is_empty() && all.get(&pattern).is_none() && caller.user.may_read(&pattern)
+    });
+    let text = prefix.unwrap_or(find).to_ascii_lowercase();
+    let has = |name: &[u8]| name.to_ascii_lowercase().windows(text.len()).any(|part| part == text);
+    // The key of a partition is percent-encoded.
+    rows.retain(|row| has(&row.name) || (is_folded && has(&Cow::from(percent_decode(&row.name)))));
+    (rows, Vec::from_iter(prefix.map(|prefix| Sum::of(prefix, &all.rows)).filter(|sum| sum.queues > 0)))
+}
+
 /// The queues that match the search, in the requested order.
 async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let all = app.cluster_queues().await?.seen_by(&caller.user);
-    let mut rows: Vec<&QueueFigures> = all.rows.iter().collect();
-    if let Some(find) = request.parameter("find").filter(|find| !find.is_empty()) {
-        let find = find.to_ascii_lowercase();
-        let has = |name: &[u8]| name.to_ascii_lowercase().windows(find.len()).any(|part| part == find);
-        rows.retain(|row| has(&row.name));
-    }
+    let (find, is_folded) =
+        (request.parameter("find").unwrap_or_default(), request.parameter("fold").is_some());
+    let (rows, sums) = select(&all, &find, is_folded, caller);
     let sort = request.parameter("sort").unwrap_or_default();
     let history = app.history.borrow();
     let interval = history.traffic();
-    rows.sort_by_cached_key(|row| (sort_key(&sort, row, interval), &row.name));
-    let shown = rows.iter().take(request.number("limit").unwrap_or(QUEUES_SHOWN).min(MAX_QUEUES_SHOWN));
-    let shown = shown.map(|row| {
-        let mut queue = json::queue_with_rates(row, interval.of(&row.name), interval);
-        queue["line"] = json!(history.sparkline(&row.name, range(request)));
+    let mut lines = Vec::from_iter(rows.iter().map(|row| Line::of_queue(row, interval)));
+    lines.extend(sums.iter().map(|sum| Line::of_sum(sum, interval, caller)));
+    let is_heading = |line: &Line<'_>| line.sum.is_some() && !find.is_empty();
+    lines.sort_by_cached_key(|line| (!is_heading(line), sort_key(&sort, line), &line.figures.name));
+    let shown = lines.iter().take(request.number("limit").unwrap_or(QUEUES_SHOWN).min(MAX_QUEUES_SHOWN));
+    let shown = shown.map(|line| {
+        let mut queue = line.to_json(interval);
+        queue["line"] = json!(history.sparkline(&line.figures.name, range(request)));
         queue
     });
     let totals =
         json::queue_with_rates(&all.totals, interval.total(|name| caller.user.may_read(name)), interval);
-    let mut answer = json::queues(&all, shown.collect(), totals, rows.len());
-    answer["failing"] = causes::failing_queues(&all.rows, |_| 0);
+    let mut answer = json::queues(&all, shown.collect(), totals, lines.len());
+    let folded = is_folded.then(|| partitions::failing(&all.rows, caller));
+    answer["failing"] = causes::failing_queues(folded.as_ref().unwrap_or(&all.rows), |_| 0);
     Ok(answer)
 }
 
 /// Returns a queue's sort key for the column `sort`. Numbers sort in descending order, and rates use the latest
 /// interval. For any other column all keys are equal, so queues sort by name.
-fn sort_key(sort: &[u8], queue: &QueueFigures, interval: &Interval) -> Reverse<(u64, u64)> {
+fn sort_key(sort: &[u8], line: &Line<'_>) -> Reverse<(u64, u64)> {
+    let Line { figures: queue, traffic, .. } = line;
     Reverse(match sort {
         b"waiting" => (queue.len, 0),
         b"delayed" => (queue.delayed, 0),
@@ -186,10 +250,8 @@ fn sort_key(sort: &[u8], queue: &QueueFigures, interval: &Interval) -> Reverse<(
         b"dead" => (queue.dead, 0),
         b"workers" => (queue.blocked, 0),
         b"age" => (queue.oldest.0, 0),
-        b"in" => {
-            (interval.of(&queue.name).incoming(), queue.jobs_in + queue.ended.by(EndReason::Distributed))
-        }
-        b"out" => (interval.of(&queue.name).delivered, queue.jobs_out),
+        b"in" => (traffic.incoming(), queue.jobs_in + queue.ended.by(EndReason::Distributed)),
+        b"out" => (traffic.delivered, queue.jobs_out),
         _ => (0, 0),
     })
 }
@@ -201,15 +263,20 @@ fn queue_name(request: &Request, caller: &Caller) -> Result<Vec<u8>, Response> {
     Ok(name)
 }
 
-/// One queue. An unknown queue is empty.
+/// One queue, or the sum of a prefix. An unknown queue is empty.
 async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Response> {
     let all = app.cluster_queues().await?;
     let unknown = QueueFigures { name: name.into(), ..QueueFigures::default() };
-    let row = all.get(name).unwrap_or(&unknown);
+    let prefix = name.strip_suffix(b"*").filter(|_| all.get(name).is_none());
+    let sum = prefix.map(|prefix| Sum::of(prefix, &all.clone().seen_by(&caller.user).rows));
+    let row = sum.as_ref().map(|sum| &sum.figures).or(all.get(name)).unwrap_or(&unknown);
     let paused_until =
         if row.paused_in + row.paused_out > 0 { policy::end_of_pause(name, app).await? } else { None };
     let history = app.history.borrow();
-    let mut queue = json::queue_with_rates(row, history.traffic().of(name), history.traffic());
+    let interval = history.traffic();
+    let line =
+        sum.as_ref().map_or_else(|| Line::of_queue(row, interval), |sum| Line::of_sum(sum, interval, caller));
+    let mut queue = line.to_json(interval);
     (queue["paused_until"], queue["may"]) = (paused_until.into(), caller.actions_on(name));
     Ok(json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }))
 }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::metric_sums::Sum;
 use crate::admin;
 use crate::types::JobDurations;
 
@@ -9,8 +10,8 @@ use crate::types::JobDurations;
 /// are 58 series, about twice as many as all its other metrics.
 const MAX_QUEUES: usize = 100;
 
-/// Formats the histograms of the `limit` queues with the most deliveries, and one sum for all other queues.
-pub(super) fn text(queues: &[(Box<[u8]>, JobDurations)], limit: usize) -> String {
+/// Formats the histograms of the `limit` queues with the most deliveries, the sums of prefixes, and one sum for all other queues.
+pub(super) fn text(queues: &[(Box<[u8]>, JobDurations)], sums: &[Sum<JobDurations>], limit: usize) -> String {
     // `rest` sums the queues that get no histograms of their own, including those whose names cannot be labels.
     let (mut named, mut rest) = (Vec::new(), None::<JobDurations>);
     for (name, durations) in queues {
@@ -24,6 +25,7 @@ pub(super) fn text(queues: &[(Box<[u8]>, JobDurations)], limit: usize) -> String
         named.select_nth_unstable_by_key(limit, |(name, queue)| (Reverse(queue.waiting.count()), *name));
         named.drain(limit..).for_each(|(_, queue)| rest.get_or_insert_default().add(queue));
     }
+    named.extend(sums.iter().map(|sum| (sum.label.as_str(), &sum.total)));
     named.sort_unstable_by_key(|(name, _)| *name);
     admin::duration_metrics(&named, rest.as_ref())
 }

@@ -12,6 +12,7 @@ const MIN_NAMES: usize = 4;
 const NAMES_LISTED: usize = 6;
 
 /// Jobs that failed alike.
+#[derive(Clone)]
 pub(super) struct Cause {
     pub(super) group: FailureGroup,
     /// Some of the names for which the pattern has `<name>`.
@@ -32,7 +33,7 @@ impl Cause {
 }
 
 /// The causes by their patterns. The empty pattern collects what exceeds [`MAX_GROUPS`].
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Causes(BTreeMap<Vec<u8>, Cause>);
 
 impl Causes {
@@ -62,6 +63,16 @@ impl Causes {
         }
         self.0.insert(pattern.clone(), Cause { group, names: Vec::new() });
         self.join(self.widest_generalization(&pattern).unwrap_or(pattern));
+    }
+
+    /// Adds the causes of another queue.
+    pub(super) fn merge(&mut self, other: &Causes) {
+        for (pattern, cause) in other.iter() {
+            self.add(pattern.to_vec(), cause.group.clone());
+            if let Some(merged) = self.0.get_mut(pattern).filter(|merged| merged.names.is_empty()) {
+                merged.names.clone_from(&cause.names);
+            }
+        }
     }
 
     /// Returns the generalization of `pattern` that covers the most causes, if they are enough to be joined.

@@ -4,7 +4,7 @@
 //! groups in pages, and they are merged here.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use super::failure_groups::{Cause, Causes};
 use super::mailbox::Unavailable;
 use super::request::Request;
 use super::response::Response;
-use super::{App, json};
+use super::{App, json, partitions};
 use crate::types::UnixMillis;
 use crate::types::failure::{self, FailureGroup, FailureKey};
 use crate::types::pages::{Page, PageRequest};
@@ -35,6 +35,8 @@ pub(super) struct Failures {
     queues: BTreeMap<Scope, Causes>,
     /// The failed jobs of each schedule, whatever their exceptions.
     schedules: BTreeMap<Vec<u8>, BTreeMap<Scope, FailureGroup>>,
+    /// The prefixes whose queues share their groups, under the name `PREFIX*`.
+    folded: Vec<Vec<u8>>,
     sources: Sources,
     now: UnixMillis,
 }
@@ -79,9 +81,43 @@ impl Failures {
             .collect()
     }
 
-    /// Returns the pattern of the group that has the dead letters of `queue` with `pattern`.
-    pub(super) fn dead_group_of(&self, queue: &[u8], pattern: &[u8]) -> Option<&[u8]> {
-        self.queues.get(&(true, queue.to_vec()))?.group_of(pattern)
+    /// Returns the names of the queues with failures that the caller may see, each once.
+    pub(super) fn queues(&self, caller: &Caller) -> BTreeSet<&[u8]> {
+        self.queues.keys().map(|(_, name)| &name[..]).filter(|name| caller.user.may_read(name)).collect()
+    }
+
+    /// Returns the groups that the caller may see, with those of all queues under each of `prefixes` merged.
+    pub(super) fn fold(&self, prefixes: &[&[u8]], caller: &Caller) -> Failures {
+        let folded = prefixes.iter().map(|prefix| prefix.to_vec()).collect();
+        let mut result = Failures { folded, sources: self.sources, now: self.now, ..Failures::default() };
+        for ((is_dead, name), causes) in
+            self.queues.iter().filter(|((_, name), _)| caller.user.may_read(name))
+        {
+            let scope = (*is_dead, result.shown_name(name));
+            result
+                .queues
+                .entry(scope)
+                .and_modify(|known| known.merge(causes))
+                .or_insert_with(|| causes.clone());
+        }
+        result
+    }
+
+    /// Returns the name under which the groups of a queue are listed.
+    pub(super) fn shown_name(&self, queue: &[u8]) -> Vec<u8> {
+        let prefix = self.folded.iter().find(|prefix| queue.starts_with(prefix));
+        prefix.map_or_else(|| queue.to_vec(), |prefix| partitions::pattern(prefix))
+    }
+
+    /// Returns the name and the pattern of the group that has the dead letters of `queue` with `pattern`.
+    pub(super) fn dead_group_of(&self, queue: &[u8], pattern: &[u8]) -> Option<(&[u8], &[u8])> {
+        let ((_, name), causes) = self.queues.get_key_value(&(true, self.shown_name(queue)))?;
+        Some((&name[..], causes.group_of(pattern)?))
+    }
+
+    /// Whether a group's name stands for a prefix.
+    pub(super) fn is_sum(&self, name: &[u8]) -> bool {
+        self.folded.iter().any(|prefix| name.strip_suffix(b"*") == Some(&prefix[..]))
     }
 
     /// Builds a response with as many of `rows` as the request asks for.

@@ -11,6 +11,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use super::call::Call;
 use super::health::Readiness;
 use super::mailbox::{Mailbox, Unavailable};
+use super::metric_sums::{Sum, Sums};
 use super::{App, durations, policy};
 use crate::admin::internal::{InfoSource, MetricsSource};
 use crate::admin::{self, CpuFacts, NodeCounts, ProcessFacts, QueueMetrics};
@@ -28,6 +29,13 @@ use crate::types::{JobDurations, UnixMillis};
 const QUEUES_PER_CALL: usize = 512;
 /// The most schedules that one family of metrics names.
 const MAX_SCHEDULES: usize = 1000;
+
+/// The sums of `http-metrics-prefixes`.
+#[derive(Default)]
+pub(super) struct MetricSums {
+    queues: Sums<QueueMetrics<'static>>,
+    durations: Sums<JobDurations>,
+}
 
 /// What the dashboard shows about this node.
 #[derive(Clone, Debug)]
@@ -114,7 +122,7 @@ impl App {
 
     /// The body of `/metrics`.
     pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
-        let _permit = self.metrics_scans.acquire().await;
+        let mut sums = self.metric_sums.lock().await;
         let (mut text, started) = self.event_loop.call(Call::Metrics).await?;
         text.push_str(&admin::process_metrics(&process_stats(started.0)));
         // While the AOF loads, the other metrics are still served.
@@ -122,12 +130,17 @@ impl App {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
             queues => queues?,
         };
-        let limit = self.settings().metrics_queues;
-        text.push_str(&queue_text(&queues, now, limit));
+        let settings = self.settings();
+        let (limit, prefixes) = (settings.metrics_queues, &settings.metrics_prefixes);
+        let mut single = queues.iter().map(|queue| (queue.name.clone(), queue_metrics(queue, now))).collect();
+        let summed = sums.queues.extract(&mut single, prefixes);
+        text.push_str(&queue_text(&single, &summed, limit));
         let dead = policy::dead_letter_queues(self).await?;
         let dead = dead.iter().filter_map(|name| admin::is_fit_for_label(name)).take(limit);
         text.push_str(&admin::dead_letter_queue_metrics(dead));
-        text.push_str(&durations::text(&self.durations(&queues).await?, limit));
+        let mut single = self.durations(&queues).await?;
+        let summed = sums.durations.extract(&mut single, prefixes);
+        text.push_str(&durations::text(&single, &summed, limit));
         let troubles = match self.event_loop.read(|engine, _| engine.schedule_troubles()).await {
             Err(Unavailable::Loading) => Default::default(),
             troubles => troubles?,
@@ -140,14 +153,18 @@ impl App {
 }
 
 /// Formats separate metrics for the `limit` queues that have received the most jobs, and one sum for the others. This
-/// ranking rarely changes between scrapes.
-fn queue_text(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
+/// ranking rarely changes between scrapes. The sums of prefixes come on top of the limit.
+fn queue_text(
+    queues: &[(Box<[u8]>, QueueMetrics<'static>)],
+    sums: &[Sum<QueueMetrics<'static>>],
+    limit: usize,
+) -> String {
     let mut named = Vec::new();
     let mut rest = Vec::new();
-    for queue in queues {
-        match admin::is_fit_for_label(&queue.name) {
-            Some(name) => named.push(queue_metrics(queue, name, now)),
-            None => rest.push(queue_metrics(queue, "", now)),
+    for (name, queue) in queues {
+        match admin::is_fit_for_label(name) {
+            Some(name) => named.push(QueueMetrics { name, ..*queue }),
+            None => rest.push(*queue),
         }
     }
     if named.len() > limit {
@@ -157,6 +174,12 @@ fn queue_text(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
         named.select_nth_unstable_by_key(limit, |queue| (std::cmp::Reverse(rank(queue)), queue.name));
         rest.extend(named.drain(limit..));
     }
+    named.extend(sums.iter().map(|Sum { label, total, queues }| {
+        // One paused customer must not raise the alert for a paused queue.
+        let are_all = |paused: u64| u64::from(paused > 0 && paused == *queues);
+        let (paused_in, paused_out) = (are_all(total.paused_in), are_all(total.paused_out));
+        QueueMetrics { name: label, paused_in, paused_out, ..*total }
+    }));
     named.sort_unstable_by_key(|queue| queue.name);
     let sum = rest.iter().copied().reduce(|mut sum, queue| {
         sum.add(&queue);
@@ -165,9 +188,10 @@ fn queue_text(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
     admin::queue_metrics(&named, sum.as_ref())
 }
 
-fn queue_metrics<'a>(queue: &QueueFacts, name: &'a str, now: UnixMillis) -> QueueMetrics<'a> {
+/// Returns a queue's metrics without its name.
+fn queue_metrics(queue: &QueueFacts, now: UnixMillis) -> QueueMetrics<'static> {
     QueueMetrics {
-        name,
+        name: "",
         jobs: queue.len,
         in_flight: u64::from(queue.in_flight),
         holdups: queue.holdups,
@@ -255,20 +279,25 @@ mod tests {
         }
     }
 
+    fn text_of(queues: &[QueueFacts], now: UnixMillis, limit: usize) -> String {
+        let metrics = queues.iter().map(|queue| (queue.name.clone(), queue_metrics(queue, now)));
+        queue_text(&Vec::from_iter(metrics), &[], limit)
+    }
+
     fn jobs(text: &str) -> Vec<&str> {
         text.lines().filter(|line| line.starts_with("disque_queue_jobs{")).collect()
     }
 
     #[test]
     fn a_queue_that_was_retired_during_a_long_job_keeps_its_series() {
-        let text = queue_text(&[queue(b"busy", 9), queue(b"retired", 0)], UnixMillis(0), 1);
+        let text = text_of(&[queue(b"busy", 9), queue(b"retired", 0)], UnixMillis(0), 1);
         assert!(text.contains("disque_queue_jobs_in_flight{queue=\"retired\"} 3\n"));
     }
 
     #[test]
     fn the_busiest_queues_are_listed_and_the_rest_summed() {
         let queues = [queue(b"b", 5), queue(b"quiet", 1), queue(b"a", 9), queue(b"\xff", 50)];
-        let text = queue_text(&queues, UnixMillis(3500), 2);
+        let text = text_of(&queues, UnixMillis(3500), 2);
         let expected = [
             "disque_queue_jobs{queue=\"a\"} 1",
             "disque_queue_jobs{queue=\"b\"} 1",
@@ -277,7 +306,7 @@ mod tests {
         assert_eq!(jobs(&text), expected);
         assert!(text.contains("disque_queue_oldest_job_age_seconds{rest=\"yes\"} 2.5\n"));
         assert!(text.contains("disque_queue_jobs_in_flight{rest=\"yes\"} 6\n"));
-        assert_eq!(jobs(&queue_text(&queues[..3], UnixMillis(0), 3)).len(), 3, "no rest");
-        assert_eq!(jobs(&queue_text(&queues, UnixMillis(0), 0)), ["disque_queue_jobs{rest=\"yes\"} 4"]);
+        assert_eq!(jobs(&text_of(&queues[..3], UnixMillis(0), 3)).len(), 3, "no rest");
+        assert_eq!(jobs(&text_of(&queues, UnixMillis(0), 0)), ["disque_queue_jobs{rest=\"yes\"} 4"]);
     }
 }

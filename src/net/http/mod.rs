@@ -40,6 +40,8 @@ mod jobs;
 mod json;
 mod mailbox;
 mod members;
+mod metric_sums;
+mod partitions;
 mod policy;
 mod replies;
 mod reports;
@@ -85,10 +87,9 @@ pub(super) use health::Readiness;
 pub(crate) use mailbox::Mailbox;
 pub(super) use policy::Table;
 
-/// The most concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which
+/// The most concurrent scans of all jobs or queues, for the dashboard. Further requests wait, which
 /// keeps the mailbox short for health checks. Job searches have their own limit (`searches.rs`).
 const DASHBOARD_SCANS: usize = 8;
-const METRICS_SCANS: usize = 2;
 
 /// State that the event loop shares with the HTTP thread.
 struct Shared {
@@ -113,6 +114,7 @@ struct Settings {
     dashboard: bool,
     commands: bool,
     metrics_queues: usize,
+    metrics_prefixes: crate::config::QueuePrefixes,
     /// How many requests may run commands at the same time.
     max_commands: usize,
     /// The memory limit for all commands and replies together. `max_replies` limits the replies of one request.
@@ -129,6 +131,7 @@ impl Settings {
             dashboard: config.http_page,
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
+            metrics_prefixes: config.http_metrics_prefixes.clone(),
             max_commands: accept::reserve_descriptors(config.maxclients),
             command_memory: budget::limit(client_budget(config)),
             max_replies: match config.client_output_buffer_limit.hard.0 {
@@ -153,7 +156,8 @@ struct App {
     history: RefCell<history::History>,
     searches: searches::Searches,
     dashboard_scans: Semaphore,
-    metrics_scans: Semaphore,
+    /// A scrape holds this lock, because the sums must see the scrapes in order.
+    metric_sums: tokio::sync::Mutex<gather::MetricSums>,
 }
 
 impl App {
@@ -235,7 +239,7 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
         history: RefCell::default(),
         searches: searches::Searches::default(),
         dashboard_scans: Semaphore::new(DASHBOARD_SCANS),
-        metrics_scans: Semaphore::new(METRICS_SCANS),
+        metric_sums: Default::default(),
     });
     let tasks = LocalSet::new();
     for listener in listeners {

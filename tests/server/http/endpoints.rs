@@ -158,6 +158,30 @@ fn queues_beyond_the_limit_are_summed() {
 }
 
 #[test]
+fn the_queues_of_a_prefix_share_one_series() {
+    let http = Http::start(&["--http-metrics-prefixes", "sync/*", "sync/gold*"]);
+    let mut connection = http.server.connect();
+    for queue in ["sync", "sync/a", "sync/a", "sync/b", "sync/b.dead", "sync/gold"] {
+        connection.run(&format!("ADDJOB {queue} x 0"));
+    }
+    connection.run("GETJOB FROM sync/a");
+    connection.run("PAUSE sync/b out");
+    let samples = |name: &str| -> Vec<String> {
+        let all = http.get("/metrics").body;
+        all.lines().filter_map(|line| line.strip_prefix(name)).map(|rest| rest.replace('"', "")).collect()
+    };
+    let jobs = ["sync} 1", "sync/*} 2", "sync/*.dead} 1", "sync/gold*} 1"];
+    assert_eq!(samples("disque_queue_jobs{queue="), jobs);
+    assert_eq!(samples("disque_queue_paused{queue=\"sync/*\","), ["direction=in} 0", "direction=out} 0"]);
+    assert!(!http.get("/metrics").body.contains("sync/a"), "no family has a series for one customer");
+    connection.run("PAUSE sync/a out");
+    assert_eq!(samples("disque_queue_paused{queue=\"sync/*\","), ["direction=in} 0", "direction=out} 1"]);
+    connection.send(&["CONFIG", "SET", "http-metrics-prefixes", ""]);
+    connection.reply();
+    assert_eq!(samples("disque_queue_jobs{queue=").len(), 5);
+}
+
+#[test]
 fn a_lone_node_is_ready_unless_it_is_leaving() {
     let http = Http::start(&[]);
     assert_eq!((http.get("/health/live").code, http.get("/health/live").body.as_str()), (200, "alive\n"));

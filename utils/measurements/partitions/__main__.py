@@ -32,7 +32,7 @@ HERE = Path(__file__).parent
 #: Seconds before a window, in which the workers settle, or a coordinator is replaced.
 SETTLE = 5.0
 PATIENCE = 300
-#: The seconds of its rate by which docs/guarantees.md lets a queue be ahead, besides one job.
+#: The seconds of its rate by which docs/reference/edge-cases.md lets a queue be ahead, besides one job.
 MARGIN = 0.1
 
 

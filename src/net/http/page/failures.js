@@ -12,6 +12,7 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
 /**
  * @typedef {object} Group
  * @property {Name} queue
+ * @property {boolean} is_sum Whether `queue` is a prefix, and the group has the jobs of all its queues.
  * @property {'dead' | 'retrying'} state
  * @property {Name | null} error The pattern; null for the rest of a queue that has too many.
  * @property {string} example
@@ -70,7 +71,7 @@ export function begin(refresh) {
  * @returns {Promise<List>}
  */
 async function loadGroups(slow, query) {
-  const path = `api/causes?${query}`;
+  const path = `api/causes?fold=yes&${query}`;
   const list = await slow(path);
   if (list !== undefined) return list;
   /** @type {List} */
@@ -92,7 +93,7 @@ export const load = () =>
  */
 export async function loadFailing({ totals, failing }, mayList) {
   if (!mayList || totals.dead === 0) return failing;
-  const answer = await slowFailing('api/causes?brief=yes&limit=0').catch(() => undefined);
+  const answer = await slowFailing('api/causes?fold=yes&brief=yes&limit=0').catch(() => undefined);
   return answer?.failing.later > 0 ? answer.failing : failing;
 }
 
@@ -103,7 +104,7 @@ export async function loadFailing({ totals, failing }, mayList) {
  * @returns {Promise<import('./resume.js').Later | undefined>}
  */
 export async function loadLaterSteps(queue, error) {
-  const path = `api/causes?error=${coded(error)}${queue === null ? '' : `&queue=${queue}`}`;
+  const path = `api/causes?fold=yes&error=${coded(error)}${queue === null ? '' : `&queue=${queue}`}`;
   /** @type {List | undefined} */
   const list = await slowLater(path).catch(() => undefined);
   return list?.groups.find(({ later }) => later.resumed > 0)?.later;
@@ -128,7 +129,7 @@ const ago = (time, now) => make('span', { title: clock(time) }, `${span(Math.max
 function redriveButton(group, all, refresh) {
   const { queue, state, error, may, later } = group;
   // A search would take such a name for a pattern.
-  if (error === null || shown(queue).endsWith('*') || !may.queue) return [];
+  if (error === null || (shown(queue).endsWith('*') && !group.is_sum) || !may.queue) return [];
   /** @type {(number: number) => string} */
   const describe = (number) => `${jobsOf({ count: number, state })} of ${shown(queue)} failing with “${shown(error)}”`;
   const [query, suffix] = [`queue=${coded(queue)}&state=${state}&error=${coded(error)}`, all + count(group.count)];
@@ -187,7 +188,7 @@ function row(group, now, refresh) {
       ...notes.flatMap((note) => (note ? [make('div', { class: 'soft example' }, note)] : [])),
       ...laterSteps(group),
     ),
-    cell('queue', 'wrap', queueLink(queue)),
+    cell('queue', 'wrap', group.is_sum ? make('a', { href: `#queue=${coded(queue)}` }, shown(queue)) : queueLink(queue)),
     cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
     cell('first', 'number', ago(group.first, now)),
     cell('last', 'number', ago(group.last, now)),

@@ -90,10 +90,10 @@ function buttonsForChosen(isById) {
 }
 
 function buttonsForAll() {
-  const { matches, jobs, may, later } = listed;
+  const { matches, jobs, may, later, isSum } = listed;
   const queue = view.queue === null ? null : decoded(view.queue);
   // A search could read such a name as a pattern.
-  if (view.conditions.group || (queue !== null && shown(queue).endsWith('*'))) return [];
+  if (view.conditions.group || (queue !== null && shown(queue).endsWith('*') && !isSum)) return [];
   const [kind, scope] = [`${view.state} job`, `${queue === null ? 'all queues' : shown(queue)}${search.described()}`];
   const describe = (number) => `${counted(number, kind)} of ${scope}`;
   const suffix = `all ${count(matches)}`;
@@ -137,7 +137,7 @@ export function draw({ now, matches, jobs, after, refusal, later }, { queue = nu
     rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.${why}`));
   }
   patch(el('jobs'), ...rows);
-  listed = { matches, jobs, after, later, may: queue?.may ?? overview.may.on_all_queues };
+  listed = { matches, jobs, after, later, isSum: queue?.sum !== undefined, may: queue?.may ?? overview.may.on_all_queues };
   selection.setListed(jobs.filter(isSelectable).map((job) => job.id));
   drawActions();
   drawConditions();
@@ -163,7 +163,7 @@ function row(job, now) {
   const tries = Number(letterOf(job)?.deliveries ?? job.failures);
   const about = [];
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
-  if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
+  if (queue !== null && (view.queue === null || shown(decoded(view.queue)).endsWith('*'))) about.push(make('span', { class: 'queue' }, shown(queue)));
   if (extra(job, 'priority') !== undefined) about.push(make('span', {}, `priority ${extra(job, 'priority')}`));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
   about.push(...firstFailure(job.history, now));
@@ -200,10 +200,11 @@ function letterOf(job) {
 }
 
 function drawQueue(queue, nodes, lines, now) {
-  el('queue-charts').hidden = queue === null;
+  // Only the busiest queues have a history, so that of a prefix would be incomplete.
+  el('queue-charts').hidden = queue === null || queue.sum !== undefined;
   if (queue === null) return patch(el('queue-facts'));
   patch(el('queue-cards'), ...(lines === null ? [] : [...cards(now, queue, lines), ...healthCards(now, queue, lines)]));
-  const facts = [];
+  const facts = queue.sum ? [counted(queue.sum.queues, 'queue')] : [];
   if (queue.paused_until !== null) facts.push(`resumes in ${span(Math.max(0, queue.paused_until - now))}, at ${clock(queue.paused_until)}`);
   if (queue.age !== null) facts.push(`oldest job ${span(queue.age)}`);
   facts.push(counted(queue.workers, 'idle connection'), `${count(queue.ended.acknowledged)} acknowledged`);

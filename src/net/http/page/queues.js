@@ -29,7 +29,7 @@ const COLUMNS = [
 ];
 const LINKS = { waiting: '', working: 'working', retrying: 'retrying', delayed: 'delayed', dead: 'dead' };
 
-export const path = () => `api/queues?sort=${view.sort}&limit=${view.limit}&range=${range}&find=${encodeURIComponent(view.find)}`;
+export const path = () => `api/queues?fold=yes&sort=${view.sort}&limit=${view.limit}&range=${range}&find=${encodeURIComponent(view.find)}`;
 
 export const addressOf = (name, state = '') => `#queue=${coded(name)}` + (state === '' ? '' : `&state=${state}`);
 
@@ -44,7 +44,11 @@ export function draw({ now, queues, total, found, totals, nodes }, lines) {
   }
   patch(el('queues').tBodies[0], ...rows);
   const filtered = view.find === '' ? '' : ` with “${view.find}”`;
-  setText('shown', queues.length < found ? `${count(queues.length)} of ${count(found)} queues${filtered}` : `${counted(found, 'queue')}${filtered}` + (found < total ? ` of ${count(total)}` : ''));
+  // In a search, a sum is listed beside its queues. Otherwise it stands for them.
+  const sums = queues.filter((queue) => queue.sum);
+  const listed = queues.length - sums.length + (view.find === '' ? sums.reduce((all, { sum }) => all + sum.queues, 0) : 0);
+  const matches = view.find === '' ? total : found - sums.length;
+  setText('shown', listed < matches ? `${count(listed)} of ${count(matches)} queues${filtered}` : `${counted(matches, 'queue')}${filtered}` + (matches < total ? ` of ${count(total)}` : ''));
   el('more').hidden = queues.length >= found || view.limit >= MOST;
   for (const button of document.querySelectorAll('[data-sort]')) {
     const on = button.dataset.sort === view.sort;
@@ -58,6 +62,7 @@ function row(queue, nodes) {
     const content = text(queue);
     if (at === 0) {
       const cell = make('td', { class: 'name', title: shown(queue.name) }, make('a', { href: addressOf(queue.name) }, content));
+      if (queue.sum) cell.append(' ', partitionsButton(queue));
       const pause = pauseWords(queue, nodes);
       if (pause !== '') cell.append(' ', make('span', { class: 'badge warn' }, pause));
       for (const words of holdupWords(queue)) cell.append(' ', make('span', { class: 'badge' }, words));
@@ -71,13 +76,25 @@ function row(queue, nodes) {
   return make('tr', { 'data-key': key(queue.name) }, ...cells);
 }
 
+/** Lists the queues of a sum. */
+function partitionsButton({ name, sum }) {
+  const button = make('button', { type: 'button', class: 'badge', title: 'List these queues' }, counted(sum.queues, 'queue'));
+  button.onclick = () => {
+    el('find').value = shown(name);
+    el('find').dispatchEvent(new Event('input'));
+    el('find').dispatchEvent(new Event('blur'));
+  };
+  return button;
+}
+
 /** What is closed, and on how many nodes if not on all. */
 export function pauseWords(queue, nodes) {
   const part = (paused) => (paused < nodes ? ` on ${paused} of ${nodes} nodes` : '');
   const { paused_in: input, paused_out: output } = queue;
   if (input > 0 && output > 0) return 'paused' + part(Math.min(input, output));
   if (input > 0) return 'paused (input)' + part(input);
-  return output > 0 ? 'paused (delivery)' + part(output) : '';
+  if (output > 0) return 'paused (delivery)' + part(output);
+  return queue.sum?.paused > 0 ? `${count(queue.sum.paused)} paused` : '';
 }
 
 /** What else keeps waiting jobs from workers. */

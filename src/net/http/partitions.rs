@@ -1,0 +1,82 @@
+//! Lets the dashboard show the partitions of a task, the queues `TASK/KEY`, as one queue `TASK/*`.
+//!
+//! The server does not know which tasks are partitioned, so it *folds* many queues whose names agree up to their last
+//! slash. A view is folded only if the request has `fold`, because programs read the same routes.
+
+use std::collections::BTreeMap;
+
+use super::caller::Caller;
+use crate::types::QueueFigures;
+
+/// The queue list folds at least this many queues. Fewer may well be different tasks with a common `queue_prefix`.
+pub(super) const MIN_LISTED: usize = 20;
+/// The same for queues with failures, where each cause keeps its row.
+pub(super) const MIN_FAILING: usize = 4;
+
+/// Returns a queue's name up to and including its last slash.
+pub(super) fn prefix_of(queue: &[u8]) -> Option<&[u8]> {
+    queue.iter().rposition(|byte| *byte == b'/').map(|at| &queue[..=at])
+}
+
+/// Returns the prefixes that at least `min` of these distinct names have, and that the caller may search.
+pub(super) fn shared_prefixes<'a>(
+    names: impl IntoIterator<Item = &'a [u8]>,
+    min: usize,
+    caller: &Caller,
+) -> Vec<&'a [u8]> {
+    let (mut counts, mut taken) = (BTreeMap::<&[u8], usize>::new(), Vec::new());
+    for name in names {
+        if let Some(prefix) = prefix_of(name) {
+            *counts.entry(prefix).or_default() += 1;
+            taken.extend((&name[prefix.len()..] == b"*").then_some(prefix));
+        }
+    }
+    // `shop/*` would also select the queues of `shop/sync/`, and a queue may be named `shop/*` itself.
+    let is_exact = |prefix: &[u8]| {
+        let next = counts.range(prefix..).nth(1);
+        !(taken.contains(&prefix) || next.is_some_and(|(next, _)| next.starts_with(prefix)))
+    };
+    let shared = counts.iter().filter(|(_, count)| **count >= min).map(|(prefix, _)| *prefix);
+    shared.filter(|prefix| is_exact(prefix) && caller.user.may_read(&pattern(prefix))).collect()
+}
+
+/// Returns the one of the sorted `prefixes` under which a queue is folded.
+pub(super) fn folded_under<'a>(queue: &'a [u8], prefixes: &[&[u8]]) -> Option<&'a [u8]> {
+    prefix_of(queue).filter(|prefix| prefixes.binary_search(prefix).is_ok())
+}
+
+pub(super) fn pattern(prefix: &[u8]) -> Vec<u8> {
+    [prefix, b"*"].concat()
+}
+
+/// The statistics of all queues under a prefix.
+pub(super) struct Sum {
+    /// It has the name `PREFIX*`, and is paused on as many nodes as all its queues are.
+    pub(super) figures: QueueFigures,
+    pub(super) queues: usize,
+    /// How many of the queues are paused.
+    pub(super) paused: usize,
+}
+
+impl Sum {
+    /// `rows` are sorted by name.
+    pub(super) fn of(prefix: &[u8], rows: &[QueueFigures]) -> Sum {
+        let from = &rows[rows.partition_point(|row| *row.name < *prefix)..];
+        let rows = &from[..from.partition_point(|row| row.name.starts_with(prefix))];
+        let mut figures = QueueFigures { name: pattern(prefix).into(), ..QueueFigures::default() };
+        rows.iter().for_each(|row| figures.add(row));
+        figures.len = figures.len.saturating_sub(figures.letters);
+        figures.paused_in = rows.iter().map(|row| row.paused_in).min().unwrap_or(0);
+        figures.paused_out = rows.iter().map(|row| row.paused_out).min().unwrap_or(0);
+        let paused = rows.iter().filter(|row| row.paused_in + row.paused_out > 0).count();
+        Sum { figures, queues: rows.len(), paused }
+    }
+}
+
+/// Returns the queues with failed jobs, with one sum for the partitions of a task.
+pub(super) fn failing(rows: &[QueueFigures], caller: &Caller) -> Vec<QueueFigures> {
+    let failing = || rows.iter().filter(|row| row.dead + row.retrying > 0);
+    let prefixes = shared_prefixes(failing().map(|row| &*row.name), MIN_FAILING, caller);
+    let single = failing().filter(|row| folded_under(&row.name, &prefixes).is_none()).cloned();
+    single.chain(prefixes.iter().map(|prefix| Sum::of(prefix, rows).figures)).collect()
+}

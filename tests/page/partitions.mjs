@@ -1,0 +1,79 @@
+// An operator copes with a task that has a thousand partitions, on three nodes.
+
+import { startCluster, stopAll } from './support/servers.js';
+import { PHONE, click, eventually, expect, expectNoOverflow, go, logIn, open, shows, test } from './support/test.js';
+
+const CUSTOMERS = 1000;
+let nodes, url, run;
+
+/** Fetches the next job of a queue, and dead-letters it. */
+async function fail(queue, reason) {
+  await run('NACK', (await run('GETJOB FROM', queue))[0][1], 'DEAD', 'REASON', reason);
+}
+
+test.beforeAll(async () => {
+  nodes = await startCluster();
+  [{ url }, { run }] = nodes;
+  const queues = [...Array.from({ length: CUSTOMERS - 1 }, (_, at) => `sync/c${at}`), 'sync/z%C3%BCrich%2Ech'];
+  await Promise.all([...queues, 'mail', 'shop/a', 'shop/b'].map((queue) => run('ADDJOBS', queue, 0, 'BODIES', 1, 2)));
+  const reason = (at) => (at < 10 ? 'HTTPError: API answered 401' : `KeyError: order ${1000 + at} not found`);
+  await Promise.all(queues.map((queue, at) => fail(queue, reason(at))));
+  await fail('mail', reason(99));
+});
+test.afterAll(stopAll);
+test.afterEach(({ page }) => expectNoOverflow(page));
+
+const api = async (path) => (await fetch(`${url}api/${path}`)).json();
+
+test('the task is one line with its totals, and one customer is found and paused', async ({ page }) => {
+  await open(page, url);
+  await shows(page, '#queues td.name', 'sync/* 1,000 queues | shop/a | shop/b | mail');
+  await shows(page, '#queues tbody tr:first-child :is([data-label=Waiting], [data-label=Dead])', '1,000 | 1,000');
+  await shows(page, '#failing a', 'sync/* 1,000 dead | mail 1 dead');
+  await shows(page, '#shown', '1,003 queues');
+  await click(page, '#queues td.name button');
+  await shows(page, '#queues td.name', /^sync\/\* 1,000 queues \| sync\/c0 \| /);
+  await page.fill('#find', 'zürich.ch');
+  await shows(page, '#queues td.name', 'sync/z%C3%BCrich%2Ech');
+  await click(page, '#queues td.name a');
+  await page.getByRole('button', { name: 'Pause delivery' }).click();
+  await click(page, '#question .yes');
+  await shows(page, '#queue-facts .badge', 'paused (delivery)');
+  await go(page, '#queue=sync%2F*');
+  await shows(page, '#queue-facts p', /^1 paused 1,000 queues · /);
+  await shows(page, '#jobs-shown', '50 of 1,000 jobs');
+  await shows(page, '#jobs .job:first-child .queue', /^sync\//);
+});
+
+test('programs still get each queue', async () => {
+  expect((await api('queues?limit=1000')).queues.filter(({ name }) => name.endsWith('*'))).toEqual([]);
+  for (const path of ['causes', 'failures']) await eventually(async () => (await api(path)).total).toBe(CUSTOMERS + 1);
+});
+
+test('a user with some customers sees only those', async ({ page }) => {
+  const [{ run: runHere }] = nodes;
+  await runHere('ACL SETUSER few on >secret ~sync/c1? +@all');
+  await logIn(page, 'few:secret');
+  await open(page, `${url}#failures`);
+  await shows(page, '#failures button', Array(10).fill('Redrive 1').join(' | '));
+});
+
+test('each cause is one row, and is redriven across all customers', async ({ page }) => {
+  await page.setViewportSize(PHONE);
+  await open(page, `${url}#failures`);
+  const rows = '#failures :is(td.name > a, [data-label=queue], button)';
+  const others = 'HTTPError: API answered 401 | sync/* | Redrive 10 | KeyError: order 1099 not found | mail | Redrive 1';
+  await shows(page, rows, `KeyError: order * not found | sync/* | Redrive 990 | ${others}`);
+  await page.fill('#failures-find', 'c777');
+  await shows(page, rows, 'KeyError: order 1777 not found | sync/c777 | Redrive 1');
+  await go(page, '#queue=sync%2F*&failures');
+  await shows(page, '#failures button', 'Redrive 990 | Redrive 10');
+  await click(page, '#failures button');
+  await shows(page, '#question p', /^Redrive 990 dead letters of sync\/\* failing with/);
+  await click(page, '#question .yes');
+  await shows(page, '#told', /990/);
+  await go(page, '#failures');
+  await shows(page, rows, others);
+  await click(page, '#failures td.name a');
+  await shows(page, '#orders button', 'Redrive all 10 | Delete all 10');
+});
