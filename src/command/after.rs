@@ -53,7 +53,7 @@ fn count_at(args: &Args<'_>, at: usize) -> Option<usize> {
 
 /// Refuses AFTER beside an option that also decides when the job may run, and too many members for a batch of `jobs`.
 pub(super) fn check_after(extras: &Extras<'_>, jobs: usize) -> Result<(), CommandError> {
-    if !after::has_members(extras) {
+    if !after::is_awaiting(extras) {
         Ok(())
     } else if [GROUP, BARRIER, PREPARED].into_iter().any(|tag| extras.get(tag).is_some()) {
         Err(CONFLICT)

@@ -72,6 +72,6 @@ pub(crate) fn retain_members(extras: &mut Extras<'_>, keep: impl FnMut(&JobId) -
 
 /// Whether a job with these extras still waits for other jobs.
 #[inline(always)]
-pub(crate) fn has_members(extras: &Extras<'_>) -> bool {
+pub(crate) fn is_awaiting(extras: &Extras<'_>) -> bool {
     !extras.is_empty() && extras.get(AFTER).is_some()
 }

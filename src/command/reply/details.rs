@@ -69,7 +69,7 @@ fn job_with(
         .map(|history| ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect())));
     let members = after::list(&job.extras).map(|_| {
         // Clients take a job with the field `after` for a waiting one.
-        let name = if after::has_members(&job.extras) { "after" } else { "members" };
+        let name = if after::is_awaiting(&job.extras) { "after" } else { "members" };
         (name, Value::Array(after::members(&job.extras, 0).map(|id| bulk(&id.text())).collect()))
     });
     let more = more.iter().chain(&members).chain(&history);

@@ -23,7 +23,7 @@ use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
-use crate::types::after::{awaited, has_members};
+use crate::types::after::{awaited, is_awaiting};
 use crate::types::extras::{AFTER, BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
@@ -130,7 +130,7 @@ pub(crate) fn admit(
         holders: parent.map_or(NodeSet::EMPTY, |source| local.store.jobs[source].holders()),
         queue,
         ctime: ctime.max(later),
-        reserves_capacity: (has_limit || needs_room) && job.delay.is_zero() && !has_members(&job.extras),
+        reserves_capacity: (has_limit || needs_room) && job.delay.is_zero() && !is_awaiting(&job.extras),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
         ttl: terms.ttl,
@@ -244,8 +244,8 @@ pub(crate) fn derived_job<'a>(
 fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
     let base_ttl = match job.ttl {
         // The TTL that a redrive restores may be too short for the new wait.
-        ttl if (ttl.is_none() || source.is_some()) && has_members(&job.extras) => {
-            ttl_beyond_members(&local.store, job, policy).max(ttl.unwrap_or(Millis(0)))
+        ttl if (ttl.is_none() || source.is_some()) && is_awaiting(&job.extras) => {
+            ttl_beyond_awaited(&local.store, job, policy).max(ttl.unwrap_or(Millis(0)))
         }
         ttl => ttl.unwrap_or_else(|| default_ttl(job, policy)),
     };
@@ -297,10 +297,10 @@ pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
     if waits { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
 }
 
-/// Returns the default TTL of a job with AFTER, which leaves it the queue's TTL after its last member has expired.
+/// Returns the default TTL of a job with AFTER, which leaves it the queue's TTL after the last awaited job has expired.
 #[cold]
-fn ttl_beyond_members(store: &Store, job: &AddJob<'_>, policy: &Policy) -> Millis {
-    let longest = awaited(&job.extras, 0).map(|member| store.longest_time_left(&member).0).max().unwrap_or(0);
+fn ttl_beyond_awaited(store: &Store, job: &AddJob<'_>, policy: &Policy) -> Millis {
+    let longest = awaited(&job.extras, 0).map(|id| store.longest_time_left(&id).0).max().unwrap_or(0);
     Span32::new(Millis(longest.saturating_add(policy.ttl.millis().0))).millis().max(default_ttl(job, policy))
 }
 
@@ -430,7 +430,7 @@ fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), R
     if is_barrier(job) {
         check_barrier(local, job)?;
     }
-    if has_members(&job.extras) && local.nodes.has_member_without(Features::DEPENDENCIES) {
+    if is_awaiting(&job.extras) && local.nodes.has_member_without(Features::DEPENDENCIES) {
         return Err(Refusal::AfterUnsupported);
     }
     if !job.extras.is_empty()

@@ -58,7 +58,7 @@ pub(super) fn enqueue(
         let is_claiming_key = phase != Phase::Replicating && cx.searches.claim_key(cx.local, index, client);
         return (!is_claiming_key).then(|| commit(cx, id));
     }
-    if phase == Phase::AwaitingMembers {
+    if phase == Phase::AwaitingJobs {
         return Some(after::enqueue(&mut cx.local.store, index));
     }
     // A job that is being replaced by its dead letter, or by a job in another queue, must not be queued.

@@ -86,7 +86,7 @@ fn set_timer(store: &mut Store, index: JobIndex, span: Millis) -> bool {
     let job = &store.jobs[index];
     let due = match job.phase {
         _ if !job.is_owned() => return false,
-        Phase::Delayed | Phase::AwaitingMembers | Phase::AwaitingFanOut => Due::In(span),
+        Phase::Delayed | Phase::AwaitingJobs | Phase::AwaitingFanOut => Due::In(span),
         Phase::BackingOff | Phase::Suspended => Due::Backoff(span),
         Phase::Standby => Due::Dequeued(Some(span)),
         _ => return false,

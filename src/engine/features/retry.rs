@@ -43,11 +43,9 @@ pub(crate) fn nack_job(
         Phase::Leased | Phase::Standby | Phase::Delayed | Phase::Suspended => true,
         // A permanent rejection is accepted even if it comes late.
         Phase::Queued | Phase::BackingOff | Phase::HandingOff => failure.dead,
-        Phase::Replicating
-        | Phase::Ended
-        | Phase::Prepared
-        | Phase::AwaitingMembers
-        | Phase::AwaitingFanOut => false,
+        Phase::Replicating | Phase::Ended | Phase::Prepared | Phase::AwaitingJobs | Phase::AwaitingFanOut => {
+            false
+        }
     };
     if !is_possible || !local.store.jobs[index].is_owned() {
         return NackState::Unchanged;

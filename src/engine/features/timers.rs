@@ -142,7 +142,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
     };
     // The calls in the guards act on the job, and return true if that has settled it.
     let cause = match phase {
-        Phase::AwaitingMembers => return,
+        Phase::AwaitingJobs => return,
         Phase::Leased if !is_at_most_once => return retry::on_lease_expired(local, replicator, index, out),
         Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(local, index, out) => return,
         Phase::BackingOff | Phase::HandingOff

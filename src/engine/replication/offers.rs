@@ -13,7 +13,7 @@ use crate::engine::api::{Effects, PauseState};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Store};
-use crate::types::after::has_members;
+use crate::types::after::is_awaiting;
 use crate::types::{NodeIndex, NodeSet};
 
 impl Replicator {
@@ -24,7 +24,7 @@ impl Replicator {
             || job.is_at_most_once()
             || !job.delay().is_zero()
             || job.has_extras()
-                && (has_members(local.store.jobs.extras(job))
+                && (is_awaiting(local.store.jobs.extras(job))
                     || local.store.jobs.member(index).is_some()
                     || local.store.jobs.is_parked_job(index))
             || !job.holders().contains(NodeIndex::MYSELF)

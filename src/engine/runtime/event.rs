@@ -81,15 +81,15 @@ pub(crate) enum Event {
     ScheduleChanged(Box<[u8]>),
 }
 
-/// An event about a job with AFTER, or about a member: a job that it waits for.
+/// An event about a job with AFTER, or about a job that it waits for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Dependency {
     /// This node has become the owner of a waiting job.
     Waits(JobId),
     /// That job was released, has ended, or has another owner.
     NoLongerWaits(JobId),
-    /// A watched member has ended for the reason `why`, or else is no longer held here. `subscribers` are the nodes that have asked for it.
-    MemberGone { id: JobId, why: Option<EndReason>, subscribers: NodeSet },
+    /// A watched job has ended for the reason `why`, or else is no longer held here. `subscribers` are the nodes that have asked for it.
+    AwaitedGone { id: JobId, why: Option<EndReason>, subscribers: NodeSet },
 }
 
 /// The result of suspending a job that is about to be replaced.

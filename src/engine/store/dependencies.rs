@@ -1,6 +1,6 @@
 //! The store's part of ADDJOB … AFTER: which waiting jobs this node owns, and which jobs are watched for their end.
 //!
-//! A waiting job has the extra `AFTER`, and is in [`Phase::AwaitingMembers`] on all of its holders. To *release* it is
+//! A waiting job has the extra `AFTER`, and is in [`Phase::AwaitingJobs`] on all of its holders. To *release* it is
 //! to rename that extra, which makes it an ordinary delayed job. `features/after` decides when.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,9 @@ use crate::engine::runtime::{Event, JobIndex, QueueId};
 use crate::types::extras::{AFTER, ENDED, MEMBERS, ORIGINAL_DELAY};
 use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
 
-/// What this node knows about a member.
+/// What this node knows about an awaited job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemberState {
+pub(crate) enum AwaitedState {
     Ended,
     /// The job was cancelled or purged. The same command may be about to remove the jobs that wait for it.
     Removed,
@@ -23,14 +23,14 @@ pub(crate) enum MemberState {
     Unknown,
 }
 
-impl MemberState {
+impl AwaitedState {
     /// Returns the state of a job that has left this node, or has ended here for the reason `why`.
-    pub(crate) fn after_end(why: Option<EndReason>) -> MemberState {
+    pub(crate) fn after_end(why: Option<EndReason>) -> AwaitedState {
         match why {
             // DELJOB leaves the replicas of other nodes.
-            None | Some(EndReason::Deleted) => MemberState::Unknown,
-            Some(EndReason::Cancelled | EndReason::Purged) => MemberState::Removed,
-            Some(_) => MemberState::Ended,
+            None | Some(EndReason::Deleted) => AwaitedState::Unknown,
+            Some(EndReason::Cancelled | EndReason::Purged) => AwaitedState::Removed,
+            Some(_) => AwaitedState::Ended,
         }
     }
 }
@@ -55,7 +55,7 @@ pub(crate) struct Dependencies {
     /// The queue capacity that redriven jobs hold while they wait, so that their release makes no queue overflow.
     reserved: BTreeMap<QueueId, Usage>,
     watched: BTreeMap<JobId, Watchers>,
-    /// When the outcomes of members are next renewed. `None` if no job here has members.
+    /// When the outcomes of awaited jobs are next renewed. `None` if no job here has awaited jobs.
     pub(crate) renewal_at: Option<UnixMillis>,
 }
 
@@ -110,7 +110,7 @@ impl Dependencies {
 }
 
 impl JobTable {
-    /// Finds a job that waits for its members, if this node owns it.
+    /// Finds a job that waits for its awaited jobs, if this node owns it.
     pub(crate) fn find_waiting(&self, id: &JobId) -> Option<JobIndex> {
         self.find(id).filter(|index| is_awaited_here(&self[*index]))
     }
@@ -118,9 +118,9 @@ impl JobTable {
 
 impl Store {
     /// Returns what the job's record, its outcome or its tombstone says about its end.
-    pub(crate) fn member_state(&self, id: &JobId) -> MemberState {
+    pub(crate) fn awaited_state(&self, id: &JobId) -> AwaitedState {
         let why = match self.jobs.by_id(id) {
-            Some(job) if job.phase != Phase::Ended => return MemberState::Unfinished,
+            Some(job) if job.phase != Phase::Ended => return AwaitedState::Unfinished,
             Some(job) => job.end_reason().or(Some(EndReason::Acknowledged)),
             None => {
                 let recorded = self.outcomes.get(id).and_then(|outcome| outcome.extras.get(ENDED));
@@ -129,7 +129,7 @@ impl Store {
                     .or_else(|| self.tombstones.removed.reason(id, self.now))
             }
         };
-        MemberState::after_end(why)
+        AwaitedState::after_end(why)
     }
 
     /// Returns how much longer a job can live. If it may be on another node, that is the TTL in its ID, which cannot
@@ -137,15 +137,15 @@ impl Store {
     pub(crate) fn longest_time_left(&self, id: &JobId) -> Millis {
         match self.jobs.find_live(id) {
             Some(index) => self.jobs[index].expires_at().since(self.now),
-            None if self.membership.is_alone || self.member_state(id) != MemberState::Unknown => Millis(0),
+            None if self.membership.is_alone || self.awaited_state(id) != AwaitedState::Unknown => Millis(0),
             // The minutes are rounded down, and their lowest bit has another meaning.
             None => Millis::from_secs(60 * (u64::from(id.ttl_minutes() | 1) + 1)),
         }
     }
 
-    /// Has the outcomes of an inserted job's members renewed, if it has any.
+    /// Has the outcomes of an inserted job's awaited jobs renewed, if it has any.
     #[inline(never)]
-    pub(super) fn note_members(&mut self, index: JobIndex) {
+    pub(super) fn note_awaited(&mut self, index: JobIndex) {
         if self.jobs.extras_at(index).iter().any(|(tag, _)| tag == AFTER || tag == MEMBERS) {
             self.schedule_renewal();
         }
@@ -170,7 +170,7 @@ impl Store {
     #[inline]
     pub(super) fn stop_awaiting(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if job.phase == Phase::AwaitingMembers
+        if job.phase == Phase::AwaitingJobs
             && let Some(reserved) = self.outcomes.dependencies.owned.remove(&index)
         {
             if let Some(body) = reserved {
@@ -181,8 +181,8 @@ impl Store {
         }
     }
 
-    /// Ends a job's wait for its members. The caller sets its due time.
-    pub(crate) fn release_from_members(&mut self, index: JobIndex) {
+    /// Ends a job's wait for its awaited jobs. The caller sets its due time.
+    pub(crate) fn release_from_wait(&mut self, index: JobIndex) {
         self.stop_awaiting(index);
         let mut extras = self.jobs.extras_at(index).clone();
         after::end_wait(&mut extras);
@@ -204,7 +204,7 @@ impl Store {
         if is_watched_here {
             self.outcomes.dependencies.watch(id);
         }
-        self.emit(Event::Dependency(Dependency::MemberGone { id, why, subscribers }));
+        self.emit(Event::Dependency(Dependency::AwaitedGone { id, why, subscribers }));
     }
 
     /// Checks the set of owned waiting jobs, and that only unfinished jobs have subscribers.
@@ -219,14 +219,14 @@ impl Store {
         }
         let mut subscribed =
             self.outcomes.dependencies.watched.iter().filter(|(_, by)| !by.subscribers.is_empty());
-        match subscribed.find(|(id, _)| self.member_state(id) != MemberState::Unfinished) {
+        match subscribed.find(|(id, _)| self.awaited_state(id) != AwaitedState::Unfinished) {
             Some((id, _)) => Err(format!("job {id} has subscribers, but is not unfinished")),
             None => Ok(()),
         }
     }
 }
 
-/// Whether a job waits for its members, and this node is the one that checks them.
+/// Whether a job waits for its awaited jobs, and this node is the one that checks them.
 pub(super) fn is_awaited_here(job: &Job) -> bool {
-    job.phase == Phase::AwaitingMembers && job.is_owned()
+    job.phase == Phase::AwaitingJobs && job.is_owned()
 }

@@ -36,7 +36,7 @@ pub(crate) enum Phase {
     /// The job was added to a topic, and is replaced by one job for each bound queue when it falls due.
     AwaitingFanOut,
     /// The job waits for the jobs of its AFTER to end.
-    AwaitingMembers,
+    AwaitingJobs,
 }
 
 impl Phase {
@@ -52,7 +52,7 @@ impl Phase {
         Phase::HandingOff,
         Phase::Prepared,
         Phase::AwaitingFanOut,
-        Phase::AwaitingMembers,
+        Phase::AwaitingJobs,
     ];
 
     /// Returns the default phase of a job with these extras, when nothing else is known about it.
@@ -60,7 +60,7 @@ impl Phase {
         if extras.get(PREPARED).is_some() {
             Phase::Prepared
         } else if extras.get(AFTER).is_some() {
-            Phase::AwaitingMembers
+            Phase::AwaitingJobs
         } else if extras.get(TARGETS).is_some() {
             Phase::AwaitingFanOut
         } else {
@@ -83,7 +83,7 @@ impl Phase {
             | Phase::HandingOff
             | Phase::Prepared
             | Phase::AwaitingFanOut
-            | Phase::AwaitingMembers => JobState::Active,
+            | Phase::AwaitingJobs => JobState::Active,
         }
     }
 
@@ -102,7 +102,7 @@ impl Phase {
             | Phase::Ended
             | Phase::Prepared
             | Phase::AwaitingFanOut
-            | Phase::AwaitingMembers => false,
+            | Phase::AwaitingJobs => false,
         }
     }
 
@@ -113,12 +113,12 @@ impl Phase {
 
     /// Whether the job waits for a decision instead of a time: its commit, its release or its fan-out.
     pub(crate) const fn is_parked(self) -> bool {
-        matches!(self, Phase::Prepared | Phase::AwaitingMembers | Phase::AwaitingFanOut)
+        matches!(self, Phase::Prepared | Phase::AwaitingJobs | Phase::AwaitingFanOut)
     }
 
     /// Whether the job waits for its commit, or for its release from the jobs of its AFTER. Between nodes both waits
     /// are `Stage::Prepared`, and any other stage proves that the wait is over.
     pub(crate) const fn is_uncommitted(self) -> bool {
-        matches!(self, Phase::Prepared | Phase::AwaitingMembers)
+        matches!(self, Phase::Prepared | Phase::AwaitingJobs)
     }
 }

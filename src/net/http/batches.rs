@@ -54,7 +54,7 @@ pub(super) async fn progress(request: &Request, caller: &Caller, app: &App) -> R
         "unknown": count(Status::Unknown),
         "listed": listed,
     });
-    if after::has_members(&job.job.extras) {
+    if after::is_awaiting(&job.job.extras) {
         progress["waits_for"] =
             unfinished.take(MAX_LISTED_MEMBERS).map(|member| member.id.to_string()).collect();
     }

@@ -183,7 +183,7 @@ pub(super) fn is_snoozed(found: &FoundJob<'_>) -> bool {
 /// Whether a job waits for other jobs, or is a dead letter that will after its redrive.
 pub(super) fn is_dependent(found: &FoundJob<'_>) -> bool {
     let extras = &found.job.extras;
-    after::has_members(extras) || (extras.get(DEAD_LETTER).is_some() && after::list(extras).is_some())
+    after::is_awaiting(extras) || (extras.get(DEAD_LETTER).is_some() && after::list(extras).is_some())
 }
 
 fn job(found: &FoundJob<'_>) -> Value {
@@ -222,7 +222,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         "body": bytes(start_of(job.body.bytes())),
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
         "failure": failure,
-        "is_waiting_for_jobs": after::has_members(&job.extras),
+        "is_waiting_for_jobs": after::is_awaiting(&job.extras),
         "is_dependent": is_dependent(found),
         "has_members": members::has_members(found),
         "callback_data": callback_data.map(bytes),

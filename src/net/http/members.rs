@@ -143,7 +143,7 @@ pub(super) async fn describe(member: &Member, caller: &Caller, app: &App) -> Res
         row["error"] =
             LastFailure::of(&whole.job.extras).map(|last| String::from_utf8_lossy(last.line)).into();
         row["has_members"] = has_members(whole).into();
-        row["is_waiting_for_jobs"] = after::has_members(&whole.job.extras).into();
+        row["is_waiting_for_jobs"] = after::is_awaiting(&whole.job.extras).into();
     }
     Ok(row)
 }

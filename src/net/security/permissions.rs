@@ -199,7 +199,7 @@ impl Security {
             |id: &JobId| self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id);
         // A job does not wait for other users' jobs, just as it does not wait for unknown ones.
         let hide_members = |job: &mut AddJob<'_>| {
-            if after::has_members(&job.extras) && !user.may_read(b"*") {
+            if after::is_awaiting(&job.extras) && !user.may_read(b"*") {
                 after::retain_members(&mut job.extras, |id| !is_hidden(id));
             }
         };

@@ -1,14 +1,14 @@
-//! ADDJOB … AFTER: jobs that wait until other jobs, their members, have ended.
+//! ADDJOB … AFTER: jobs that wait until other jobs have ended. The manual calls these *awaited jobs* their members.
 //!
-//! The waiting job asks, and no member knows about it. Only the list of members is stored and replicated, so a new
+//! The waiting job asks, and no awaited job knows about it. Only the list of awaited jobs is stored and replicated, so a new
 //! owner simply starts from the beginning of the list.
 //!
-//! 1. The owner walks the list up to the first member that it holds unfinished, and watches that one (`waiters.rs`).
-//! 2. It asks the other nodes about the members that it does not know (`inquiries.rs`). A node that holds one of them
+//! 1. The owner walks the list up to the first awaited job that it holds unfinished, and watches that one (`waiters.rs`).
+//! 2. It asks the other nodes about the awaited jobs that it does not know (`inquiries.rs`). A node that holds one of them
 //!    reports when that job ends or leaves it.
-//! 3. When the watched members have ended, the walk goes on. At the end of the list the job is released.
+//! 3. When the watched jobs have ended, the walk goes on. At the end of the list the job is released.
 //!
-//! A command that cancels or purges a member may remove the waiting job too, and must not start it first. Such an end
+//! A command that cancels or purges an awaited job may remove the waiting job too, and must not start it first. Such an end
 //! therefore counts only when the command has reached this node (`inquiries.rs`) and has finished here (`deferred.rs`).
 //!
 //! | Message | Meaning |
@@ -37,27 +37,27 @@ use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::JobIndex;
 use crate::engine::runtime::event::Dependency;
-use crate::engine::store::dependencies::MemberState;
+use crate::engine::store::dependencies::AwaitedState;
 use crate::engine::store::{Cause, Due, Reservation, Store};
 use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis, after};
 
 /// The round of a JOBSTATES message that answers no request.
 const UNASKED: u64 = 0;
-/// How many ends of members are followed up at once while the time stands still, as within one large request or frame.
+/// How many ends of awaited jobs are followed up at once while the time stands still, as within one large request or frame.
 const ENDS_AT_ONCE: usize = 64;
-/// What a member's end adds to the `Effort` of its request or message, for the lookups in the tables of watches.
+/// What an awaited job's end adds to the `Effort` of its request or message, for the lookups in the tables of watches.
 const END_EFFORT: usize = 4;
 
-/// The waiting jobs that this node owns, and what it knows about their members.
+/// The waiting jobs that this node owns, and what it knows about their awaited jobs.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingJobs {
     waiters: Waiters,
     inquiries: Inquiries,
-    /// The ended members that a running CANCEL IN may have removed.
+    /// The ended awaited jobs that a running CANCEL IN may have removed.
     ends: Deferred,
-    /// The redriven jobs whose members a running ENQUEUE IN may have yet to redrive.
+    /// The redriven jobs whose awaited jobs a running ENQUEUE IN may have yet to redrive.
     redriven: Deferred,
-    /// When a member last ended, and how many have ended at that time.
+    /// When an awaited job last ended, and how many have ended at that time.
     recent_ends: (UnixMillis, usize),
     reservation: Reservation,
     reserved_bytes: usize,
@@ -72,7 +72,7 @@ impl WaitingJobs {
             .min()
     }
 
-    /// Handles an event of the store about a waiting job or a member.
+    /// Handles an event of the store about a waiting job or an awaited job.
     pub(crate) fn on_event(
         &mut self,
         local: &mut Local,
@@ -92,15 +92,15 @@ impl WaitingJobs {
             Dependency::NoLongerWaits(job) => {
                 self.waiters.remove(&mut local.store, &mut self.inquiries, &job)
             }
-            Dependency::MemberGone { id, why, subscribers } => {
+            Dependency::AwaitedGone { id, why, subscribers } => {
                 local.store.agenda.effort.add_jobs(END_EFFORT);
                 let (at, count) = self.recent_ends;
                 self.recent_ends = (local.store.now, if at == local.store.now { count + 1 } else { 1 });
                 has_backlog |= self.recent_ends.1 > ENDS_AT_ONCE;
-                let state = MemberState::after_end(why);
+                let state = AwaitedState::after_end(why);
                 if !subscribers.is_empty() {
                     let message = match state {
-                        MemberState::Ended => {
+                        AwaitedState::Ended => {
                             Message::JobStates { round: UNASKED, unfinished: Vec::new(), ended: vec![id] }
                         }
                         _ => Message::JobLeft { job: id },
@@ -108,14 +108,16 @@ impl WaitingJobs {
                     local.nodes.send_if_supported(subscribers, &message, out);
                 }
                 match state {
-                    MemberState::Ended => self.member_has_ended(id),
-                    MemberState::Removed if local.nodes.is_alone() => self.ends.extend([id], local.store.now),
-                    MemberState::Removed if self.waiters.is_awaited(&id) => self.inquiries.confirm_end(id),
-                    _ => self.member_has_left(id),
+                    AwaitedState::Ended => self.awaited_has_ended(id),
+                    AwaitedState::Removed if local.nodes.is_alone() => {
+                        self.ends.extend([id], local.store.now)
+                    }
+                    AwaitedState::Removed if self.waiters.is_awaited(&id) => self.inquiries.confirm_end(id),
+                    _ => self.awaited_has_left(id),
                 }
             }
         }
-        // Usually a job is thus queued in the step that ends its last member. A backlog is left to the background work.
+        // Usually a job is thus queued in the step that ends its last awaited job. A backlog is left to the background work.
         if !has_backlog {
             self.release_complete_jobs(local, replicator, bulk, out);
         }
@@ -132,11 +134,11 @@ impl WaitingJobs {
     ) {
         match message {
             Message::AskJobs { round: renewal::RENEWAL_REQUEST_ID, jobs } => {
-                jobs.into_iter().for_each(|id| local.store.renew_member(id))
+                jobs.into_iter().for_each(|id| local.store.renew_awaited(id))
             }
             Message::AskJobs { round, jobs } => answer(local, sender, round, jobs, out),
             Message::JobStates { round: UNASKED, ended, .. } => {
-                ended.into_iter().for_each(|id| self.member_has_ended(id))
+                ended.into_iter().for_each(|id| self.awaited_has_ended(id))
             }
             Message::JobStates { round, unfinished, ended } => {
                 ended
@@ -146,24 +148,24 @@ impl WaitingJobs {
                 self.ends
                     .extend(self.inquiries.on_answer(local, sender, round, &unfinished), local.store.now);
             }
-            Message::JobLeft { job } => self.member_has_left(job),
+            Message::JobLeft { job } => self.awaited_has_left(job),
             _ => unreachable!("the router passes only these messages"),
         }
         self.settle(&mut local.store);
     }
 
-    fn member_has_ended(&mut self, id: JobId) {
+    fn awaited_has_ended(&mut self, id: JobId) {
         self.inquiries.forget(&id);
-        self.waiters.member_has_ended(id);
+        self.waiters.awaited_has_ended(id);
     }
 
-    fn member_has_left(&mut self, id: JobId) {
+    fn awaited_has_left(&mut self, id: JobId) {
         if self.waiters.is_awaited(&id) {
             self.inquiries.ask_again(id);
         }
     }
 
-    /// Asks about all members on other nodes again, because an answer or a subscription may have been lost.
+    /// Asks about all awaited jobs on other nodes again, because an answer or a subscription may have been lost.
     pub(super) fn messages_may_be_lost(&mut self, store: &mut Store) {
         self.inquiries.restart(store.now);
         self.settle(store);
@@ -185,7 +187,7 @@ impl WaitingJobs {
         self.settle(&mut local.store);
     }
 
-    /// Checks one batch of members, and releases the jobs whose members have all ended.
+    /// Checks one batch of awaited jobs, and releases the jobs whose awaited jobs have all ended.
     fn release_complete_jobs(
         &mut self,
         local: &mut Local,
@@ -193,8 +195,8 @@ impl WaitingJobs {
         bulk: &BulkOperations,
         out: &mut Effects,
     ) {
-        for member in self.ends.take_due(|| bulk.busy_since(Order::End), local.store.now) {
-            self.member_has_ended(member);
+        for awaited in self.ends.take_due(|| bulk.busy_since(Order::End), local.store.now) {
+            self.awaited_has_ended(awaited);
         }
         for job in self.redriven.take_due(|| bulk.busy_since(Order::Queue), local.store.now) {
             if local.store.jobs.find_waiting(&job).is_some() {
@@ -225,7 +227,7 @@ impl WaitingJobs {
 /// Makes a waiting job that this node owns an ordinary delayed job, and tells the other holders.
 fn release(store: &mut Store, index: JobIndex) {
     let left = store.jobs[index].requeue_at().since(store.now);
-    store.release_from_members(index);
+    store.release_from_wait(index);
     store.set_due(index, Due::In(left));
     store.announce(index, Counts::NONE);
 }
@@ -243,13 +245,13 @@ pub(super) fn enqueue(store: &mut Store, index: JobIndex) -> bool {
 fn answer(local: &mut Local, sender: NodeIndex, round: u64, jobs: Vec<JobId>, out: &mut Effects) {
     let (mut unfinished, mut ended) = (Vec::new(), Vec::new());
     for id in jobs {
-        match local.store.member_state(&id) {
-            MemberState::Ended | MemberState::Removed => ended.push(id),
-            MemberState::Unfinished => {
+        match local.store.awaited_state(&id) {
+            AwaitedState::Ended | AwaitedState::Removed => ended.push(id),
+            AwaitedState::Unfinished => {
                 local.store.outcomes.dependencies.subscribe(id, sender);
                 unfinished.push(id);
             }
-            MemberState::Unknown => {}
+            AwaitedState::Unknown => {}
         }
     }
     local.nodes.send_if_supported(

@@ -1,4 +1,4 @@
-//! Keeps the outcomes of members beyond their KEEP, while the job that names them or its dead letter exists.
+//! Keeps the outcomes of awaited jobs beyond their KEEP, while the job that names them or its dead letter exists.
 //!
 //! A callback reads these outcomes when it runs, which after a failure can be days later. Each holder of such a job
 //! periodically *renews* them, and the owner has the nodes without a replica do the same. When the job is gone, the
@@ -15,17 +15,17 @@ use crate::types::{JobId, Millis, NodeSet, UnixMillis, after};
 /// The request ID (`round`) that marks an ASKJOBS as a renewal. Version 0.7.0 answers it as usual, and that answer
 /// matches no pending request.
 pub(super) const RENEWAL_REQUEST_ID: u64 = 1;
-/// How many members one step renews.
+/// How many awaited jobs one step renews.
 const BATCH: usize = 128;
 /// The time between two steps.
 const PAUSE: Millis = Millis(2);
 
-/// The scan for jobs that have members.
+/// The scan for jobs that have awaited jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Renewal {
     scan: JobScan,
-    /// The members that are found but not yet renewed, and the nodes that must be sent each.
-    members: VecDeque<(JobId, NodeSet)>,
+    /// The awaited jobs that are found but not yet renewed, and the nodes that must be sent each.
+    awaited: VecDeque<(JobId, NodeSet)>,
     continue_at: UnixMillis,
 }
 
@@ -35,7 +35,7 @@ impl Renewal {
     }
 
     fn is_running(&self) -> bool {
-        self.scan.is_running() || !self.members.is_empty()
+        self.scan.is_running() || !self.awaited.is_empty()
     }
 
     /// Runs one bounded batch of the due work.
@@ -46,13 +46,13 @@ impl Renewal {
         if !self.is_running() {
             (self.scan, local.store.outcomes.dependencies.renewal_at) = (JobScan::START, None);
         }
-        if self.members.is_empty() {
-            self.find_members(local);
+        if self.awaited.is_empty() {
+            self.find_awaited(local);
         }
         let (mut jobs, mut nodes) = (Vec::new(), NodeSet::EMPTY);
-        for (member, others) in self.members.drain(..self.members.len().min(BATCH)) {
-            local.store.renew_member(member);
-            jobs.extend((!others.is_empty()).then_some(member));
+        for (awaited, others) in self.awaited.drain(..self.awaited.len().min(BATCH)) {
+            local.store.renew_awaited(awaited);
+            jobs.extend((!others.is_empty()).then_some(awaited));
             nodes = nodes.union(others);
         }
         let nodes = nodes.intersection(local.nodes.request_recipients());
@@ -62,18 +62,18 @@ impl Renewal {
         self.continue_at = local.store.now + PAUSE;
     }
 
-    /// Scans the next slots for a batch of members, and schedules another scan if it finds any.
-    fn find_members(&mut self, local: &mut Local) {
+    /// Scans the next slots for a batch of awaited jobs, and schedules another scan if it finds any.
+    fn find_awaited(&mut self, local: &mut Local) {
         let slots = local.store.agenda.scan_slots.take();
         let (jobs, all) = (&local.store.jobs, local.nodes.members());
         self.scan.visit(jobs, slots, |_, job| {
             if job.has_extras() && job.phase != Phase::Ended {
                 let others = if job.is_owned() { all.without(job.holders()) } else { NodeSet::EMPTY };
-                self.members.extend(after::members(jobs.extras(job), 0).map(|member| (member, others)));
+                self.awaited.extend(after::members(jobs.extras(job), 0).map(|awaited| (awaited, others)));
             }
-            self.members.len() < BATCH
+            self.awaited.len() < BATCH
         });
-        if !self.members.is_empty() {
+        if !self.awaited.is_empty() {
             local.store.schedule_renewal();
         }
     }

@@ -1,9 +1,9 @@
-//! Walks the member lists of the waiting jobs that this node owns.
+//! Walks the AFTER lists of the waiting jobs that this node owns.
 //!
-//! A job watches one *window* of its list at a time: the members that this node does not know, up to the first member
-//! that it knows to be unfinished. Where every node holds every job, that is a single member.
+//! A job watches one *window* of its list at a time: the awaited jobs that this node does not know, up to the first awaited job
+//! that it knows to be unfinished. Where every node holds every job, that is a single awaited job.
 //!
-//! If a member runs at most once, the window grows to the whole list, because only a watch keeps such a job from being
+//! If an awaited job runs at most once, the window grows to the whole list, because only a watch keeps such a job from being
 //! evicted while it runs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::inquiries::Inquiries;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::dependencies::MemberState;
+use crate::engine::store::dependencies::AwaitedState;
 use crate::types::{JobId, after};
 
-/// How many members one step checks. A window grows by at most so many.
+/// How many awaited jobs one step checks. A window grows by at most so many.
 const BATCH: usize = 1024;
 /// How many jobs one step wakes, and how many it releases.
 const RELEASES_PER_STEP: usize = 256;
@@ -28,10 +28,10 @@ const LAST_ID: JobId = JobId::from_bytes([u8::MAX; 24]);
 /// How far one waiting job has come.
 #[derive(Debug, Default)]
 struct Waiter {
-    /// The position in its list of the first member after the window.
+    /// The position in its list of the first awaited job after the window.
     next: usize,
     window: Vec<JobId>,
-    /// How many members of the window have not ended.
+    /// How many awaited jobs of the window have not ended.
     unfinished: usize,
     /// Whether the window is to cover the whole list.
     watches_all: bool,
@@ -40,9 +40,9 @@ struct Waiter {
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     by_job: BTreeMap<JobId, Waiter>,
-    /// Pairs of a member and a job that waits for it.
+    /// Pairs of an awaited job and a job that waits for it.
     watches: BTreeSet<(JobId, JobId)>,
-    /// The members that have ended, and whose waiting jobs are yet to be woken.
+    /// The awaited jobs that have ended, and whose waiting jobs are yet to be woken.
     ended: VecDeque<JobId>,
     /// The jobs that are ready for their next window. Some may no longer wait.
     ready: VecDeque<JobId>,
@@ -65,30 +65,30 @@ impl Waiters {
     }
 
     pub(super) fn remove(&mut self, store: &mut Store, inquiries: &mut Inquiries, job: &JobId) {
-        for member in self.by_job.remove(job).map_or(Vec::new(), |waiter| waiter.window) {
-            if self.watches.remove(&(member, *job)) && !self.is_awaited(&member) {
-                store.outcomes.dependencies.unwatch(&member);
-                inquiries.forget(&member);
+        for awaited in self.by_job.remove(job).map_or(Vec::new(), |waiter| waiter.window) {
+            if self.watches.remove(&(awaited, *job)) && !self.is_awaited(&awaited) {
+                store.outcomes.dependencies.unwatch(&awaited);
+                inquiries.forget(&awaited);
             }
         }
     }
 
-    /// Whether any job waits for this member.
-    pub(super) fn is_awaited(&self, member: &JobId) -> bool {
-        self.first_waiter_of(*member).is_some()
+    /// Whether any job waits for this awaited job.
+    pub(super) fn is_awaited(&self, awaited: &JobId) -> bool {
+        self.first_waiter_of(*awaited).is_some()
     }
 
-    fn first_waiter_of(&self, member: JobId) -> Option<JobId> {
-        self.watches.range((member, FIRST_ID)..=(member, LAST_ID)).next().map(|(_, job)| *job)
+    fn first_waiter_of(&self, awaited: JobId) -> Option<JobId> {
+        self.watches.range((awaited, FIRST_ID)..=(awaited, LAST_ID)).next().map(|(_, job)| *job)
     }
 
-    pub(super) fn member_has_ended(&mut self, member: JobId) {
-        if self.is_awaited(&member) {
-            self.ended.push_back(member);
+    pub(super) fn awaited_has_ended(&mut self, awaited: JobId) {
+        if self.is_awaited(&awaited) {
+            self.ended.push_back(awaited);
         }
     }
 
-    /// Runs one bounded batch of the work. Returns the jobs whose members have all ended.
+    /// Runs one bounded batch of the work. Returns the jobs whose awaited jobs have all ended.
     pub(super) fn advance(&mut self, store: &mut Store, inquiries: &mut Inquiries) -> Vec<JobId> {
         self.wake(store, inquiries);
         let (mut checked, mut complete) = (0, Vec::new());
@@ -111,18 +111,18 @@ impl Waiters {
         complete
     }
 
-    /// Removes the watches of members that have ended.
+    /// Removes the watches of awaited jobs that have ended.
     fn wake(&mut self, store: &mut Store, inquiries: &mut Inquiries) {
         for _ in 0..RELEASES_PER_STEP {
-            let Some(member) = self.ended.pop_front() else { return };
-            let Some(job) = self.first_waiter_of(member) else { continue };
-            self.watches.remove(&(member, job));
-            if self.is_awaited(&member) {
-                // Members take turns, so that one with thousands of waiting jobs delays no other.
-                self.ended.push_back(member);
+            let Some(awaited) = self.ended.pop_front() else { return };
+            let Some(job) = self.first_waiter_of(awaited) else { continue };
+            self.watches.remove(&(awaited, job));
+            if self.is_awaited(&awaited) {
+                // Awaited jobs take turns, so that one with thousands of waiting jobs delays no other.
+                self.ended.push_back(awaited);
             } else {
-                store.outcomes.dependencies.unwatch(&member);
-                inquiries.forget(&member);
+                store.outcomes.dependencies.unwatch(&awaited);
+                inquiries.forget(&awaited);
             }
             let waiter = self.by_job.get_mut(&job).expect("a job's watches are removed with it");
             waiter.unfinished -= 1;
@@ -132,37 +132,37 @@ impl Waiters {
         }
     }
 
-    /// Starts to watch a job's next window, or more of the present one. Returns how many members it has checked.
+    /// Starts to watch a job's next window, or more of the present one. Returns how many awaited jobs it has checked.
     fn open_window(&mut self, store: &mut Store, inquiries: &mut Inquiries, index: JobIndex) -> usize {
         let job = store.jobs[index].id;
         let waiter = self.by_job.get_mut(&job).expect("the caller has found it");
         let size = if self.watches.len() < MANY_WATCHES { BATCH } else { SMALL_WINDOW };
         let (extras, mut checked, mut window) = (store.jobs.extras_at(index), 0, Vec::new());
         if waiter.next == 0 {
-            waiter.watches_all = after::members(extras, 0).any(|member| !member.is_at_least_once());
+            waiter.watches_all = after::members(extras, 0).any(|awaited| !awaited.is_at_least_once());
         }
         waiter.watches_all &= self.watches.len() < MANY_WATCHES;
-        for member in after::awaited(extras, waiter.next).take(size) {
+        for awaited in after::awaited(extras, waiter.next).take(size) {
             checked += 1;
-            let is_unfinished = match store.member_state(&member) {
-                MemberState::Ended => continue,
-                MemberState::Unknown | MemberState::Removed if store.membership.is_alone => continue,
-                MemberState::Removed => {
-                    inquiries.confirm_end(member);
+            let is_unfinished = match store.awaited_state(&awaited) {
+                AwaitedState::Ended => continue,
+                AwaitedState::Unknown | AwaitedState::Removed if store.membership.is_alone => continue,
+                AwaitedState::Removed => {
+                    inquiries.confirm_end(awaited);
                     false
                 }
-                MemberState::Unknown => inquiries.ask(member),
-                MemberState::Unfinished => true,
+                AwaitedState::Unknown => inquiries.ask(awaited),
+                AwaitedState::Unfinished => true,
             };
-            // A list may name a member twice.
-            if self.watches.insert((member, job)) {
-                window.push(member);
+            // A list may name an awaited job twice.
+            if self.watches.insert((awaited, job)) {
+                window.push(awaited);
             }
             if is_unfinished && !waiter.watches_all {
                 break;
             }
         }
-        window.iter().for_each(|member| store.outcomes.dependencies.watch(*member));
+        window.iter().for_each(|awaited| store.outcomes.dependencies.watch(*awaited));
         if window.is_empty() || waiter.watches_all {
             self.ready.push_back(job);
         }

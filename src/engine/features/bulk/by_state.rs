@@ -550,7 +550,7 @@ fn queue_now(
         | Phase::Leased
         | Phase::Standby
         | Phase::AwaitingFanOut => !is_letter && local.store.queue(index, Cause::Command),
-        Phase::AwaitingMembers => after::enqueue(&mut local.store, index),
+        Phase::AwaitingJobs => after::enqueue(&mut local.store, index),
         // A prepared job is committed only by an ENQUEUE that names its ID.
         Phase::Prepared => false,
         Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,

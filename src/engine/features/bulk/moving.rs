@@ -327,7 +327,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
     task.next_at = local.store.now + Millis(1);
 }
 
-/// Whether this is a dead letter that must be moved after the older ones of its group or its members.
+/// Whether this is a dead letter that must be moved after the older ones of its group, or after those that it awaits.
 fn is_ordered_dead_letter(extras: &Extras<'_>) -> bool {
     extras.get(DEAD_LETTER).is_some() && (extras.get(GROUP).is_some() || after::list(extras).is_some())
 }
@@ -439,7 +439,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
 
 /// Hands a job off to a successor in the queue `to`. If that is refused, the job stays as it is.
 ///
-/// A dead letter becomes a live job again, unless `to` holds dead letters too. A redriven job waits for its members again.
+/// A dead letter becomes a live job again, unless `to` holds dead letters too. A redriven job waits for the jobs of its AFTER again.
 pub(crate) fn move_job(
     local: &mut Local,
     replicator: &mut Replicator,

@@ -364,7 +364,7 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     match job.stage() {
         _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
         Stage::Leased => Some(ActiveJob::Working),
-        _ if job.phase == Phase::AwaitingMembers => Some(ActiveJob::Delayed),
+        _ if job.phase == Phase::AwaitingJobs => Some(ActiveJob::Delayed),
         Stage::Delayed | Stage::Prepared if !job.delay().is_zero() && job.requeue_at() > store.now => {
             Some(ActiveJob::Delayed)
         }

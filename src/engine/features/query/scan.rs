@@ -158,7 +158,7 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
         (job.nacks(), job.additional_deliveries()) == (0, 0) && !job.flags.contains(JobFlags::DELIVERED);
     match job.phase {
         Phase::Leased => Some(ActiveJob::Working),
-        Phase::AwaitingMembers => Some(ActiveJob::Delayed),
+        Phase::AwaitingJobs => Some(ActiveJob::Delayed),
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }

@@ -97,7 +97,7 @@ impl MissedBindings {
                 Phase::Delayed
                 | Phase::Standby
                 | Phase::Prepared
-                | Phase::AwaitingMembers
+                | Phase::AwaitingJobs
                 | Phase::BackingOff
                 | Phase::Suspended => true,
                 Phase::Leased | Phase::HandingOff | Phase::AwaitingFanOut | Phase::Ended => true,

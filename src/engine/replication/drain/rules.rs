@@ -74,7 +74,7 @@ pub(super) fn drain_step(job: HeldJob) -> DrainStep {
         | Phase::BackingOff
         | Phase::Suspended
         | Phase::Prepared
-        | Phase::AwaitingMembers
+        | Phase::AwaitingJobs
         | Phase::AwaitingFanOut => DrainStep::Replicate,
     }
 }

@@ -311,7 +311,7 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let (id, term) = (job.id, rules::term_after_bid(job.term()));
         let stage = match job.phase {
-            Phase::Prepared | Phase::AwaitingMembers => Stage::Prepared,
+            Phase::Prepared | Phase::AwaitingJobs => Stage::Prepared,
             _ if delay == Millis(0) => Stage::Waiting,
             _ => Stage::Delayed,
         };

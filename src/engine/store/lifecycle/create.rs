@@ -142,7 +142,7 @@ impl Store {
     /// Queues a newly created job, at once or when its delay and the jobs that it waits for have ended.
     pub(crate) fn start(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if job.delay().is_zero() && job.phase != Phase::AwaitingMembers {
+        if job.delay().is_zero() && job.phase != Phase::AwaitingJobs {
             self.queue(index, Cause::First);
         } else {
             self.set_due(index, Due::Delayed);
@@ -229,7 +229,7 @@ impl Store {
         }
         if self.jobs[index].has_extras() {
             self.list_job(index);
-            self.note_members(index);
+            self.note_awaited(index);
         }
         // A leaving node must pass the job on, which its background work does.
         if self.membership.is_leaving {

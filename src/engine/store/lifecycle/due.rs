@@ -123,7 +123,7 @@ impl Store {
 #[inline]
 pub(crate) fn next_awake(job: &Job) -> UnixMillis {
     let act_at = match job.phase {
-        Phase::Queued | Phase::Suspended | Phase::AwaitingMembers => UnixMillis::NEVER,
+        Phase::Queued | Phase::Suspended | Phase::AwaitingJobs => UnixMillis::NEVER,
         Phase::Replicating | Phase::Ended => job.requeue_at(),
         _ if job.is_owned() => job.requeue_at(),
         _ => UnixMillis::NEVER,
@@ -134,7 +134,7 @@ pub(crate) fn next_awake(job: &Job) -> UnixMillis {
 /// Returns the time until the job is queued or requeued, if ever. A waiting job has no timer for its due time, so that
 /// time is treated as recurring every retry period.
 pub(crate) fn time_to_requeue(job: &Job, now: UnixMillis) -> Option<Millis> {
-    if job.requeue_at().is_never() || matches!(job.phase, Phase::Ended | Phase::AwaitingMembers) {
+    if job.requeue_at().is_never() || matches!(job.phase, Phase::Ended | Phase::AwaitingJobs) {
         return None;
     }
     let is_waiting = job.phase != Phase::Replicating && (job.stage() == Stage::Waiting || !job.is_owned());

@@ -259,8 +259,8 @@ impl Store {
 
     /// Commits a prepared job, or releases one that waits for other jobs. The caller sets its due time.
     pub(crate) fn commit(&mut self, index: JobIndex) {
-        if self.jobs[index].phase == Phase::AwaitingMembers {
-            return self.release_from_members(index);
+        if self.jobs[index].phase == Phase::AwaitingJobs {
+            return self.release_from_wait(index);
         }
         self.report_resolved(index);
         let mut extras = self.jobs.extras_at(index).clone();

@@ -139,7 +139,7 @@ impl Job {
     pub(crate) fn stage(&self) -> Stage {
         match self.phase {
             // This overrides the record, because other nodes treat any other stage as proof of a commit.
-            Phase::Prepared | Phase::AwaitingMembers => Stage::Prepared,
+            Phase::Prepared | Phase::AwaitingJobs => Stage::Prepared,
             _ if !self.is_owned() => Stage::from_number(self.ownership.0 & STAGE),
             Phase::Queued | Phase::Replicating | Phase::Ended => Stage::Waiting,
             // The job has left its queue for that of another node.

@@ -81,7 +81,7 @@ impl Store {
         let mut job = self.jobs.edit(index);
         job.set_requeue_at(due);
         let phase = match job.phase {
-            Phase::Ended | Phase::Prepared | Phase::AwaitingMembers | Phase::AwaitingFanOut => job.phase,
+            Phase::Ended | Phase::Prepared | Phase::AwaitingJobs | Phase::AwaitingFanOut => job.phase,
             _ if !job.is_owned() => Phase::Standby,
             // The worker may still be processing the job. If not, the lease expires.
             Phase::Standby if job.flags.contains(JobFlags::DELIVERED) => Phase::Leased,

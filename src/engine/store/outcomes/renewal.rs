@@ -13,16 +13,16 @@ const MIN_KEEP: Millis = Millis(59 * 60_000);
 const MAX_EXTENSION: Millis = Millis(24 * 3_600_000);
 
 impl Store {
-    /// Schedules a scan for jobs that have members, unless one is scheduled.
+    /// Schedules a scan for jobs that have awaited jobs, unless one is scheduled.
     pub(crate) fn schedule_renewal(&mut self) {
         let at = *self.outcomes.dependencies.renewal_at.get_or_insert(self.now + PERIOD);
         self.agenda.work_by(at);
     }
 
-    /// Renews the outcomes of a member and of the jobs that redrives have made of it.
-    pub(crate) fn renew_member(&mut self, member: JobId) {
+    /// Renews the outcomes of an awaited job and of the jobs that redrives have made of it.
+    pub(crate) fn renew_awaited(&mut self, awaited: JobId) {
         // Every second ID is that of a dead letter.
-        for id in [member].into_iter().chain(member.later_ids()).step_by(2) {
+        for id in [awaited].into_iter().chain(awaited.later_ids()).step_by(2) {
             self.renew_outcome(id);
             let why =
                 self.outcomes.get(&id).and_then(|outcome| EndReason::from_name(outcome.extras.get(ENDED)?));
