@@ -25,7 +25,7 @@ impl Replicator {
             || !job.delay().is_zero()
             || job.has_extras()
                 && (is_awaiting(local.store.jobs.extras(job))
-                    || local.store.jobs.member(index).is_some()
+                    || local.store.jobs.group_entry(index).is_some()
                     || local.store.jobs.is_parked_job(index))
             || !job.holders().contains(NodeIndex::MYSELF)
         {

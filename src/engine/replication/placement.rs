@@ -55,13 +55,13 @@ pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet,
     local.nodes.top_ranked(rendezvous_key, capable, wanted as usize)
 }
 
-/// Whether a job needs holders that support deduplication keys. Jobs with a key do, and so do members of ordered
+/// Whether a job needs holders that support deduplication keys. Jobs with a key do, and so do jobs of ordered
 /// groups, prepared jobs and topic jobs.
 pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     job.has_extras()
         && (store.jobs.extras(job).get(KEY).is_some()
-            || store.jobs.member(index).is_some()
+            || store.jobs.group_entry(index).is_some()
             || store.jobs.is_parked_job(index))
 }
 

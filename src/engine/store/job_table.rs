@@ -11,11 +11,11 @@
 //! The slot that an ID encodes is called the *named* slot.
 
 mod common_lists;
+pub(crate) mod entry_set;
 pub(crate) mod extras;
 pub(crate) mod groups;
 pub(crate) mod id_index;
 pub(super) mod long_errors;
-pub(crate) mod member_set;
 pub(crate) mod slot_code;
 
 use std::ops;
@@ -31,7 +31,7 @@ use crate::engine::runtime::JobIndex;
 use crate::types::extras::Tag;
 use crate::types::{Extras, JobId, KeyMark, UnixMillis};
 use extras::ExtrasTable;
-use groups::{GroupIndex, Member};
+use groups::{GroupEntry, GroupIndex};
 use id_index::IdIndex;
 use slot_code::SlotCode;
 
@@ -259,13 +259,13 @@ impl JobTable {
 
     /// Returns the job's entry in the group index, if the job belongs to a group.
     #[inline]
-    pub(crate) fn member(&self, job: JobIndex) -> Option<Member> {
-        if self.extras.groups.is_empty() { None } else { self.member_by_extras(job) }
+    pub(crate) fn group_entry(&self, job: JobIndex) -> Option<GroupEntry> {
+        if self.extras.groups.is_empty() { None } else { self.entry_by_extras(job) }
     }
 
-    fn member_by_extras(&self, job: JobIndex) -> Option<Member> {
+    fn entry_by_extras(&self, job: JobIndex) -> Option<GroupEntry> {
         let record = &self[job];
-        self.extras.groups.member(record, job, self.extras_at(job))
+        self.extras.groups.entry(record, job, self.extras_at(job))
     }
 
     /// The unfinished jobs of all groups.
@@ -410,7 +410,7 @@ impl JobTable {
         self.slab.audit()?;
         self.profiles.audit(self.iter().map(|(_, job)| &job.profile))?;
         self.extras.audit(self.iter())?;
-        self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.member_by_extras(job)))?;
+        self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.entry_by_extras(job)))?;
         let indexed = self.iter().filter(|(job, record)| self.code.slot(&record.id) != job.0).count();
         self.index.audit(indexed)?;
         match self.iter().find(|(job, record)| self.find(&record.id) != Some(*job)) {

@@ -78,8 +78,8 @@ impl Store {
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());
         self.remove_group_placeholders(index);
         // A list from another node may name a queue twice. In a topic that is bound to itself, the job is already a
-        // member and needs no placeholder.
-        let own = self.jobs.member(index).map(|member| self.queues.name(member.group.queue).to_vec());
+        // entry and needs no placeholder.
+        let own = self.jobs.group_entry(index).map(|entry| self.queues.name(entry.group.queue).to_vec());
         let mut seen = BTreeSet::from_iter(own.as_deref());
         for (queue, _) in Pairs::new(&targets).filter(|(queue, _)| seen.insert(*queue)) {
             let queue = self.queues.intern(queue);
@@ -90,8 +90,8 @@ impl Store {
     }
 
     pub(super) fn remove_group_placeholders(&mut self, index: JobIndex) {
-        for member in self.jobs.groups_mut().take_placeholders(index) {
-            self.queues.release(member.group.queue);
+        for entry in self.jobs.groups_mut().take_placeholders(index) {
+            self.queues.release(entry.group.queue);
         }
     }
 }

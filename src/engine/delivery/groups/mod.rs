@@ -115,7 +115,7 @@ impl Delivery {
     pub(crate) fn follow_groups(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(group) = local.store.jobs.groups_mut().pop_changed() {
             self.notify_refused_nodes(local, group, out);
-            if local.store.jobs.groups().has_members(group)
+            if local.store.jobs.groups().has_jobs(group)
                 && let Some(queue) = local.store.queues.queue_mut(group.queue)
             {
                 queue.follow_group(group, &local.store.jobs);

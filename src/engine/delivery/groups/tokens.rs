@@ -25,7 +25,7 @@ pub(crate) enum TokenUse {
 /// must not have ended.
 pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, usage: TokenUse) -> bool {
     let (job, renews) = (&store.jobs[index], usage == TokenUse::Renewal);
-    if store.jobs.member(index).is_some() {
+    if store.jobs.group_entry(index).is_some() {
         let last = last_token_of(store, index);
         // A higher token comes from a vote that this node has missed, so it is current too.
         return last < token || last == token && !(renews && was_nacked(store, index));

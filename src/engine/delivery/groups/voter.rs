@@ -19,7 +19,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::{ownership, quorum};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::job_table::groups::{GroupId, Member};
+use crate::engine::store::job_table::groups::{GroupEntry, GroupId};
 use crate::engine::store::queue::groups::Stage;
 use crate::engine::store::sequence::{GroupRecordId, LastTurn};
 use crate::types::extras::{PLACE, TOKEN};
@@ -32,7 +32,7 @@ pub(super) struct BlockedVote {
     node: NodeId,
     token: u64,
     /// The position of the vote's job in its group.
-    position: Member,
+    position: GroupEntry,
     /// Whether the job is a barrier, which only earlier jobs block.
     is_barrier: bool,
     /// How many jobs the ballot has named; at least one.
@@ -155,15 +155,15 @@ impl Delivery {
 
 /// Discards this node's vote or grant for the head of `line`, if another node's motion is for an earlier job, or for the
 /// same job with a higher token. The ballots that this node has collected may be older than that job or motion.
-fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, line: GroupLine) {
+fn restart_later_vote(store: &mut Store, position: GroupEntry, motion: &Motion, line: GroupLine) {
     if let Some(queue) = store.queues.queue(position.group.queue)
         && let Some(head) = line.head(queue, position.group)
-        && head.member >= position
+        && head.entry >= position
         && matches!(head.stage, Stage::Asked(_) | Stage::Granted { .. })
-        && (store.jobs[head.member.job].id != motion.job
-            || last_token_of(store, head.member.job) < motion.token)
+        && (store.jobs[head.entry.job].id != motion.job
+            || last_token_of(store, head.entry.job) < motion.token)
     {
-        votes::set_stage(store, head.member.job, Stage::Ready);
+        votes::set_stage(store, head.entry.job, Stage::Ready);
     }
 }
 
@@ -183,13 +183,13 @@ fn send_job_state(local: &mut Local, caller: NodeIndex, id: JobId, out: &mut Eff
 
 /// Returns the jobs that block a job at `position`: the unfinished earlier jobs and, except for a barrier, the later
 /// jobs that workers of this node already have.
-fn ahead_of(store: &Store, position: Member, is_barrier: bool) -> impl Iterator<Item = JobIndex> {
+fn ahead_of(store: &Store, position: GroupEntry, is_barrier: bool) -> impl Iterator<Item = JobIndex> {
     let later = (!is_barrier).then(|| leased_from(store, position));
     store.jobs.groups().before(position).chain(later.into_iter().flatten())
 }
 
 /// Returns the jobs at or after `position` in its group that workers of this node have.
-fn leased_from(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
+fn leased_from(store: &Store, position: GroupEntry) -> impl Iterator<Item = JobIndex> {
     store.jobs.groups().begun_from(position).filter(|job| store.jobs[*job].is_leased(store.now))
 }
 
@@ -197,8 +197,8 @@ fn leased_from(store: &Store, position: Member) -> impl Iterator<Item = JobIndex
 pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
     store
         .jobs
-        .member(index)
-        .is_some_and(|member| store.jobs.groups().begun_from(member).any(|job| job != index))
+        .group_entry(index)
+        .is_some_and(|entry| store.jobs.groups().begun_from(entry).any(|job| job != index))
 }
 
 /// Returns the verdict on a job that is neither taken nor blocked. Unless the motion's token is too low, records it as the

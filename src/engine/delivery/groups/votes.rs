@@ -99,7 +99,7 @@ impl Delivery {
             queue: local.store.queues.name(job.queue).into(),
             group: local.store.jobs.extras(job).get(GROUP).unwrap_or_default().into(),
             job: job.id,
-            place: local.store.jobs.member(index).expect("only members of groups are heads").sequence_number,
+            place: local.store.jobs.group_entry(index).expect("only grouped jobs are heads").sequence_number,
             token,
             in_flight: candidate.motion_limit(),
             remember: match candidate.order {
@@ -154,7 +154,7 @@ impl Delivery {
         let blocking_count = if head.is_barrier {
             1
         } else {
-            usize::from(local.store.queues.policy(head.member.group.queue).group_in_flight)
+            usize::from(local.store.queues.policy(head.entry.group.queue).group_in_flight)
         };
         match rules::objection(verdict, vote.ahead.len(), blocking_count) {
             Some(objection) => self.refuse(local, token, vote, head, objection),
@@ -174,16 +174,16 @@ impl Delivery {
         };
         vote.is_blocked = objection == Objection::Blocked;
         if vote.is_blocked {
-            *self.grouping.votes.blocked_in_a_row.entry(head.member.group.queue).or_default() += 1;
+            *self.grouping.votes.blocked_in_a_row.entry(head.entry.group.queue).or_default() += 1;
         }
-        set_stage(&mut local.store, head.member.job, Stage::Refused(token));
+        set_stage(&mut local.store, head.entry.job, Stage::Refused(token));
         self.keep_vote(local, token, vote, local.store.now + delay);
     }
 
     /// Concludes a running vote without objections if it has expired or has a quorum. Otherwise keeps waiting.
     fn try_to_conclude(&mut self, local: &mut Local, token: u64, vote: Vote, head: Head, out: &mut Effects) {
         debug_assert_eq!(head.stage, Stage::Asked(token));
-        let (job, queue_id) = (head.member.job, head.member.group.queue);
+        let (job, queue_id) = (head.entry.job, head.entry.group.queue);
         let (order, expires_at) =
             (local.store.queues.policy(queue_id).group_order, vote.asked_at + VOTE_LIFETIME);
         if expires_at <= local.store.now {
@@ -229,9 +229,9 @@ impl Delivery {
                 Stage::Asked(_) => self.try_to_conclude(local, token, vote, head, out),
                 Stage::Granted { .. } if vote.attempt.renewals < MAX_RENEWALS => {
                     let attempt = new_attempt(local, vote.attempt.renewals + 1);
-                    self.begin_vote(local, head.member.job, attempt, out);
+                    self.begin_vote(local, head.entry.job, attempt, out);
                 }
-                _ => set_stage(&mut local.store, head.member.job, Stage::Ready),
+                _ => set_stage(&mut local.store, head.entry.job, Stage::Ready),
             }
         }
     }
@@ -239,7 +239,7 @@ impl Delivery {
     /// Discards a vote whose ballots are out of date. The next worker that wants the job starts a new one.
     pub(super) fn drop_vote(&mut self, store: &mut Store, token: u64) {
         if let Some((_, head)) = self.take_vote(store, token) {
-            set_stage(store, head.member.job, Stage::Ready);
+            set_stage(store, head.entry.job, Stage::Ready);
         }
     }
 
@@ -292,9 +292,9 @@ fn new_attempt(local: &Local, renewals: u8) -> Attempt {
 
 /// Returns a job's [`Head`] if the job is the head of either line of its group.
 fn as_head(store: &Store, job: JobIndex) -> Option<Head> {
-    let group = store.jobs.member(job)?.group;
+    let group = store.jobs.group_entry(job)?.group;
     let queue = store.queues.queue(group.queue)?;
-    let head_in = |line: GroupLine| line.head(queue, group).filter(|head| head.member.job == job);
+    let head_in = |line: GroupLine| line.head(queue, group).filter(|head| head.entry.job == job);
     head_in(GroupLine::OtherJobs).or_else(|| head_in(GroupLine::Barriers))
 }
 
@@ -302,9 +302,9 @@ fn as_head(store: &Store, job: JobIndex) -> Option<Head> {
 pub(super) fn set_stage(store: &mut Store, job: JobIndex, stage: Stage) {
     debug_assert_ne!(stage, Stage::Behind, "only the queue decides that local jobs come first");
     let head = as_head(store, job).expect("callers have found the job as a head");
-    let queue_id = head.member.group.queue;
+    let queue_id = head.entry.group.queue;
     if let Stage::Granted { .. } = stage {
-        store.jobs.groups_mut().begin(head.member);
+        store.jobs.groups_mut().begin(head.entry);
     }
     store.queues.open(queue_id, store.now).set_stage(head, stage, &store.jobs);
     store.signal(queue_id);

@@ -373,8 +373,8 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
         }
         // A job waits while an earlier job of its group is queued elsewhere, and so is only a standby replica here.
         let is_early = keeps_order
-            && store.jobs.member(index).is_some_and(|member| {
-                store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
+            && store.jobs.group_entry(index).is_some_and(|entry| {
+                store.jobs.groups().before(entry).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
             });
         let stays = is_early || store.is_purged(job) || task.refused.contains(&job.id);
         (job.ctime <= task.created_until && !stays).then(|| (index, to.to_vec()))

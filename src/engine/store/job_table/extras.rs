@@ -154,12 +154,12 @@ impl ExtrasTable {
         (before, after): (TagSet, TagSet),
     ) {
         let describe = |extras: &Extras<'_>, tags: TagSet| {
-            let member = if tags.has(PLACE) { self.groups.member(job, index, extras) } else { None };
-            (member, if tags.has(KEY) { mark_of(extras) } else { None })
+            let entry = if tags.has(PLACE) { self.groups.entry(job, index, extras) } else { None };
+            (entry, if tags.has(KEY) { mark_of(extras) } else { None })
         };
-        let ((old_member, old_key), (new_member, new_key)) =
+        let ((old_entry, old_key), (new_entry, new_key)) =
             (describe(self.at(index), before), describe(new, after));
-        self.groups.replace(old_member, new_member);
+        self.groups.replace(old_entry, new_entry);
         if old_key != new_key {
             if let Some(hash) = old_key.map(|key| self.hash(key)) {
                 self.keys.remove(hash, |keyed| keyed.job == index);

@@ -11,7 +11,7 @@ use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 
-use super::member_set::{MEMBER_BYTES, MemberSet, Position};
+use super::entry_set::{ENTRY_BYTES, EntrySet, Position};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::heap::table_entry_bytes;
 use crate::engine::store::job::Job;
@@ -28,9 +28,9 @@ pub(crate) struct GroupId {
     name: [u32; 2],
 }
 
-/// A job and its position in its group. All nodes sort the members of a group in the same way.
+/// A job and its position in its group. All nodes sort the entries of a group in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Member {
+pub(crate) struct GroupEntry {
     pub(crate) group: GroupId,
     pub(crate) sequence_number: u64,
     /// A tie-breaker from the random bytes of the job's ID, because two nodes can assign the same sequence number at
@@ -39,22 +39,22 @@ pub(crate) struct Member {
     pub(crate) job: JobIndex,
 }
 
-impl Member {
-    /// Returns the member at the same position for `job`.
-    pub(crate) fn of(self, job: JobIndex) -> Member {
-        Member { job, ..self }
+impl GroupEntry {
+    /// Returns the entry at the same position for `job`.
+    pub(crate) fn of(self, job: JobIndex) -> GroupEntry {
+        GroupEntry { job, ..self }
     }
 
-    /// Returns the member's sort key within its group.
+    /// Returns the entry's sort key within its group.
     pub(crate) fn position(self) -> Position {
         (self.sequence_number, self.tie, self.job)
     }
 }
 
 impl GroupId {
-    /// The member at a position.
-    pub(crate) fn member_at(self, (sequence_number, tie, job): Position) -> Member {
-        Member { group: self, sequence_number, tie, job }
+    /// The entry at a position.
+    pub(crate) fn entry_at(self, (sequence_number, tie, job): Position) -> GroupEntry {
+        GroupEntry { group: self, sequence_number, tie, job }
     }
 
     pub(crate) fn hash(self) -> u32 {
@@ -63,20 +63,20 @@ impl GroupId {
 
     /// Returns a search key for a job's position in the group, whether or not this node holds the job. Earlier jobs
     /// compare less than the key, and the job itself does not.
-    pub(crate) fn position(self, sequence_number: u64, id: &JobId) -> Member {
+    pub(crate) fn position(self, sequence_number: u64, id: &JobId) -> GroupEntry {
         let tie = u64::from_be_bytes(*id.bytes()[4..].first_chunk().expect("an ID has 24 bytes"));
-        Member { group: self, sequence_number, tie, job: JobIndex(0) }
+        GroupEntry { group: self, sequence_number, tie, job: JobIndex(0) }
     }
 }
 
 /// About what a job that is alone in its group counts against the memory limit, here and in its queue.
 pub(crate) const GROUPED_JOB_BYTES: usize = 500;
 
-/// A group that has members.
+/// A group that has entries.
 #[derive(Debug)]
 struct Group {
     id: GroupId,
-    members: MemberSet,
+    entries: EntrySet,
 }
 
 impl Hashed for Group {
@@ -85,21 +85,21 @@ impl Hashed for Group {
     }
 }
 
-/// The members of all groups.
+/// The entries of all groups.
 #[derive(Debug)]
 pub(crate) struct GroupIndex {
     hasher: FixedState,
     groups: ShardedTable<Group>,
     /// What the groups count against the memory limit.
     bytes: usize,
-    /// The members that this node has released to workers, now or earlier.
-    begun: BTreeSet<Member>,
+    /// The entries that this node has released to workers, now or earlier.
+    begun: BTreeSet<GroupEntry>,
     /// The highest sequence number that has been in `begun`.
     last_begun: u64,
-    /// Groups that have lost a member, or gained one anywhere but at the end.
+    /// Groups that have lost an entry, or gained one anywhere but at the end.
     changed: VecDeque<GroupId>,
-    /// For each topic job, the members that stand in for the jobs that its fan-out will create.
-    placeholders: BTreeMap<JobIndex, Vec<Member>>,
+    /// For each topic job, the entries that stand in for the jobs that its fan-out will create.
+    placeholders: BTreeMap<JobIndex, Vec<GroupEntry>>,
     last_sequence_number: u64,
 }
 
@@ -122,9 +122,9 @@ impl GroupIndex {
         GroupId { queue, name: [hash as u32, (hash >> 32) as u32] }
     }
 
-    /// Returns the group membership of a job with these extras. A dead letter is not a member, but keeps its sequence
+    /// Returns the group entry of a job with these extras. A dead letter is not an entry, but keeps its sequence
     /// number in case it is replayed.
-    pub(super) fn member(&self, job: &Job, index: JobIndex, extras: &Extras<'_>) -> Option<Member> {
+    pub(super) fn entry(&self, job: &Job, index: JobIndex, extras: &Extras<'_>) -> Option<GroupEntry> {
         let (mut name, mut sequence_number) = (None, None);
         for (tag, value) in extras.iter() {
             match tag {
@@ -138,8 +138,8 @@ impl GroupIndex {
         Some(self.group(job.queue, name?).position(sequence_number, &job.id).of(index))
     }
 
-    /// Updates a job's membership after its extras have changed.
-    pub(super) fn replace(&mut self, old: Option<Member>, new: Option<Member>) {
+    /// Updates a job's entry after its extras have changed.
+    pub(super) fn replace(&mut self, old: Option<GroupEntry>, new: Option<GroupEntry>) {
         if old == new {
             return;
         }
@@ -152,30 +152,30 @@ impl GroupIndex {
         }
     }
 
-    fn insert(&mut self, new: Member) {
+    fn insert(&mut self, new: GroupEntry) {
         let id = new.group;
         match self.groups.find_mut(id.hash(), |group| group.id == id) {
             Some(group) => {
-                self.bytes += MEMBER_BYTES;
-                // `insert` returns whether the member sorts last.
-                if !group.members.insert(new.position()) {
+                self.bytes += ENTRY_BYTES;
+                // `insert` returns whether the entry sorts last.
+                if !group.entries.insert(new.position()) {
                     self.changed.push_back(id);
                 }
             }
             None => {
                 self.bytes += table_entry_bytes::<Group>();
-                self.groups.insert(Group { id, members: MemberSet::One(new.position()) });
+                self.groups.insert(Group { id, entries: EntrySet::One(new.position()) });
             }
         }
         self.last_sequence_number = self.last_sequence_number.max(new.sequence_number);
     }
 
-    fn remove(&mut self, old: Member) {
+    fn remove(&mut self, old: GroupEntry) {
         let id = old.group;
-        let group = self.groups.find_mut(id.hash(), |group| group.id == id).expect("a member has its group");
-        group.members.remove(old.position());
-        if group.members.first().is_some() {
-            self.bytes -= MEMBER_BYTES;
+        let group = self.groups.find_mut(id.hash(), |group| group.id == id).expect("an entry has its group");
+        group.entries.remove(old.position());
+        if group.entries.first().is_some() {
+            self.bytes -= ENTRY_BYTES;
         } else {
             self.bytes -= table_entry_bytes::<Group>();
             self.groups.remove(id.hash(), |group| group.id == id);
@@ -183,28 +183,28 @@ impl GroupIndex {
         self.changed.push_back(id);
     }
 
-    fn members(&self, id: GroupId) -> Option<&MemberSet> {
-        self.groups.find(id.hash(), |group| group.id == id).map(|group| &group.members)
+    fn entries(&self, id: GroupId) -> Option<&EntrySet> {
+        self.groups.find(id.hash(), |group| group.id == id).map(|group| &group.entries)
     }
 
     /// Reserves a position for a topic job in a group of a bound queue, until the fan-out creates the job there.
-    pub(crate) fn add_placeholder(&mut self, member: Member) {
-        self.insert(member);
-        self.bytes += 2 * size_of::<Member>();
-        self.placeholders.entry(member.job).or_default().push(member);
+    pub(crate) fn add_placeholder(&mut self, entry: GroupEntry) {
+        self.insert(entry);
+        self.bytes += 2 * size_of::<GroupEntry>();
+        self.placeholders.entry(entry.job).or_default().push(entry);
     }
 
     /// Removes the placeholders of a job, and returns them.
-    pub(crate) fn take_placeholders(&mut self, job: JobIndex) -> Vec<Member> {
+    pub(crate) fn take_placeholders(&mut self, job: JobIndex) -> Vec<GroupEntry> {
         let placeholders = self.placeholders.remove(&job).unwrap_or_default();
-        for member in &placeholders {
-            self.remove(*member);
-            self.bytes -= 2 * size_of::<Member>();
+        for entry in &placeholders {
+            self.remove(*entry);
+            self.bytes -= 2 * size_of::<GroupEntry>();
         }
         placeholders
     }
 
-    pub(crate) fn placeholders(&self) -> impl Iterator<Item = Member> {
+    pub(crate) fn placeholders(&self) -> impl Iterator<Item = GroupEntry> {
         self.placeholders.values().flatten().copied()
     }
 
@@ -218,32 +218,32 @@ impl GroupIndex {
         self.last_sequence_number
     }
 
-    /// Whether the group has members. If it has none, its queue may no longer exist.
-    pub(crate) fn has_members(&self, group: GroupId) -> bool {
-        self.members(group).is_some()
+    /// Whether the group has entries. If it has none, its queue may no longer exist.
+    pub(crate) fn has_jobs(&self, group: GroupId) -> bool {
+        self.entries(group).is_some()
     }
 
     /// Returns the unfinished jobs of the group that precede `position`, in order.
-    pub(crate) fn before(&self, position: Member) -> impl Iterator<Item = JobIndex> {
-        let members = self.members(position.group).into_iter().flat_map(MemberSet::iter);
-        members.take_while(move |other| *other < position.position()).map(|(.., job)| job)
+    pub(crate) fn before(&self, position: GroupEntry) -> impl Iterator<Item = JobIndex> {
+        let entries = self.entries(position.group).into_iter().flat_map(EntrySet::iter);
+        entries.take_while(move |other| *other < position.position()).map(|(.., job)| job)
     }
 
     /// Returns the jobs of the group, from `position` on, that this node has released to workers.
-    pub(crate) fn begun_from(&self, position: Member) -> impl Iterator<Item = JobIndex> {
+    pub(crate) fn begun_from(&self, position: GroupEntry) -> impl Iterator<Item = JobIndex> {
         // Jobs are usually released in sequence, in which case the tree need not be searched.
         let later = (position.sequence_number <= self.last_begun).then(|| self.begun.range(position..));
         later
             .into_iter()
             .flatten()
-            .take_while(move |member| member.group == position.group)
-            .map(|member| member.job)
+            .take_while(move |entry| entry.group == position.group)
+            .map(|entry| entry.job)
     }
 
     /// Records that the job is released to the workers of this node.
-    pub(crate) fn begin(&mut self, member: Member) {
-        self.last_begun = self.last_begun.max(member.sequence_number);
-        self.begun.insert(member);
+    pub(crate) fn begin(&mut self, entry: GroupEntry) {
+        self.last_begun = self.last_begun.max(entry.sequence_number);
+        self.begun.insert(entry);
     }
 
     #[inline]
@@ -269,17 +269,17 @@ impl GroupIndex {
         self.bytes
     }
 
-    /// Checks the index against `members`, which the caller derives from the job records.
-    pub(super) fn audit(&self, members: impl Iterator<Item = Member>) -> Result<(), String> {
-        let members: BTreeSet<Member> = members.chain(self.placeholders()).collect();
+    /// Checks the index against `entries`, which the caller derives from the job records.
+    pub(super) fn audit(&self, entries: impl Iterator<Item = GroupEntry>) -> Result<(), String> {
+        let entries: BTreeSet<GroupEntry> = entries.chain(self.placeholders()).collect();
         let of_groups =
-            self.groups.iter().flat_map(|group| group.members.iter().map(|at| group.id.member_at(at)));
-        let mut indexed: Vec<Member> = of_groups.collect();
-        indexed.sort_by_key(|member| member.group);
-        if !indexed.iter().eq(&members) || !self.begun.is_subset(&members) {
+            self.groups.iter().flat_map(|group| group.entries.iter().map(|at| group.id.entry_at(at)));
+        let mut indexed: Vec<GroupEntry> = of_groups.collect();
+        indexed.sort_by_key(|entry| entry.group);
+        if !indexed.iter().eq(&entries) || !self.begun.is_subset(&entries) {
             return Err(format!(
                 "{} jobs are in groups, the index has {} others",
-                members.len(),
+                entries.len(),
                 indexed.len()
             ));
         }

@@ -362,8 +362,8 @@ impl Discipline {
                 self.arrivals.clear();
             }
         }
-        match jobs.member(job) {
-            Some(member) => self.groups.push(member, self.rules, jobs),
+        match jobs.group_entry(job) {
+            Some(entry) => self.groups.push(entry, self.rules, jobs),
             None => self.push_to_lane(jobs, job),
         }
         self.note_next(jobs);
@@ -427,8 +427,8 @@ impl Discipline {
             self.arrivals.remove(&job);
         }
         self.tolerated = (self.tolerated.0.min(self.len as u64), self.tolerated.1.min(self.bytes));
-        if let Some(member) = jobs.member(job) {
-            self.groups.remove(member, self.rules, jobs);
+        if let Some(entry) = jobs.group_entry(job) {
+            self.groups.remove(entry, self.rules, jobs);
         } else {
             let priority = priority_of(jobs, job);
             let lane = self.lanes.get_mut(&priority).expect("a job that waits has a lane");

@@ -1,6 +1,6 @@
 //! The jobs of one queue that belong to groups, and which of them is next.
 //!
-//! The jobs of a group are delivered in the order of their sequence numbers. A `Member` is a job with its position in
+//! The jobs of a group are delivered in the order of their sequence numbers. A `GroupEntry` is a job with its position in
 //! that order. A `Turn` is the sort key that decides which group's head goes first (`rules.rs`).
 //!
 //! Only the first waiting job of a group, its head, can be next. A head passes through the [`Stage`]s: the jobs
@@ -18,8 +18,8 @@ use super::rules::{Rules, Turn};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{table_entry_bytes, tree_bytes};
 use crate::engine::store::job_table::JobTable;
-use crate::engine::store::job_table::groups::{GroupId, Member};
-use crate::engine::store::job_table::member_set::{MEMBER_BYTES, MemberSet};
+use crate::engine::store::job_table::entry_set::{ENTRY_BYTES, EntrySet};
+use crate::engine::store::job_table::groups::{GroupEntry, GroupId};
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::UnixMillis;
 use crate::types::extras::BARRIER;
@@ -42,7 +42,7 @@ pub(crate) enum Stage {
 /// The first waiting job of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
-    pub(crate) member: Member,
+    pub(crate) entry: GroupEntry,
     pub(crate) stage: Stage,
     /// How often the nodes have refused the job.
     pub(crate) refusals: u8,
@@ -53,7 +53,7 @@ pub(crate) struct Head {
 
 impl Head {
     fn line(&self) -> Line {
-        Line { group: self.member.group, is_barrier: self.is_barrier }
+        Line { group: self.entry.group, is_barrier: self.is_barrier }
     }
 
     /// Whether the head is a barrier that no known job blocks.
@@ -79,12 +79,12 @@ impl Line {
 struct Waiting {
     head: Head,
     /// Includes the head.
-    members: MemberSet,
+    entries: EntrySet,
 }
 
 impl Hashed for Waiting {
     fn hash(&self) -> u32 {
-        self.head.member.group.hash()
+        self.head.entry.group.hash()
     }
 }
 
@@ -106,9 +106,9 @@ impl Stages {
         self.due_barriers += usize::from(head.is_due_barrier());
         match head.stage {
             Stage::Behind | Stage::Refused(_) => {}
-            Stage::Ready => _ = self.ready.insert((head.turn, head.member.job)),
+            Stage::Ready => _ = self.ready.insert((head.turn, head.entry.job)),
             Stage::Asked(_) => self.asked += 1,
-            Stage::Granted { until, .. } => _ = self.granted.insert((head.turn, head.member.job), until),
+            Stage::Granted { until, .. } => _ = self.granted.insert((head.turn, head.entry.job), until),
         }
     }
 
@@ -116,9 +116,9 @@ impl Stages {
         self.due_barriers -= usize::from(head.is_due_barrier());
         match head.stage {
             Stage::Behind | Stage::Refused(_) => {}
-            Stage::Ready => _ = self.ready.remove(&(head.turn, head.member.job)),
+            Stage::Ready => _ = self.ready.remove(&(head.turn, head.entry.job)),
             Stage::Asked(_) => self.asked -= 1,
-            Stage::Granted { .. } => _ = self.granted.remove(&(head.turn, head.member.job)),
+            Stage::Granted { .. } => _ = self.granted.remove(&(head.turn, head.entry.job)),
         }
     }
 
@@ -194,35 +194,35 @@ impl Groups {
     }
 
     /// Adds a queued job to its line, and updates the line's head.
-    pub(super) fn push(&mut self, member: Member, rules: Rules, jobs: &mut JobTable) {
-        self.by_age.push(jobs, member.job);
-        let line = line_of(member, jobs);
+    pub(super) fn push(&mut self, entry: GroupEntry, rules: Rules, jobs: &mut JobTable) {
+        self.by_age.push(jobs, entry.job);
+        let line = line_of(entry, jobs);
         self.barriers += usize::from(line.is_barrier);
         if let Some(waiting) = self.waiting.find_mut(line.hash(), is_of(line)) {
-            waiting.members.insert(member.position());
-            if member < waiting.head.member {
+            waiting.entries.insert(entry.position());
+            if entry < waiting.head.entry {
                 self.follow_line(line, rules, jobs);
             }
         } else {
             let head =
-                new_head(member, line, is_behind(member, line, rules, jobs), rules, jobs, self.draw_ticket());
+                new_head(entry, line, is_behind(entry, line, rules, jobs), rules, jobs, self.draw_ticket());
             self.split_groups += usize::from(self.has_other_line(line));
             self.stages.insert(&head);
-            self.waiting.insert(Waiting { head, members: MemberSet::One(member.position()) });
+            self.waiting.insert(Waiting { head, entries: EntrySet::One(entry.position()) });
         }
     }
 
-    pub(super) fn remove(&mut self, member: Member, rules: Rules, jobs: &mut JobTable) {
-        self.by_age.remove(jobs, member.job);
+    pub(super) fn remove(&mut self, entry: GroupEntry, rules: Rules, jobs: &mut JobTable) {
+        self.by_age.remove(jobs, entry.job);
         // Without barriers, the lookup in the job's extras (its optional fields) is unnecessary.
         let line = if self.barriers == 0 {
-            Line { group: member.group, is_barrier: false }
+            Line { group: entry.group, is_barrier: false }
         } else {
-            line_of(member, jobs)
+            line_of(entry, jobs)
         };
         self.barriers -= usize::from(line.is_barrier);
         let waiting = self.waiting.find_mut(line.hash(), is_of(line));
-        waiting.expect("a job that waits has its line").members.remove(member.position());
+        waiting.expect("a job that waits has its line").entries.remove(entry.position());
         self.follow_line(line, rules, jobs);
     }
 
@@ -238,28 +238,28 @@ impl Groups {
     /// Removes the line if it is empty.
     fn follow_line(&mut self, line: Line, rules: Rules, jobs: &JobTable) {
         let Some(waiting) = self.waiting.find_mut(line.hash(), is_of(line)) else { return };
-        let Some(member) = waiting.members.first().map(|first| line.group.member_at(first)) else {
+        let Some(entry) = waiting.entries.first().map(|first| line.group.entry_at(first)) else {
             self.stages.remove(&waiting.head);
             self.waiting.remove(line.hash(), is_of(line));
             self.split_groups -= usize::from(self.has_other_line(line));
             return;
         };
-        let is_behind = is_behind(member, line, rules, jobs);
-        if waiting.head.member != member || (waiting.head.stage == Stage::Behind) != is_behind {
+        let is_behind = is_behind(entry, line, rules, jobs);
+        if waiting.head.entry != entry || (waiting.head.stage == Stage::Behind) != is_behind {
             self.last_ticket += 1;
             self.stages
-                .replace(&mut waiting.head, new_head(member, line, is_behind, rules, jobs, self.last_ticket));
+                .replace(&mut waiting.head, new_head(entry, line, is_behind, rules, jobs, self.last_ticket));
         }
     }
 
     /// Recomputes all heads after the queue's rules have changed. Votes under the old rules are discarded.
     pub(super) fn follow_rules(&mut self, rules: Rules, jobs: &JobTable) {
-        let mut firsts: Vec<(Member, Line)> =
-            self.waiting.iter().map(|waiting| (waiting.head.member, waiting.head.line())).collect();
-        firsts.sort_unstable_by_key(|(member, _)| jobs[member.job].order());
-        for (member, line) in firsts {
+        let mut firsts: Vec<(GroupEntry, Line)> =
+            self.waiting.iter().map(|waiting| (waiting.head.entry, waiting.head.line())).collect();
+        firsts.sort_unstable_by_key(|(entry, _)| jobs[entry.job].order());
+        for (entry, line) in firsts {
             let head =
-                new_head(member, line, is_behind(member, line, rules, jobs), rules, jobs, self.draw_ticket());
+                new_head(entry, line, is_behind(entry, line, rules, jobs), rules, jobs, self.draw_ticket());
             self.replace_head(head);
         }
     }
@@ -284,19 +284,20 @@ impl Groups {
         let lines = self.waiting.len();
         let heads = (lines + 2) * table_entry_bytes::<Waiting>() + tree_bytes::<(Turn, JobIndex)>(lines);
         let granted = tree_bytes::<(Turn, JobIndex, UnixMillis)>(self.stages.granted.len());
-        heads + granted + (self.by_age.len() - lines) * MEMBER_BYTES + self.by_age.spare_bytes()
+        heads + granted + (self.by_age.len() - lines) * ENTRY_BYTES + self.by_age.spare_bytes()
     }
 
     pub(super) fn audit(&self, rules: Rules, jobs: &JobTable) -> Result<(), String> {
         self.by_age.audit(jobs)?;
-        let by_age: Option<BTreeSet<Member>> = self.by_age.iter(jobs).map(|job| jobs.member(job)).collect();
+        let by_age: Option<BTreeSet<GroupEntry>> =
+            self.by_age.iter(jobs).map(|job| jobs.group_entry(job)).collect();
         let (mut by_place, mut stages) = (Vec::new(), Stages::default());
-        for Waiting { head, members } in self.waiting.iter() {
-            by_place.extend(members.iter().map(|position| head.member.group.member_at(position)));
+        for Waiting { head, entries } in self.waiting.iter() {
+            by_place.extend(entries.iter().map(|position| head.entry.group.entry_at(position)));
             stages.insert(head);
-            if members.first() != Some(head.member.position())
-                || !members.iter().is_sorted()
-                || (head.stage == Stage::Behind) != is_behind(head.member, head.line(), rules, jobs)
+            if entries.first() != Some(head.entry.position())
+                || !entries.iter().is_sorted()
+                || (head.stage == Stage::Behind) != is_behind(head.entry, head.line(), rules, jobs)
             {
                 return Err(
                     "the head of a group is not its first job, or is kept back without a reason".into()
@@ -304,7 +305,7 @@ impl Groups {
             }
         }
         by_place.sort_unstable();
-        let barriers = by_place.iter().filter(|member| line_of(**member, jobs).is_barrier).count();
+        let barriers = by_place.iter().filter(|entry| line_of(**entry, jobs).is_barrier).count();
         let groups = by_place.chunk_by(|a, b| a.group == b.group).count();
         if (barriers, groups) != (self.barriers, self.count()) {
             return Err("the barriers or the groups are miscounted".into());
@@ -319,8 +320,8 @@ impl Groups {
     }
 }
 
-fn line_of(member: Member, jobs: &JobTable) -> Line {
-    Line { group: member.group, is_barrier: jobs.extras_at(member.job).get(BARRIER).is_some() }
+fn line_of(entry: GroupEntry, jobs: &JobTable) -> Line {
+    Line { group: entry.group, is_barrier: jobs.extras_at(entry.job).get(BARRIER).is_some() }
 }
 
 /// Returns the predicate that finds `line` in the table.
@@ -328,19 +329,26 @@ fn is_of(line: Line) -> impl Fn(&Waiting) -> bool {
     move |waiting| waiting.head.line() == line
 }
 
-fn new_head(member: Member, line: Line, is_behind: bool, rules: Rules, jobs: &JobTable, ticket: u64) -> Head {
+fn new_head(
+    entry: GroupEntry,
+    line: Line,
+    is_behind: bool,
+    rules: Rules,
+    jobs: &JobTable,
+    ticket: u64,
+) -> Head {
     // A blocked head needs no turn: it is recreated with a new one when it becomes ready.
     let (stage, turn) = match is_behind {
         true => (Stage::Behind, Turn::default()),
-        false => (Stage::Ready, rules.turn(jobs, member.job, ticket)),
+        false => (Stage::Ready, rules.turn(jobs, entry.job, ticket)),
     };
-    Head { member, stage, refusals: 0, is_barrier: line.is_barrier, turn }
+    Head { entry, stage, refusals: 0, is_barrier: line.is_barrier, turn }
 }
 
 /// Whether the unfinished jobs before this one reach the group's in-flight limit. For a barrier, one such job is
 /// enough.
-fn is_behind(member: Member, line: Line, rules: Rules, jobs: &JobTable) -> bool {
+fn is_behind(entry: GroupEntry, line: Line, rules: Rules, jobs: &JobTable) -> bool {
     // The position, counted from 0, of the earlier job that reaches the limit. A limit of 0 means none.
     let last = if line.is_barrier { Some(0) } else { usize::from(rules.group_in_flight).checked_sub(1) };
-    last.is_some_and(|last| jobs.groups().before(member).nth(last).is_some())
+    last.is_some_and(|last| jobs.groups().before(entry).nth(last).is_some())
 }

@@ -1,6 +1,6 @@
-//! An ordered set of members of one job group.
+//! An ordered set of entries of one job group.
 //!
-//! Most groups are short, and gain members at the back and lose them at the front, which a ring buffer does without
+//! Most groups are short, and gain entries at the back and lose them at the front, which a ring buffer does without
 //! searching. Long groups use a B-tree, so that no operation moves more than a few kilobytes.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -8,44 +8,44 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::tree_entry_bytes;
 
-/// The maximum number of members in a ring buffer.
+/// The maximum number of entries in a ring buffer.
 const MAX_RING_LEN: usize = if cfg!(test) { 4 } else { 512 };
 
-/// What each member counts against the memory limit.
-pub(crate) const MEMBER_BYTES: usize = tree_entry_bytes::<Position>();
+/// What each entry counts against the memory limit.
+pub(crate) const ENTRY_BYTES: usize = tree_entry_bytes::<Position>();
 
-/// A member's sequence number, a tie-breaker for equal sequence numbers, and its job.
+/// An entry's sequence number, a tie-breaker for equal sequence numbers, and its job.
 pub(crate) type Position = (u64, u64, JobIndex);
 
 #[derive(Debug)]
-pub(crate) enum MemberSet {
+pub(crate) enum EntrySet {
     One(Position),
     Few(VecDeque<Position>),
     Many(BTreeSet<Position>),
 }
 
-impl MemberSet {
+impl EntrySet {
     pub(crate) fn first(&self) -> Option<Position> {
         match self {
-            MemberSet::One(only) => Some(*only),
-            MemberSet::Few(ring) => ring.front().copied(),
-            MemberSet::Many(tree) => tree.first().copied(),
+            EntrySet::One(only) => Some(*only),
+            EntrySet::Few(ring) => ring.front().copied(),
+            EntrySet::Many(tree) => tree.first().copied(),
         }
     }
 
-    /// Adds a member that is not in the set. Returns whether it sorts last.
+    /// Adds an entry that is not in the set. Returns whether it sorts last.
     pub(crate) fn insert(&mut self, new: Position) -> bool {
         match self {
-            MemberSet::One(only) => {
+            EntrySet::One(only) => {
                 let only = *only;
-                *self = MemberSet::Few([only.min(new), only.max(new)].into());
+                *self = EntrySet::Few([only.min(new), only.max(new)].into());
                 only < new
             }
-            MemberSet::Few(ring) if ring.len() == MAX_RING_LEN => {
-                *self = MemberSet::Many(ring.iter().copied().collect());
+            EntrySet::Few(ring) if ring.len() == MAX_RING_LEN => {
+                *self = EntrySet::Many(ring.iter().copied().collect());
                 self.insert(new)
             }
-            MemberSet::Few(ring) => {
+            EntrySet::Few(ring) => {
                 let is_last = ring.back().is_none_or(|last| *last < new);
                 match is_last {
                     true => ring.push_back(new),
@@ -53,62 +53,62 @@ impl MemberSet {
                 }
                 is_last
             }
-            MemberSet::Many(tree) => {
+            EntrySet::Many(tree) => {
                 tree.insert(new);
                 tree.last() == Some(&new)
             }
         }
     }
 
-    /// Removes a member that is in the set.
+    /// Removes an entry that is in the set.
     pub(crate) fn remove(&mut self, old: Position) {
         match self {
-            MemberSet::One(only) => {
-                assert_eq!(*only, old, "only members are removed");
-                *self = MemberSet::Few(VecDeque::new());
+            EntrySet::One(only) => {
+                assert_eq!(*only, old, "only entries are removed");
+                *self = EntrySet::Few(VecDeque::new());
             }
-            MemberSet::Few(ring) => {
+            EntrySet::Few(ring) => {
                 if ring.pop_front_if(|first| *first == old).is_none() {
-                    ring.remove(ring.binary_search(&old).expect("only members are removed"));
+                    ring.remove(ring.binary_search(&old).expect("only entries are removed"));
                 }
                 if ring.len() < ring.capacity() / 4 {
                     ring.shrink_to(2 * ring.len());
                 }
             }
-            MemberSet::Many(tree) => {
-                assert!(tree.remove(&old), "only members are removed");
+            EntrySet::Many(tree) => {
+                assert!(tree.remove(&old), "only entries are removed");
                 if tree.len() <= MAX_RING_LEN / 4 {
-                    *self = MemberSet::Few(tree.iter().copied().collect());
+                    *self = EntrySet::Few(tree.iter().copied().collect());
                 }
             }
         }
     }
 
-    pub(crate) fn iter(&self) -> Members<'_> {
+    pub(crate) fn iter(&self) -> Entries<'_> {
         match self {
-            MemberSet::One(only) => Members::One(Some(only)),
-            MemberSet::Few(ring) => Members::Few(ring.iter()),
-            MemberSet::Many(tree) => Members::Many(tree.iter()),
+            EntrySet::One(only) => Entries::One(Some(only)),
+            EntrySet::Few(ring) => Entries::Few(ring.iter()),
+            EntrySet::Many(tree) => Entries::Many(tree.iter()),
         }
     }
 }
 
-/// An iterator over the members of a set, in order.
-pub(crate) enum Members<'a> {
+/// An iterator over the entries of a set, in order.
+pub(crate) enum Entries<'a> {
     One(Option<&'a Position>),
     Few(std::collections::vec_deque::Iter<'a, Position>),
     Many(std::collections::btree_set::Iter<'a, Position>),
 }
 
-impl Iterator for Members<'_> {
+impl Iterator for Entries<'_> {
     type Item = Position;
 
     #[inline]
     fn next(&mut self) -> Option<Position> {
         match self {
-            Members::One(only) => only.take().copied(),
-            Members::Few(ring) => ring.next().copied(),
-            Members::Many(tree) => tree.next().copied(),
+            Entries::One(only) => only.take().copied(),
+            Entries::Few(ring) => ring.next().copied(),
+            Entries::Many(tree) => tree.next().copied(),
         }
     }
 }
@@ -121,9 +121,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_member_set_behaves_like_a_btree_set(first in 0..9u64, places in prop::collection::vec(0..9u64, 1..80)) {
+        fn the_entry_set_behaves_like_a_btree_set(first in 0..9u64, places in prop::collection::vec(0..9u64, 1..80)) {
             let at = |place| (place, 0, JobIndex(0));
-            let (mut set, mut model) = (MemberSet::One(at(first)), BTreeSet::from([at(first)]));
+            let (mut set, mut model) = (EntrySet::One(at(first)), BTreeSet::from([at(first)]));
             for position in places.into_iter().map(at) {
                 if model.remove(&position) {
                     set.remove(position);
