@@ -58,7 +58,7 @@ pub use storage::{AofError, NodesFileError};
 /// The rules of the server that the simulator shares.
 pub(crate) mod internal {
     pub use super::storage::{
-        CRASH_LOOP_WINDOW, Hold as OutputHold, Progress as AofProgress, WRITE_TIMEOUT, Watchdog, WriteClock,
+        CRASH_LOOP_WINDOW, OutputHold, Progress as AofProgress, WRITE_TIMEOUT, Watchdog, WriteClock,
     };
 }
 

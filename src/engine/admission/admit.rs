@@ -71,7 +71,7 @@ pub(crate) struct Terms {
 /// * A node that is leaving or short of memory normally places all replicas on other nodes. It still keeps a
 ///   job that replaces its source and, unless it is leaving, the successor from ACKJOB … THEN.
 /// * `stored` is the size of a spilled body or of a batch, for which `job.body` is empty.
-/// * `policy.says_more` is set only for a queue that has `keep`, is a topic, or belongs to a tenant.
+/// * `policy.has_admission_work` is set only for a queue that has `keep`, is a topic, or belongs to a tenant.
 /// * A derived job inherits the holders of its source (`parent`), unless it is delivered at most once.
 /// * `later` is a creation time after the last purge of the bound queues, if the clock is not past it yet.
 #[inline(always)]
@@ -96,7 +96,7 @@ pub(crate) fn admit(
         check_cluster(local, &job, &policy, &terms, is_stored_locally)?;
     }
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
-    if policy.says_more && origin.obeys_limits() {
+    if policy.has_admission_work && origin.obeys_limits() {
         let purpose = purpose_for_tenants(&local.store, &policy, origin);
         local.store.check_tenants(&policy, purpose, (usage_of(&job, stored), &job), source)?;
     }
@@ -105,7 +105,7 @@ pub(crate) fn admit(
         check_queue(&local.store, replicator, &job, name, &policy, batch)?;
     }
     let content = Content::of(source, batch);
-    let targets_purged_until = match policy.says_more {
+    let targets_purged_until = match policy.has_admission_work {
         true => targets::add_targets(local, &mut job, &policy, origin, content, &mut terms)?,
         false => None,
     };
@@ -113,12 +113,12 @@ pub(crate) fn admit(
     let needs_room = origin.waits_for_capacity()
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
         && capacity::check_queue_capacity(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
-    if policy.says_more {
+    if policy.has_admission_work {
         charge(&mut local.store, &job, name, &policy, origin, source, (batch, queues_per_job))?;
         policy.add_keep(&mut job.extras);
     }
     let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));
-    if policy.says_more {
+    if policy.has_admission_work {
         // An open queue caches its policy, and with it the parsed filters.
         local.store.queues.open(queue, local.store.now);
     }

@@ -32,14 +32,14 @@ pub(super) struct Acceptance {
     is_removed: bool,
     /// Whether a non-member has reported a ban of this node, and no member has accepted it since.
     is_banned_by_non_member: bool,
-    hold: Option<Hold>,
+    hold: Option<RestartHold>,
     /// The value of `cluster-restart-hold`.
     max_hold: Millis,
 }
 
 /// The period in which a restarted node waits for a member to connect back to it.
 #[derive(Debug)]
-struct Hold {
+struct RestartHold {
     since: UnixMillis,
     is_logged: bool,
 }
@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Begins the restart hold, unless this node is alone. Call this after loading shared jobs.
     pub(in crate::engine) fn begin_restart_hold(&mut self, now: UnixMillis) {
-        self.acceptance.hold = (!self.is_alone()).then_some(Hold { since: now, is_logged: false });
+        self.acceptance.hold = (!self.is_alone()).then_some(RestartHold { since: now, is_logged: false });
     }
 
     pub(in crate::engine) fn set_restart_hold(&mut self, longest: Millis) {

@@ -332,8 +332,8 @@ pub(super) struct NodeTable {
     sets: HealthSets,
     /// This set and the following ones are described at the methods of the same names.
     extended: NodeSet,
-    current: NodeSet,
-    legacy: NodeSet,
+    with_ownership: NodeSet,
+    without_ownership: NodeSet,
 }
 
 impl NodeTable {
@@ -347,8 +347,8 @@ impl NodeTable {
             size: 1,
             sets: HealthSets::default(),
             extended: NodeSet::EMPTY,
-            current: NodeSet::EMPTY,
-            legacy: NodeSet::EMPTY,
+            with_ownership: NodeSet::EMPTY,
+            without_ownership: NodeSet::EMPTY,
         }
     }
 
@@ -395,12 +395,12 @@ impl NodeTable {
 
     /// Returns the members that have announced the ownership protocol.
     pub(super) fn with_ownership(&self) -> NodeSet {
-        self.current
+        self.with_ownership
     }
 
     /// Returns the members that have answered on their current link without announcing the ownership protocol.
     pub(super) fn without_ownership(&self) -> NodeSet {
-        self.legacy
+        self.without_ownership
     }
 
     /// Returns the number of members, including this node and failed ones.
@@ -529,9 +529,10 @@ impl NodeTable {
         self.size = 1 + self.members.len() as u16;
         self.sets.update(node, row);
         self.extended.set(node, member && row.is_some_and(|row| row.knows(Features::BATCH)));
-        let is_current = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
-        self.current.set(node, is_current);
-        self.legacy.set(node, member && !is_current && row.is_some_and(Node::has_announced_features));
+        let knows_ownership = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
+        self.with_ownership.set(node, knows_ownership);
+        self.without_ownership
+            .set(node, member && !knows_ownership && row.is_some_and(Node::has_announced_features));
     }
 
     /// Checks the ID index and the cached sets against the rows.

@@ -147,6 +147,12 @@ impl Cluster {
         self.table.with_ownership()
     }
 
+    /// Returns the members that speak the ownership protocol, and those whose features are not known yet.
+    #[inline]
+    pub(in crate::engine) fn maybe_with_ownership(&self) -> NodeSet {
+        self.members().without(self.without_ownership())
+    }
+
     /// Returns the members that are known not to speak the ownership protocol: Disque 1.0-rc1, and versions before
     /// 0.4.
     #[inline]

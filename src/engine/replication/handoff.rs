@@ -1,13 +1,13 @@
 //! The hand-off protocol: replaces a source job by a successor, which is its dead letter or the same job in another
 //! queue.
 //!
-//! END is repeated until the holder confirms it. A holder that loses contact with the owner bids for the job, and takes
-//! it over unless another holder objects.
-//!
 //! The owner creates the successor and ends the source in one step. The successor is an ordinary job from the start: it
 //! is logged, deliverable and repaired. One rule protects the replicas:
 //!
 //! **Each holder receives the successor ahead of the END, and keeps the source for as long as it lacks the successor.**
+//!
+//! The owner repeats the END until the holder confirms it. A holder that loses contact with the owner before that bids for
+//! the source, and takes it over unless another holder objects.
 //!
 //! An at-most-once job takes the reverse order: its end is logged first, so that a crash loses it instead of
 //! duplicating it. A successor in a topic fans out at once into bound jobs, which are then sent in its place.

@@ -100,12 +100,13 @@ pub(super) fn prefer_healthy(
         return nodes;
     }
     add_backlog(local, jobs, nodes);
-    let slow = nodes.intersection(local.nodes.avoided_targets()).union(backlogged);
-    let full = nodes.intersection(local.nodes.unawaited_targets()).without(slow);
-    let healthy = nodes.without(slow).without(full);
-    let chosen_slow = choose(local, slow, needed.saturating_sub(healthy.len()));
-    let chosen_full = choose(local, full, wanted.saturating_sub(healthy.len() + chosen_slow.len()));
-    healthy.union(chosen_slow).union(chosen_full)
+    let avoided = nodes.intersection(local.nodes.avoided_targets()).union(backlogged);
+    let unawaited = nodes.intersection(local.nodes.unawaited_targets()).without(avoided);
+    let healthy = nodes.without(avoided).without(unawaited);
+    let chosen_avoided = choose(local, avoided, needed.saturating_sub(healthy.len()));
+    let chosen_unawaited =
+        choose(local, unawaited, wanted.saturating_sub(healthy.len() + chosen_avoided.len()));
+    healthy.union(chosen_avoided).union(chosen_unawaited)
 }
 
 /// Counts `jobs` against what may wait for each overdue one of `nodes`. No producer waits for such a node, so nothing else

@@ -134,8 +134,8 @@ impl Replicator {
         }
         let report = report_in(&local.store, &image);
         let index = local.store.insert_replica(image, name, others, sender);
-        let is_current = report.is_some() || local.nodes.with_ownership().contains(sender);
-        local.store.begin_as_replica(index, Some(sender), is_current);
+        let knows_ownership = report.is_some() || local.nodes.with_ownership().contains(sender);
+        local.store.begin_as_replica(index, Some(sender), knows_ownership);
         match report {
             None => self.watch(local, index),
             Some(report) => self.begin_with_report(local, sender, index, &report),

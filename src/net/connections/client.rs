@@ -16,7 +16,7 @@ use crate::command::internal::CommandSpec;
 use crate::engine::internal::Request;
 use crate::engine::{ClientId, HandedJob};
 use crate::net::socket::stream::{ReadEnd, Stream};
-use crate::net::storage::Hold;
+use crate::net::storage::OutputHold;
 use crate::resp::{Output, Protocol, RequestReader};
 use crate::types::UnixMillis;
 
@@ -152,15 +152,15 @@ pub(super) enum InputState {
 }
 
 /// What a connection's output waits for. Replies are sent in order, so the whole output waits for the latest
-/// [`Hold`].
+/// [`OutputHold`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutputState {
     /// Nothing: output is written as fast as the socket accepts it.
     Open,
     /// The output depends on disk writes, and the next flush checks whether they are durable.
-    Unchecked(Hold),
+    Unchecked(OutputHold),
     /// The disk writes were not durable yet. The client is in the list of clients that wait for the disk.
-    Held(Hold),
+    Held(OutputHold),
     /// All output is written. The socket stays open until the client's machine has accepted or refused the bytes.
     Draining,
 }
@@ -168,7 +168,7 @@ pub(super) enum OutputState {
 impl OutputState {
     /// Makes the output wait for `hold` too. Call this when adding a reply that depends on it.
     #[inline]
-    pub(super) fn wait_for(&mut self, hold: Hold) {
+    pub(super) fn wait_for(&mut self, hold: OutputHold) {
         match self {
             OutputState::Open if !hold.is_none() => *self = OutputState::Unchecked(hold),
             OutputState::Unchecked(earlier) | OutputState::Held(earlier) => *earlier = earlier.and(hold),

@@ -43,7 +43,7 @@ use super::reactor::{Reactor, tokens};
 use super::socket::listener::Listener;
 use super::socket::stream::Stream;
 use super::socket::tls::Acceptor;
-use super::storage::Hold;
+use super::storage::OutputHold;
 use crate::acl::User;
 use crate::admin::ClientFacts;
 use crate::command::internal::{CommandSpec, encode_reply};
@@ -131,7 +131,7 @@ pub(in crate::net) struct Cause {
     /// The slot whose request is being run. Other clients that get a reply must be resumed.
     pub(in crate::net) requester: Option<u32>,
     /// The disk writes that the step's replies must wait for.
-    pub(in crate::net) hold: Hold,
+    pub(in crate::net) hold: OutputHold,
 }
 
 /// What the event loop must do with a connection next.

@@ -8,7 +8,7 @@ use std::ops::Range;
 use super::client::OutputState;
 use super::{Closing, Connections};
 use crate::engine::ClientId;
-use crate::net::storage::{Hold, Storage};
+use crate::net::storage::{OutputHold, Storage};
 use crate::resp::write;
 
 /// Appended to the error for a change that stays in effect although it was not saved.
@@ -21,7 +21,7 @@ pub(super) struct UnsavedReply {
     slot: u32,
     /// Identifies the connection, because its slot may be reused.
     serial: u64,
-    hold: Hold,
+    hold: OutputHold,
     /// The reply's position in the client's output. It stays valid because held output is not sent.
     bytes: Range<usize>,
     /// The errors of CLUSTER keep the wording of Disque 1.0-rc1.
@@ -36,7 +36,7 @@ fn error_bytes(text: &str) -> Vec<u8> {
 
 impl Connections {
     /// Makes a client's output wait for `hold`.
-    pub(in crate::net) fn hold_output(&mut self, slot: u32, hold: Hold) {
+    pub(in crate::net) fn hold_output(&mut self, slot: u32, hold: OutputHold) {
         if let Some(client) = self.get_mut(slot) {
             client.output_state.wait_for(hold);
         }
@@ -46,7 +46,7 @@ impl Connections {
     pub(in crate::net) fn reply_when_saved(
         &mut self,
         slot: u32,
-        hold: Hold,
+        hold: OutputHold,
         reply: impl FnOnce(&mut Connections),
     ) {
         let start = self.get(slot).map_or(0, |client| client.output.len());

@@ -1,7 +1,7 @@
 //! Steps the engine with inputs from peer links and the disk, and performs the resulting effects.
 //!
 //! A step gives the engine one input. The engine does no I/O, and returns effects: replies, messages to other
-//! nodes and records for the append-only file (AOF). A `Hold` names the AOF position or the save of the node
+//! nodes and records for the append-only file (AOF). An `OutputHold` names the AOF position or the save of the node
 //! table that must be reached before a reply or message may be sent. Segments are the files that hold spilled
 //! job bodies, which do not fit into memory.
 
@@ -17,7 +17,7 @@ use crate::net::connections::slot_of;
 use crate::net::peers::LinkContext;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
-use crate::net::storage::{Hold, Stall};
+use crate::net::storage::{OutputHold, Stall};
 use crate::types::JobId;
 use crate::types::pages::Report;
 use std::time::Duration;
@@ -92,7 +92,7 @@ impl Server {
     fn perform_each(&mut self, cause: Cause, listing: Option<Right>) {
         let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
         let (now, port, hold) = (reactor.now(), config.client_port(), cause.hold);
-        let (mut header, mut table) = (None, Hold::NONE);
+        let (mut header, mut table) = (None, OutputHold::NONE);
         let cx = LinkContext::new(reactor, config);
         for effect in effects.iter() {
             match effect {

@@ -2,7 +2,7 @@
 //! wants.
 //!
 //! Each engine step, which handles one input, may append records to the append-only file (AOF). Its output
-//! gets a `Hold`, and may be sent once the writer's `Progress` allows that hold. Both consist of byte
+//! gets an `OutputHold`, and may be sent once the writer's `Progress` allows that hold. Both consist of byte
 //! positions in the AOF (`Seq`), and position 0 means that there is nothing to wait for.
 //!
 //! `appendfsync always` waits for the disk. The other policies wait for the kernel, so that what was
@@ -17,7 +17,7 @@ use crate::types::UnixMillis;
 
 /// Positions in the append-only file, and in the changes to the node table, that must be reached before output goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Hold {
+pub struct OutputHold {
     /// The position that must be as safe as `appendfsync` says.
     written: Seq,
     /// Like `written`, but waived while the disk fails, except under `always`. These records end jobs, so
@@ -29,13 +29,13 @@ pub struct Hold {
     table: u64,
 }
 
-impl Hold {
+impl OutputHold {
     /// Nothing to wait for.
-    pub const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
+    pub const NONE: OutputHold = OutputHold { written: Seq(0), ended: Seq(0), durable: Seq(0), table: 0 };
 
     /// Returns the hold that waits for this change to the node table.
-    pub(super) fn of_table(change: u64) -> Hold {
-        Hold { table: change, ..Hold::NONE }
+    pub(super) fn of_table(change: u64) -> OutputHold {
+        OutputHold { table: change, ..OutputHold::NONE }
     }
 
     /// The change to the node table that it waits for; 0 if there is none.
@@ -45,13 +45,13 @@ impl Hold {
 
     /// Whether it waits for nothing.
     pub fn is_none(self) -> bool {
-        self == Hold::NONE
+        self == OutputHold::NONE
     }
 
     /// Returns the hold that waits for both `self` and `other`.
     #[inline]
-    pub fn and(self, other: Hold) -> Hold {
-        Hold {
+    pub fn and(self, other: OutputHold) -> OutputHold {
+        OutputHold {
             written: self.written.max(other.written),
             ended: self.ended.max(other.ended),
             durable: self.durable.max(other.durable),
@@ -61,22 +61,22 @@ impl Hold {
 
     /// What the output of a step waits for, if its records end at `position`.
     #[inline]
-    pub fn of_step(wanted: engine::Hold, position: Seq, policy: SyncPolicy, is_failing: bool) -> Hold {
+    pub fn of_step(wanted: engine::Hold, position: Seq, policy: SyncPolicy, is_failing: bool) -> OutputHold {
         match wanted {
-            engine::Hold::No => Hold::NONE,
+            engine::Hold::No => OutputHold::NONE,
             // While the disk fails, no job is added, and other changes may be lost: a lost acknowledgement only leads to
             // another delivery. `always` does not allow that.
-            engine::Hold::Policy if is_failing && policy != SyncPolicy::Always => Hold::NONE,
-            engine::Hold::Policy => Hold { written: position, ..Hold::NONE },
-            engine::Hold::Disk => Hold { written: position, durable: position, ..Hold::NONE },
+            engine::Hold::Policy if is_failing && policy != SyncPolicy::Always => OutputHold::NONE,
+            engine::Hold::Policy => OutputHold { written: position, ..OutputHold::NONE },
+            engine::Hold::Disk => OutputHold { written: position, durable: position, ..OutputHold::NONE },
         }
     }
 
     /// Weakens the hold so that a failing disk lifts it, except under `always`. This suits a step that only
     /// ends jobs.
     #[inline]
-    pub fn of_ends(self) -> Hold {
-        Hold { written: Seq(0), ended: self.written.max(self.ended), ..self }
+    pub fn of_ends(self) -> OutputHold {
+        OutputHold { written: Seq(0), ended: self.written.max(self.ended), ..self }
     }
 
     /// Whether a held message is released when the disk begins to fail. That holds for transfers of at-least-once jobs: if their
@@ -114,7 +114,7 @@ impl Progress {
     }
 
     /// Whether the AOF lets output with this hold be sent.
-    pub fn allows(self, hold: Hold) -> bool {
+    pub fn allows(self, hold: OutputHold) -> bool {
         let safe = self.safe();
         let may_lose_ends = self.is_failing && self.policy != SyncPolicy::Always;
         hold.written <= safe && (hold.ended <= safe || may_lose_ends) && hold.durable <= self.durable
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn an_acknowledgement_that_meets_a_failure_is_released_and_a_new_job_is_not() {
         for (policy, is_released) in [(SyncPolicy::EverySecond, true), (SyncPolicy::Always, false)] {
-            let hold = Hold::of_step(engine::Hold::Policy, Seq(5), policy, false);
+            let hold = OutputHold::of_step(engine::Hold::Policy, Seq(5), policy, false);
             let progress = |is_failing| Progress { policy, written: Seq(0), durable: Seq(0), is_failing };
             assert!(!progress(false).allows(hold.of_ends()));
             assert_eq!(progress(true).allows(hold.of_ends()), is_released);
@@ -159,7 +159,7 @@ mod tests {
     fn output_waits_for_the_kernel_or_for_the_disk() {
         let allows = |wanted, policy, is_failing, written, durable| {
             let progress = Progress { policy, written: Seq(written), durable: Seq(durable), is_failing };
-            progress.allows(Hold::of_step(wanted, Seq(5), policy, is_failing))
+            progress.allows(OutputHold::of_step(wanted, Seq(5), policy, is_failing))
         };
         let (always, second) = (SyncPolicy::Always, SyncPolicy::EverySecond);
         assert!(allows(engine::Hold::No, always, false, 0, 0));

@@ -30,7 +30,7 @@ use spill::Spill;
 
 pub use aof::{AofError, WRITE_TIMEOUT};
 pub(in crate::net) use aof::{Purpose, Stall};
-pub use hold::{Hold, Progress, WriteClock};
+pub use hold::{OutputHold, Progress, WriteClock};
 pub use nodes_file::NodesFileError;
 pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
 pub use start_marker::CRASH_LOOP_WINDOW;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::nodes_file::{NodesFile, Replacement, Sizes, Update};
 use super::watchdog::Watchdog;
 use super::worker::Worker;
-use super::{Hold, Storage};
+use super::{OutputHold, Storage};
 use crate::bus::NodesConf;
 use crate::bus::internal::{CHANGES_FOLLOW, change_lines};
 use crate::disk::Wake;
@@ -240,14 +240,18 @@ impl NodesSaver {
 
 impl Storage {
     /// Queues changes to the node table for saving. Returns the hold for output that depends on them.
-    pub(in crate::net) fn store_nodes(&mut self, changes: &NodesConf, engine: &Engine) -> Hold {
+    pub(in crate::net) fn store_nodes(&mut self, changes: &NodesConf, engine: &Engine) -> OutputHold {
         self.nodes.note(changes, engine);
         self.nodes_hold()
     }
 
     /// Returns the hold that waits for all changes to the node table so far.
-    pub(in crate::net) fn nodes_hold(&self) -> Hold {
-        if self.nodes.settled < self.nodes.changed { Hold::of_table(self.nodes.changed) } else { Hold::NONE }
+    pub(in crate::net) fn nodes_hold(&self) -> OutputHold {
+        if self.nodes.settled < self.nodes.changed {
+            OutputHold::of_table(self.nodes.changed)
+        } else {
+            OutputHold::NONE
+        }
     }
 
     /// Does one step of the compaction of the node table, if one is running.

@@ -44,7 +44,7 @@ macro_rules! fields {
             pub(crate) has_tenant_rate: bool,
             /// Whether new jobs need extra work at admission, because their outcomes are retained, they fan
             /// out, or a tenant is charged.
-            pub(crate) says_more: bool,
+            pub(crate) has_admission_work: bool,
         }
 
         /// The name of a field.
@@ -89,7 +89,7 @@ macro_rules! fields {
                 purges: Vec::new(),
                 tenants: Vec::new(),
                 has_tenant_rate: false,
-                says_more: false,
+                has_admission_work: false,
             };
 
             /// Formats the value of `field` for QCONF GET.

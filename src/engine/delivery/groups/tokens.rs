@@ -33,9 +33,11 @@ pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, usage
     // While the job waits here, the worker of the previous attempt is still its last worker, but has no lease to renew.
     let accepts_previous_attempt =
         !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
-    // Versions before 0.3 gave the token 0 to all jobs outside groups.
-    // Otherwise the token must be the number of the current attempt, or of the previous one if that is accepted.
-    token == 0 || token.saturating_add(accepts_previous_attempt.into()) > store.jobs.earlier_attempts(index)
+    // Outside groups, a token is the number of its attempt. Versions before 0.3 gave the token 0 to all such jobs.
+    let previous_attempt = store.jobs.earlier_attempts(index);
+    let (is_of_current_attempt, is_of_previous_attempt) =
+        (token > previous_attempt, token == previous_attempt);
+    token == 0 || is_of_current_attempt || (is_of_previous_attempt && accepts_previous_attempt)
 }
 
 /// Returns the highest token of a grouped job that this node knows, or 0 if it knows none.

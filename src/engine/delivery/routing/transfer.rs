@@ -11,7 +11,7 @@ use crate::engine::store::Store;
 use crate::types::{NodeIndex, UnixMillis};
 
 impl Delivery {
-    /// Handles NEEDJOBS, a direct request for jobs. A current node sends it to pull (`pulling.rs`), and an older node
+    /// Handles NEEDJOBS, a direct request for jobs. A node with ownership sends it to pull (`pulling.rs`), and an older node
     /// for its blocked workers (`legacy.rs`).
     pub(crate) fn need_jobs(
         &mut self,

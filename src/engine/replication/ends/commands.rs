@@ -1,6 +1,6 @@
 //! Ends jobs at this node, for ACKJOB, FASTACK and DELJOB, and for the features that end a job.
 //!
-//! A job is *shared* if another node may hold one.
+//! A job is *shared* if another node may hold a replica of it.
 
 use super::super::outcome::known_end;
 use super::super::{Replicator, handoff, legacy, send};

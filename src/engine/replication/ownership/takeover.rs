@@ -201,9 +201,8 @@ impl Takeovers {
 
     /// Returns when to bid for a replica, or `None` while its owner can be relied on.
     fn bid_time(&self, local: &Local, job: &Job) -> Option<UnixMillis> {
-        let (now, is_reliable) = (local.store.now, |owner| {
-            local.nodes.members().without(local.nodes.without_ownership()).contains(owner)
-        });
+        let now = local.store.now;
+        let is_reliable = |owner| local.nodes.maybe_with_ownership().contains(owner);
         // The time since which the owner has been silent. An owner that announces nothing counts as always silent.
         let since = match job.owner() {
             // The record names this node, but is uncertain, for example after a restart.

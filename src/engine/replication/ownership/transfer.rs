@@ -32,7 +32,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     if let Some(first) = jobs.first() {
         removed_bindings::send_ahead(local, *first, NodeSet::only(to), out);
     }
-    let is_current = local.nodes.with_ownership().contains(to);
+    let knows_ownership = local.nodes.with_ownership().contains(to);
     // Whether the receiver supports the two phases.
     let reserves = local.nodes.members_with(Features::EXTENSIONS).contains(to);
     let (two_phase, others): (Vec<JobIndex>, _) =
@@ -42,7 +42,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     for index in others {
         // Records are sent ahead of images, so after the first image all jobs need one in order to keep their order.
         let has_replica =
-            is_current && images == 0 && local.store.jobs[index].replicas().confirmed().contains(to);
+            knows_ownership && images == 0 && local.store.jobs[index].replicas().confirmed().contains(to);
         local.store.confirm_replicas(index, NodeSet::only(to));
         let is_at_most_once = local.store.jobs[index].is_at_most_once();
         local.store.issue_term(
@@ -55,7 +55,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
             report(local, NodeSet::only(to), index);
             records += 1;
         } else {
-            image_of(local, index, Span32::ZERO, Report::attached_if(is_current), out);
+            image_of(local, index, Span32::ZERO, Report::attached_if(knows_ownership), out);
             images += 1;
         }
         if is_at_most_once {
@@ -136,9 +136,9 @@ pub(in crate::engine::replication) fn hand_over(
         return false;
     }
     removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
-    let is_current = local.nodes.with_ownership().contains(to);
+    let knows_ownership = local.nodes.with_ownership().contains(to);
     // A node without a link, or on a new link, is neither current nor legacy, and cannot take the job.
-    if !(is_current
+    if !(knows_ownership
         || local.nodes.without_ownership().contains(to) && legacy::hand_over(local, index, to, &record, out))
     {
         return false;

@@ -1,7 +1,7 @@
 //! Appends the engine's records to the append-only file (AOF), and holds messages to other nodes until those
 //! records are safe.
 //!
-//! A step is the engine's handling of one input, and an iteration of the event loop runs many steps. A `Hold`
+//! A step is the engine's handling of one input, and an iteration of the event loop runs many steps. An `OutputHold`
 //! (`hold.rs`) says what the output of a step waits for: a byte position in the AOF (`Seq`), a numbered
 //! change to the node table, or both.
 //!
@@ -18,7 +18,7 @@ use crate::engine::SendTo;
 use crate::engine::internal::{Effect, Effects, Engine};
 use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
-use crate::net::storage::hold::{Hold, Progress};
+use crate::net::storage::hold::{OutputHold, Progress};
 use crate::types::{Millis, UnixMillis};
 use std::collections::VecDeque;
 
@@ -42,7 +42,7 @@ enum HeldFor {
 /// A message to another node that waits for a record.
 #[derive(Debug)]
 pub(crate) struct HeldMessage {
-    hold: Hold,
+    hold: OutputHold,
     to: SendTo,
     message: Message<'static>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct HeldMessage {
 impl Aof {
     /// Holds a message until `hold` allows it. Gossip and requests are not held, so a slow disk delays confirmations to
     /// other nodes but does not make this node look dead.
-    pub(in crate::net::storage) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
+    pub(in crate::net::storage) fn hold_back(&mut self, hold: OutputHold, to: SendTo, message: &Message<'_>) {
         let held = HeldMessage { hold, to, message: message.to_static() };
         // `table` is the number of the awaited change to the node table, or 0 for none.
         let held_for = if hold.table() > 0 {
@@ -73,9 +73,9 @@ impl Aof {
     /// not wait either. If their records are lost, the jobs are only delivered again.
     ///
     /// The transfers move to the front of their queue, with a hold that a failing disk lifts
-    /// (`Hold::of_ends`). The next `release_messages` sends them, except under `appendfsync always`.
+    /// (`OutputHold::of_ends`). The next `release_messages` sends them, except under `appendfsync always`.
     pub(super) fn release_transfers(&mut self) {
-        let is_transfer = |held: &HeldMessage| Hold::is_lifted_by_failure(&held.message);
+        let is_transfer = |held: &HeldMessage| OutputHold::is_lifted_by_failure(&held.message);
         let (transfers, others): (VecDeque<_>, VecDeque<_>) =
             self.held_messages[HeldFor::Policy as usize].drain(..).partition(is_transfer);
         let released = transfers.into_iter().map(|held| HeldMessage { hold: held.hold.of_ends(), ..held });
@@ -132,11 +132,11 @@ impl OpenFile {
 impl Storage {
     /// Appends the records of a step. Returns what its replies and confirmations must wait for.
     #[inline]
-    pub(in crate::net) fn append(&mut self, effects: &Effects) -> Hold {
-        let Some(file) = self.aof.file.as_mut() else { return Hold::NONE };
+    pub(in crate::net) fn append(&mut self, effects: &Effects) -> OutputHold {
+        let Some(file) = self.aof.file.as_mut() else { return OutputHold::NONE };
         file.journal.append_step(effects.appended_parts());
         let position = file.journal.seq();
-        let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
+        let hold = OutputHold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
         // A reply such as a delivery does not wait for its records, but a crash should rarely undo it.
         let has_reply = || effects.iter().any(|effect| matches!(effect, Effect::Reply { .. }));
         if position > file.submitted && (!hold.is_none() && effects.iter().len() > 0 || has_reply()) {
@@ -177,13 +177,13 @@ impl Storage {
 
     /// Whether output with this hold may be sent. A change to the node table is settled once it is saved, or
     /// once the failure to save it has been reported.
-    pub(in crate::net) fn allows(&self, hold: Hold) -> bool {
+    pub(in crate::net) fn allows(&self, hold: OutputHold) -> bool {
         hold.table() <= self.nodes.settled() && !self.awaits_records(hold)
     }
 
     /// Whether output with this hold waits for the AOF, and not only for the node table.
     #[inline]
-    pub(in crate::net) fn awaits_records(&self, hold: Hold) -> bool {
+    pub(in crate::net) fn awaits_records(&self, hold: OutputHold) -> bool {
         self.aof.file.as_ref().is_some_and(|file| !file.progress().allows(hold))
     }
 
@@ -199,7 +199,7 @@ impl Storage {
     }
 
     /// Keeps a message until its hold allows it.
-    pub(in crate::net) fn hold_message(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
+    pub(in crate::net) fn hold_message(&mut self, hold: OutputHold, to: SendTo, message: &Message<'_>) {
         self.aof.hold_back(hold, to, message);
     }
 

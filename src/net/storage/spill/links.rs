@@ -11,7 +11,7 @@ use crate::engine::internal::{Effects, Engine, Outgoing};
 use crate::engine::{LinkId, SendTo};
 use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
-use crate::net::storage::hold::Hold;
+use crate::net::storage::hold::OutputHold;
 use crate::types::{Millis, PendingBody, UnixMillis};
 
 /// How long a message may wait. It is well below the lifetime of the tombstones of ended jobs.
@@ -22,7 +22,7 @@ struct Waiting {
     message: Message<'static>,
     bodies: Vec<PendingBody>,
     /// The AOF records that the message must also wait for, once it has its bodies.
-    hold: Option<Hold>,
+    hold: Option<OutputHold>,
     since: UnixMillis,
 }
 
@@ -37,7 +37,7 @@ impl WaitingMessages {
         to: SendTo,
         outgoing: &Outgoing,
         effects: &Effects,
-        hold: Hold,
+        hold: OutputHold,
         now: UnixMillis,
     ) -> bool {
         // Jobs travel only on outgoing links.
@@ -76,7 +76,7 @@ impl Storage {
         to: SendTo,
         message: &Outgoing,
         effects: &Effects,
-        hold: Hold,
+        hold: OutputHold,
         now: UnixMillis,
     ) -> bool {
         let messages = &mut self.spill.messages;

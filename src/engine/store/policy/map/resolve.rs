@@ -112,8 +112,7 @@ impl PolicyMap {
         }
         let policy = &mut resolved.policy;
         self.apply_timed_pauses(queue, &mut policy.pause);
-        // Whether the queue's new jobs need extra work at admission.
-        policy.says_more = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
+        policy.has_admission_work = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
     }
 
