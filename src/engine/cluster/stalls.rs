@@ -65,6 +65,16 @@ pub(super) struct Stalls {
 }
 
 impl Cluster {
+    /// Returns from when on a member has stalled, if it answers nothing that it was sent at `since`.
+    ///
+    /// This allows for the distance and not for the latest round trips, which may have met a stall themselves and would
+    /// then hide the next one.
+    #[inline]
+    fn stalled_at(&self, node: NodeIndex, since: UnixMillis) -> UnixMillis {
+        let distance = self.table[node].lag.distance();
+        since + MIN_STALL + distance + distance
+    }
+
     /// Records that `sender` has confirmed a replica, and `others` have not yet. `sent_at` is when its last byte had left.
     #[inline]
     pub(in crate::engine) fn note_lead(
@@ -74,6 +84,7 @@ impl Cluster {
         sent_at: UnixMillis,
         now: UnixMillis,
     ) {
+        // The sender has answered, so this is no test for a stall: it has needed at most about one round trip.
         let is_prompt = now < sent_at + MIN_STALL || now < sent_at + MIN_STALL + self.round_trip(sender);
         // A late confirmation suggests that all nodes are busy, so the others get as long again.
         let since = if is_prompt { now.max(sent_at) } else { now + now.since(sent_at).min(REPLICA_TIMEOUT) };
@@ -106,10 +117,8 @@ impl Cluster {
     /// Returns when the first of `nodes` becomes overdue, unless it answers before.
     pub(in crate::engine) fn overdue_at(&self, nodes: NodeSet) -> Option<UnixMillis> {
         let of_node = |node| {
-            let lag = &self.table[node].lag;
-            // The last two pings may both have met a stall, so their round trips would hide the next one.
-            let round_trip = lag.distance();
-            Some(lag.stalls.behind_since?.max(self.lag.resumed_at) + MIN_STALL + round_trip + round_trip)
+            let since = self.table[node].lag.stalls.behind_since?;
+            Some(self.stalled_at(node, since.max(self.lag.resumed_at)))
         };
         nodes.intersection(self.members()).iter().filter_map(of_node).min()
     }
@@ -169,10 +178,8 @@ impl Cluster {
         now: UnixMillis,
     ) -> NodeSet {
         nodes.filter(|node| {
-            let lag = &self.table[node].lag;
-            lag.stalls.background.is_some_and(|(since, bytes)| {
-                bytes > limit && since + MIN_STALL + lag.distance() + lag.distance() <= now
-            })
+            let background = self.table[node].lag.stalls.background;
+            background.is_some_and(|(since, bytes)| bytes > limit && self.stalled_at(node, since) <= now)
         })
     }
 
@@ -216,8 +223,7 @@ impl Cluster {
 
     /// Returns from when on the unanswered ping of a member shows a stall, or `None` if there is no such ping.
     pub(in crate::engine) fn ping_late_at(&self, node: NodeIndex) -> Option<UnixMillis> {
-        let row = &self.table[node];
-        Some(row.ping_sent? + MIN_STALL + row.lag.distance() + row.lag.distance())
+        Some(self.stalled_at(node, self.table[node].ping_sent?))
     }
 
     /// Returns those of `nodes` that have left a ping unanswered for longer than their distance explains. A PONG waits for
