@@ -10,8 +10,11 @@ use crate::engine::store::{Job, JobScan, Phase, Store, successor_of};
 use crate::engine::timeouts::LAG_TIMEOUT;
 use crate::types::{Derivation, EndReason, Millis, UnixMillis};
 
+/// As many jobs as other background work handles in one step, such as the bids of a takeover.
 const JOBS_PER_BATCH: usize = 500;
+/// A new job's replica may wait behind a whole batch on its link, so this bounds what repair adds to a producer's latency.
 const JOBS_PER_BATCH_BESIDE_PRODUCERS: usize = 200;
+/// The pace that needs no answer from the receiver: one small batch in 10 ms, the fixed pace of earlier releases.
 const MIN_JOBS_PER_MILLI: usize = 20;
 /// Producers count as active for this long after a new job.
 const PRODUCER_GAP: Millis = Millis(1000);
@@ -32,7 +35,7 @@ pub(super) fn batch_size(store: &Store) -> usize {
 }
 
 pub(super) fn has_producers(store: &Store) -> bool {
-    store.now.since(store.statistics.last_new_job_at) < PRODUCER_GAP
+    store.now.since(store.last_new_job_at) < PRODUCER_GAP
 }
 
 /// The jobs whose ends or states are sent together to a member that may have missed them.

@@ -93,7 +93,7 @@ impl Pending {
             self.reserved.entry(job.queue).or_default().add(job);
         }
         store.memory.unconfirmed += bytes;
-        store.statistics.last_new_job_at = store.now;
+        store.last_new_job_at = store.now;
     }
 
     /// Records that a tentative job has been stored by another node, and is an ordinary waiting job from now on.

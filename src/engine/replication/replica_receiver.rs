@@ -130,7 +130,7 @@ impl Replicator {
     ) -> JobIndex {
         debug_assert!(local.store.jobs.find(&image.id).is_none(), "{} is here already", image.id);
         if image.state == JobState::WaitReplication as u8 {
-            local.store.statistics.last_new_job_at = local.store.now;
+            local.store.last_new_job_at = local.store.now;
         }
         let report = report_in(&local.store, &image);
         let index = local.store.insert_replica(image, name, others, sender);

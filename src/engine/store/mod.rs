@@ -116,6 +116,9 @@ pub(crate) struct Store {
     /// The source of the sequence numbers in ordered groups.
     pub(crate) group_clock: LogicalClock,
     pub(crate) creation: CreationClock,
+    /// When a job that waits for its replicas was last added here, or such a replica arrived. Repair yields to the
+    /// producers for a while after that (`replication/pace.rs`).
+    pub(crate) last_new_job_at: UnixMillis,
     pub(crate) statistics: Statistics,
 }
 
@@ -129,8 +132,6 @@ pub(crate) struct Statistics {
     unmatched_large: Losses,
     /// How many jobs have matched no binding of their topic since the start.
     pub(crate) unmatched_jobs: u64,
-    /// When a job that waits for its replicas was last added here, or such a replica arrived.
-    pub(crate) last_new_job_at: crate::types::UnixMillis,
     pub(crate) timing: Timing,
     pub(crate) delayed: delayed::DelayedCounts,
     pub(crate) retrying: delayed::DelayedCounts,
@@ -161,6 +162,7 @@ impl Store {
             spill: Spill::default(),
             group_clock: LogicalClock::default(),
             creation: CreationClock::default(),
+            last_new_job_at: UnixMillis(0),
             statistics: Statistics::default(),
         }
     }
