@@ -41,7 +41,7 @@ impl Cluster {
         // Until a peer connects, this node does not know its own IP address. Keep the one from the previous run.
         myself.ip = myself.ip.or(self.seeds.former().map(|address| address.ip));
         myself.flags.set(NodeFlags::BOOTSTRAPPING, self.stores_bootstrapping());
-        myself.flags.set(NodeFlags::STANDALONE, self.expectation.stays_alone);
+        myself.flags.set(NodeFlags::STANDALONE, self.expectation.is_declined());
         let mut nodes = vec![myself];
         for node in self.table.members().iter() {
             let mut line = self.table[node].stored_line();

@@ -21,43 +21,63 @@ use crate::types::{NodeId, NodeIndex, UnixMillis};
 
 /// Whether a cluster expects a member at this node's address.
 #[derive(Debug)]
-pub(super) struct Expectation {
-    /// Whether this node has started without a past, and has had no member since.
-    is_new: bool,
-    /// Whether an operator has ended the condition. `nodes.conf` stores that, because the pings go on.
-    pub(super) stays_alone: bool,
-    /// Whether this node has started with an AOF, and without the mark.
-    has_own_aof: bool,
-    /// The last node that has pinged this new one without meeting it.
-    by: Option<SocketAddr>,
+pub(super) enum Expectation {
+    /// This node has started without a past, and has had no member since.
+    Possible {
+        /// Whether this node has started with an AOF, and without the mark.
+        has_own_aof: bool,
+        /// The last node that has pinged this one without meeting it.
+        by: Option<SocketAddr>,
+    },
+    /// An operator has ended the condition. `nodes.conf` stores that, because the pings go on.
+    Declined,
+    /// This node has a past, has had a member, or is wanted as it is.
+    RuledOut,
 }
 
 impl Expectation {
     pub(super) fn new(is_new: bool, own_flags: NodeFlags) -> Expectation {
-        let stays_alone = is_new && own_flags.has(NodeFlags::STANDALONE);
-        Expectation { is_new: is_new && !stays_alone, stays_alone, has_own_aof: false, by: None }
+        match is_new {
+            true if own_flags.has(NodeFlags::STANDALONE) => Expectation::Declined,
+            true => Expectation::Possible { has_own_aof: false, by: None },
+            false => Expectation::RuledOut,
+        }
+    }
+
+    fn is_possible(&self) -> bool {
+        matches!(self, Expectation::Possible { .. })
+    }
+
+    pub(super) fn is_declined(&self) -> bool {
+        matches!(self, Expectation::Declined)
     }
 }
 
 impl Cluster {
     /// Whether this node is alone, although a cluster expects a member at its address.
     pub(in crate::engine) fn is_not_joined(&self) -> bool {
-        self.expectation.is_new && self.is_bootstrapping && self.is_alone()
+        self.expectation.is_possible() && self.is_bootstrapping && self.is_alone()
     }
 
     /// Records whether this node has found an AOF at its start.
     pub(in crate::engine) fn note_aof(&mut self, has_aof: bool) {
-        self.expectation.has_own_aof = has_aof && !self.is_bootstrapping;
+        if let Expectation::Possible { has_own_aof, .. } = &mut self.expectation {
+            *has_own_aof = has_aof && !self.is_bootstrapping;
+        }
     }
 
     /// Whether `nodes.conf` marks this node as bootstrapping.
     pub(super) fn stores_bootstrapping(&self) -> bool {
-        self.is_bootstrapping && !(self.expectation.has_own_aof && self.is_not_joined())
+        let has_own_aof = matches!(self.expectation, Expectation::Possible { has_own_aof: true, .. });
+        self.is_bootstrapping && !(has_own_aof && self.is_not_joined())
     }
 
     /// Returns the client address of a member of that cluster, unless this node has restarted since it was pinged.
     pub(in crate::engine) fn expected_by(&self) -> Option<SocketAddr> {
-        self.expectation.by
+        match self.expectation {
+            Expectation::Possible { by, .. } => by,
+            Expectation::Declined | Expectation::RuledOut => None,
+        }
     }
 
     /// Handles a PING from a non-member. One that this node is meeting, or has forgotten, proves nothing.
@@ -68,26 +88,33 @@ impl Cluster {
         gossip: &[Gossip],
         now: UnixMillis,
     ) {
-        if !self.expectation.is_new || !self.is_alone() {
+        if !self.expectation.is_possible() || !self.is_alone() {
             return;
         }
         if gossip.iter().any(|about| about.flags == FORGOTTEN) {
             self.end_expectation();
             self.set_bootstrapping(false);
-        } else if self.handshakes.is_empty() && !self.forgotten.contains(sender, now) {
-            self.expectation.by = address.map(Address::client);
+        } else if self.handshakes.is_empty()
+            && !self.forgotten.contains(sender, now)
+            && let Expectation::Possible { by, .. } = &mut self.expectation
+        {
+            *by = address.map(Address::client);
             self.set_bootstrapping(true);
         }
     }
 
     /// Records that this node has had a member, or is wanted as it is.
     pub(super) fn end_expectation(&mut self) {
-        (self.expectation.is_new, self.expectation.by) = (false, None);
+        if self.expectation.is_possible() {
+            self.expectation = Expectation::RuledOut;
+        }
     }
 
     /// Handles CLUSTER READY.
     pub(in crate::engine) fn stay_alone(&mut self) {
-        self.expectation.stays_alone |= self.is_not_joined();
+        if self.is_not_joined() {
+            self.expectation = Expectation::Declined;
+        }
         self.end_expectation();
     }
 
