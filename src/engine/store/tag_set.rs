@@ -3,13 +3,25 @@
 //! A *tag* is the number that identifies an extra.
 
 use crate::types::Extras;
-use crate::types::extras::Tag;
+use crate::types::extras::{Tag, has_common_values};
 
 /// All tags from 63 upwards share the last bit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TagSet(u64);
 
 impl TagSet {
+    /// The tags whose values many jobs have in common.
+    pub(crate) const COMMON: TagSet = {
+        let (mut bits, mut tag) = (0, Tag(0));
+        while tag.0 < u8::MAX as u16 {
+            if has_common_values(tag) {
+                bits |= TagSet::new(&[tag]).0;
+            }
+            tag.0 += 1;
+        }
+        TagSet(bits)
+    };
+
     pub(crate) const fn new(mut tags: &[Tag]) -> TagSet {
         let mut bits = 0;
         while let [tag, rest @ ..] = tags {

@@ -13,17 +13,24 @@ pub(super) enum InDerivedJob {
     Dropped,
 }
 
-/// Generates a constant for each tag, [`ROWS`] and `in_derived_job` from rows of this form:
+/// Whether many jobs have the same value of an extra. The store keeps one copy of a list that has only common values.
+enum Values {
+    Common,
+    Individual,
+}
+
+/// Generates a constant for each tag, [`ROWS`], `in_derived_job` and `has_common_values` from rows of this form:
 ///
 /// ```text
 /// /// What the value is.
-/// number: visibility NAME, Inherited or Dropped, shown(position, "field name", kind, maximum length, audience);
+/// number: visibility NAME, Inherited or Dropped, Common or Individual,
+///     shown(position, "field name", kind, maximum length, audience);
 /// ```
 ///
 /// Replies leave out an extra without `shown`. Its `position` counts from 1, and orders the fields of SHOW.
 macro_rules! extras {
     ($(
-        $(#[$doc:meta])+ $number:literal: $vis:vis $tag:ident, $derived:ident
+        $(#[$doc:meta])+ $number:literal: $vis:vis $tag:ident, $derived:ident, $values:ident
         $(, shown($position:literal, $name:literal, $kind:ident, $max_len:expr, $audience:ident))?;
     )+) => {
         $($(#[$doc])+ $vis const $tag: Tag = Tag($number);)+
@@ -42,113 +49,121 @@ macro_rules! extras {
                 _ => InDerivedJob::Inherited,
             }
         }
+
+        /// Whether the tag's row says `Common`.
+        pub(crate) const fn has_common_values(tag: Tag) -> bool {
+            match tag.0 {
+                $($number => matches!(Values::$values, Values::Common),)+
+                _ => false,
+            }
+        }
     };
 }
 
 extras! {
     /// The attributes that the producer set, as name-value pairs.
-    1: pub ATTRIBUTES, Inherited, shown(1, "attributes", Pairs, MAX_ATTRIBUTE_BYTES + 4 * MAX_ATTRIBUTES, Workers);
+    1: pub ATTRIBUTES, Inherited, Individual, shown(1, "attributes", Pairs, MAX_ATTRIBUTE_BYTES + 4 * MAX_ATTRIBUTES, Workers);
     /// The reason that a worker gave in the last NACK.
-    2: pub LAST_ERROR, Inherited, shown(2, "last-error", Text, MAX_ERROR_BYTES, Observers);
+    2: pub LAST_ERROR, Inherited, Individual, shown(2, "last-error", Text, MAX_ERROR_BYTES, Observers);
     /// The dead-letter metadata, as the pairs `from`, `reason`, `deliveries` and `added`.
-    3: pub DEAD_LETTER, Inherited, shown(3, "dead-letter", Pairs, MAX_DEAD_FROM_BYTES + 200, Observers);
+    3: pub DEAD_LETTER, Inherited, Individual, shown(3, "dead-letter", Pairs, MAX_DEAD_FROM_BYTES + 200, Observers);
     /// How long the job's outcome is retained after the job has ended.
-    4: pub KEEP, Inherited, shown(4, "keep", Span, 8, Observers);
+    4: pub KEEP, Inherited, Common, shown(4, "keep", Span, 8, Observers);
     /// In an outcome (the record that remains of an ended job): why the job ended.
-    5: pub ENDED, Inherited, shown(5, "ended", Text, 32, Observers);
+    5: pub ENDED, Inherited, Individual, shown(5, "ended", Text, 32, Observers);
     /// In an outcome: when the job ended.
-    6: pub ENDED_AT, Inherited, shown(6, "ended-at", Instant, 8, Observers);
+    6: pub ENDED_AT, Inherited, Individual, shown(6, "ended-at", Instant, 8, Observers);
     /// In an outcome: the result that the worker reported.
-    7: pub RESULT, Inherited, shown(7, "result", Text, MAX_RESULT, Observers);
+    7: pub RESULT, Inherited, Individual, shown(7, "result", Text, MAX_RESULT, Observers);
     /// The job's deduplication key: its [`KeyMark`](crate::types::KeyMark), followed by the key itself.
-    8: pub KEY, Dropped, shown(8, "key", Marked, KEY_MARK_LEN + MAX_KEY, Observers);
+    8: pub KEY, Dropped, Individual, shown(8, "key", Marked, KEY_MARK_LEN + MAX_KEY, Observers);
     /// How long the key stays reserved. In a job this counts from the creation, and in an outcome from the end.
-    9: pub WINDOW, Dropped, shown(9, "window", Span, 8, Observers);
+    9: pub WINDOW, Dropped, Individual, shown(9, "window", Span, 8, Observers);
     /// In a job that was added to a topic: the queues that each get a job, with their retry times.
-    20: pub TARGETS, Dropped, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
+    20: pub TARGETS, Dropped, Common, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
     /// In a prepared job that is not committed yet: the time until its transaction status check.
-    21: pub PREPARED, Dropped, shown(13, "prepared", Span, 8, Observers);
+    21: pub PREPARED, Dropped, Common, shown(13, "prepared", Span, 8, Observers);
     /// In an outcome: the retained job, if its queue retains bodies.
-    22: pub KEPT, Inherited;
+    22: pub KEPT, Inherited, Individual;
     /// The job's priority. Jobs with higher numbers are delivered first.
-    23: pub PRIORITY, Inherited, shown(10, "priority", Integer, 8, Observers);
+    23: pub PRIORITY, Inherited, Common, shown(10, "priority", Integer, 8, Observers);
     /// The name of the job's group.
-    24: pub GROUP, Inherited, shown(11, "group", Text, MAX_GROUP, Observers);
+    24: pub GROUP, Inherited, Individual, shown(11, "group", Text, MAX_GROUP, Observers);
     /// The job's sequence number in its group, in eight bytes. The lowest is delivered first.
-    25: pub PLACE, Inherited;
+    25: pub PLACE, Inherited, Individual;
     /// The fencing token of a grouped job's last delivery, in eight bytes.
-    26: pub TOKEN, Dropped;
+    26: pub TOKEN, Dropped, Individual;
     /// How many leases of the job have expired, in eight bytes.
-    30: pub(crate) TIMEOUTS, Dropped;
+    30: pub(crate) TIMEOUTS, Dropped, Common;
     /// The producer's original DELAY, in a prepared or waiting job and in a replica that was sent with a shorter
     /// remaining delay. A job's wait for other jobs counts as part of it, and so does its time in a backup.
-    31: pub(crate) ORIGINAL_DELAY, Dropped;
+    31: pub(crate) ORIGINAL_DELAY, Dropped, Common;
     /// In a dead letter: the original job's own RETRY, which a redrive restores.
-    32: pub(crate) ORIGINAL_RETRY, Inherited;
+    32: pub(crate) ORIGINAL_RETRY, Inherited, Individual;
     /// In a dead letter that was moved to a queue other than its original one, and is live there: the original
     /// queue.
-    33: pub(crate) ORIGINAL_QUEUE, Inherited;
+    33: pub(crate) ORIGINAL_QUEUE, Inherited, Individual;
     /// In a job that was added to a topic: the bound queues that have their own `ttl`, with that TTL.
-    34: pub(crate) TARGET_TTLS, Dropped;
+    34: pub(crate) TARGET_TTLS, Dropped, Common;
     /// The job was put into a topic on purpose, and does not fan out.
-    35: pub(crate) NO_FAN_OUT, Dropped;
+    35: pub(crate) NO_FAN_OUT, Dropped, Common;
     /// The job was prepared, and is committed.
-    36: pub(crate) COMMITTED, Dropped;
+    36: pub(crate) COMMITTED, Dropped, Common;
     /// In a prepared job with REPLACE: the ID of the job that its commit cancels.
-    37: pub(crate) REPLACES, Dropped;
+    37: pub(crate) REPLACES, Dropped, Individual;
     /// The job's own `max-deliveries`, eight bytes.
-    38: pub(crate) MAX_DELIVERIES, Inherited, shown(14, "max-deliveries", Integer, 8, Observers);
+    38: pub(crate) MAX_DELIVERIES, Inherited, Common, shown(14, "max-deliveries", Integer, 8, Observers);
     /// The job's own `backoff`, in the format of QCONF GET.
-    39: pub(crate) BACKOFF, Inherited, shown(15, "backoff", Text, 64, Observers);
+    39: pub(crate) BACKOFF, Inherited, Common, shown(15, "backoff", Text, 64, Observers);
     /// How long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
-    40: pub(crate) REPEATABLE, Dropped;
+    40: pub(crate) REPEATABLE, Dropped, Individual;
     /// Only in messages: the sender's ownership record of a replica.
-    41: pub(crate) OWNERSHIP, Inherited;
+    41: pub(crate) OWNERSHIP, Inherited, Individual;
     /// In a dead letter: the original job's TTL, if that was longer than its queue's.
-    42: pub(crate) ORIGINAL_TTL, Inherited;
+    42: pub(crate) ORIGINAL_TTL, Inherited, Individual;
     /// In a dead letter: the original job had `NO_FAN_OUT`.
-    43: pub(crate) HAD_NO_FAN_OUT, Inherited;
+    43: pub(crate) HAD_NO_FAN_OUT, Inherited, Individual;
     /// Only in an owner's report: a checksum of the queue's name, for a job whose ID does not determine its
     /// queue.
-    44: pub(crate) QUEUE_CHECKSUM, Inherited;
+    44: pub(crate) QUEUE_CHECKSUM, Inherited, Individual;
     /// Only in messages: a `BodyReference` that replaces the body.
-    45: pub(crate) BODY_OF, Inherited;
+    45: pub(crate) BODY_OF, Inherited, Individual;
     /// The attempts that overflowed the job's two 16-bit counters.
-    46: pub(crate) MORE_ATTEMPTS, Dropped;
+    46: pub(crate) MORE_ATTEMPTS, Dropped, Individual;
     /// How often the job was delivered, in eight bytes. Recorded from the first failure under a delivery limit.
-    47: pub(crate) DELIVERIES, Dropped;
+    47: pub(crate) DELIVERIES, Dropped, Individual;
     /// How many deliveries ended with `NACK … NOCOUNT`, in eight bytes.
-    48: pub(crate) POSTPONED, Dropped;
+    48: pub(crate) POSTPONED, Dropped, Individual;
     /// In a job of a batch that is replicated separately: the first job's ID, and the number of jobs in four
     /// bytes.
-    50: pub(crate) BATCH_PART, Dropped;
+    50: pub(crate) BATCH_PART, Dropped, Individual;
     /// In a job and its outcome: a redrive has made the job. The value is 1, in eight bytes.
-    54: pub(crate) REDRIVEN, Dropped, shown(19, "redriven", Integer, 8, Observers);
+    54: pub(crate) REDRIVEN, Dropped, Common, shown(19, "redriven", Integer, 8, Observers);
     /// The progress that the worker last reported for the current attempt.
-    55: pub(crate) PROGRESS, Dropped, shown(16, "progress", Text, MAX_PROGRESS, Observers);
+    55: pub(crate) PROGRESS, Dropped, Individual, shown(16, "progress", Text, MAX_PROGRESS, Observers);
     /// The IDs of the jobs that the job waits for, as `after.rs` encodes them. Becomes `MEMBERS` when the wait ends.
-    56: pub(crate) AFTER, Dropped;
+    56: pub(crate) AFTER, Dropped, Individual;
     /// The job waits until all earlier jobs of its group have ended. The value is 1, in eight bytes.
-    57: pub(crate) BARRIER, Inherited, shown(18, "barrier", Integer, 8, Observers);
+    57: pub(crate) BARRIER, Inherited, Individual, shown(18, "barrier", Integer, 8, Observers);
     /// The job's first and latest failures, as `attempts.rs` encodes them. SHOW has them only on request.
-    58: pub(crate) HISTORY, Inherited;
+    58: pub(crate) HISTORY, Inherited, Individual;
     /// In a job that waits for disk space to be dead-lettered: the reason for dead-lettering it, in one byte.
-    59: pub(crate) DEAD_LETTER_PENDING, Dropped;
+    59: pub(crate) DEAD_LETTER_PENDING, Dropped, Individual;
     /// In an outcome: the job's queue, which determines who may read the outcome.
-    60: pub ENDED_IN, Inherited;
+    60: pub ENDED_IN, Inherited, Individual;
     /// In an outcome: the limit that prevented the result from being stored.
-    61: pub(crate) RESULT_DROPPED, Inherited, shown(17, "result-dropped", Text, 32, Observers);
+    61: pub(crate) RESULT_DROPPED, Inherited, Individual, shown(17, "result-dropped", Text, 32, Observers);
     /// The value of `AFTER`, in a job that no longer waits and in a dead letter.
-    62: pub(crate) MEMBERS, Inherited;
+    62: pub(crate) MEMBERS, Inherited, Individual;
     /// In an outcome: the time of a purge that does not remove it, in eight bytes.
-    65: pub(crate) SURVIVES_PURGE, Inherited;
+    65: pub(crate) SURVIVES_PURGE, Inherited, Individual;
     /// In an AOF record or an outcome: the segment, offset and length of the spilled body, four bytes each, and
     /// the segment's key. Never sent to other nodes.
-    70: pub(crate) SPILLED, Inherited;
+    70: pub(crate) SPILLED, Inherited, Individual;
     /// Only in the dashboard's pages: the start of a callback's data, if its body is cut off.
-    71: pub(crate) CALLBACK_DATA, Inherited;
+    71: pub(crate) CALLBACK_DATA, Inherited, Individual;
     /// Only in the dashboard's pages: for how many milliseconds a worker has had the job, in eight bytes.
-    72: pub(crate) RUN_TIME, Inherited;
+    72: pub(crate) RUN_TIME, Inherited, Individual;
 }
 
 /// Sorts rows by their positions, which must be 1 to `N`.

@@ -19,11 +19,7 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::tag_set::TagSet;
-use crate::types::extras::{
-    BACKOFF, COMMITTED, DEAD_LETTER, GROUP, KEEP, KEY, MAX_DELIVERIES, NO_FAN_OUT, ORIGINAL_DELAY, PLACE,
-    PREPARED, PRIORITY, REDRIVEN, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
-};
-use crate::types::extras::{HISTORY, LAST_ERROR};
+use crate::types::extras::{DEAD_LETTER, GROUP, HISTORY, KEY, LAST_ERROR, PLACE, Tag};
 use crate::types::{Extras, KeyMark};
 
 /// The extras of all jobs that have any.
@@ -64,21 +60,6 @@ impl Hashed for Keyed {
     }
 }
 
-/// The tags whose values many jobs have in common.
-const COMMON: TagSet = TagSet::new(&[
-    PRIORITY,
-    KEEP,
-    MAX_DELIVERIES,
-    BACKOFF,
-    TIMEOUTS,
-    TARGETS,
-    TARGET_TTLS,
-    NO_FAN_OUT,
-    PREPARED,
-    COMMITTED,
-    ORIGINAL_DELAY,
-    REDRIVEN,
-]);
 /// The tags by which a job is indexed or counted.
 const INDEXED: [Tag; 6] = [GROUP, PLACE, KEY, DEAD_LETTER, LAST_ERROR, HISTORY];
 
@@ -121,7 +102,7 @@ impl ExtrasTable {
         }
         if !extras.is_empty() {
             job.flags.insert(JobFlags::EXTRAS);
-            self.insert_list(index, extras, !after.is_within(COMMON));
+            self.insert_list(index, extras, !after.is_within(TagSet::COMMON));
         } else {
             job.flags.remove(JobFlags::EXTRAS);
             if self.reserved > 0 {
