@@ -13,7 +13,7 @@ use super::plan::{MS, Plan, SECOND};
 use super::resp::{self, Value};
 use super::rng::Rng;
 use super::unique_keys::{self, Wish as Name};
-use super::workloads::{self, About, Delivery, Move, Play};
+use super::workloads::{self, About, Delivery, Move};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {

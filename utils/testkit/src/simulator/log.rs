@@ -85,7 +85,6 @@ pub enum RewriteEvent {
 /// A running rewrite. `walk` is `None` until its log exists, and again once all jobs are visited.
 #[derive(Debug)]
 struct Rewrite {
-    number: u64,
     log_salt: u64,
     base_salt: u64,
     walk: Option<(Walk, BaseFrames)>,
@@ -447,7 +446,7 @@ impl Log {
         let number = self.next_number;
         let (log_salt, base_salt) = (self.salts.next(), self.salts.next());
         self.asked = false;
-        self.rewrite = Some(Rewrite { number, log_salt, base_salt, walk: None });
+        self.rewrite = Some(Rewrite { log_salt, base_salt, walk: None });
         self.background_tasks.push_back(BackgroundTask::Begin {
             number,
             log: origin(node, axis, log_salt),

@@ -26,13 +26,6 @@
 //! | `coverage.rs`, `trace.rs`, `report.rs` | coverage, event traces and statistics |
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
-#![allow(
-    dead_code,
-    missing_docs,
-    unreachable_pub,
-    unused_imports,
-    reason = "shared by two tests and a tool, which each use a part"
-)]
 
 mod addresses;
 mod aof_scheduler;

@@ -8,9 +8,8 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::{self, Features, FrameReader, Header, Notice};
-use disque::command;
-use disque::command::reply::{self, ReplyContext};
+use disque::bus::{Features, FrameReader, Header, Notice};
+use disque::command::reply::ReplyContext;
 use disque::engine::{ClientId, HandedJob, LinkId, SendTo, Via};
 use disque::internals::{
     self, CommandError, CommandTable, Control, Effect, Effects, Engine, Input, Message, Outgoing, OutputHold,

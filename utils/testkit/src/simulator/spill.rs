@@ -13,7 +13,7 @@ use std::sync::Arc;
 use disque::aof::{FileLayer as _, Names, NewSegment, SegmentReader, Seq, list_segments};
 use disque::engine::{HandedJob, LinkId};
 use disque::internals::{Effects, Engine, Fetch, Input, SpillInput, SpillLimits};
-use disque::types::{PendingBody, ReadFailure, SpilledBody, UnixMillis};
+use disque::types::{PendingBody, ReadFailure, SpilledBody};
 
 use super::log::NAME;
 use super::node::Node;

@@ -5,10 +5,10 @@
 //! earlier process are ignored.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap};
 
 use disque::engine::EngineSettings;
-use disque::types::{Millis, UnixMillis};
+use disque::types::Millis;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 

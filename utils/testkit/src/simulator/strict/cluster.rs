@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use disque::command;
 use disque::engine::{ClientId, HandedJob};
 use disque::internals::{self, Engine, Input, OutputHold, Runs};
 use disque::resp::RequestReader;

@@ -9,7 +9,7 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
-use super::super::history::{Call, Sample, duration, ms, rate_interval};
+use super::super::history::{Call, Sample, ms, rate_interval};
 use super::families::Source;
 use super::{Delivery, Model, SKEW, Tracked};
 

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::super::SECOND;
-use super::super::disruption::{Disruption, Kind};
+use super::super::disruption::Disruption;
 use super::super::scenario::{Nodes, show_nodes};
 use super::families::Source;
 use super::origins::{Entry, Origin};
