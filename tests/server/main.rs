@@ -6,6 +6,7 @@
 
 use testkit::{budget, support};
 
+mod clusters;
 mod tools;
 
 mod cli;

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 
+use crate::clusters::start_cluster;
 use crate::support::Server;
 use disque::resp::Value;
 
@@ -167,17 +168,7 @@ fn load_is_spread_over_all_nodes_that_are_named() {
 /// A cluster in which nobody takes jobs where they were added.
 #[test]
 fn jobs_are_fetched_where_they_were_not_added() {
-    let servers = [Server::start(&[]), Server::start(&[]), Server::start(&[])];
-    for other in &servers[1..] {
-        servers[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
-    }
-    let knows = |server: &Server| {
-        let Value::Bulk(nodes) = server.connect().run("CLUSTER NODES") else { panic!("text") };
-        String::from_utf8_lossy(&nodes).lines().filter(|line| line.ends_with(" connected")).count()
-    };
-    while servers.iter().any(|server| knows(server) < 3) {
-        std::thread::yield_now();
-    }
+    let servers = start_cluster::<3>(&[]);
     let nodes = format!("--apart --nodes 127.0.0.1:{},localhost:{}", servers[1].port, servers[2].port);
     for workload in
         ["cycle --count 2000 --connections 4 --window 16", "latency 500 --count 200 --connections 4"]

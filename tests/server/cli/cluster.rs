@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Output, Stdio};
 
 use crate::budget::is_full;
+use crate::clusters::{meet, wait_until_joined};
 use crate::support::{PATIENCE, Server};
 use crate::tools::{pid_of, wait_until};
 use disque::resp::Value;
@@ -402,11 +403,8 @@ fn split_takes_two_clusters_apart_that_met_and_loses_no_job() {
     let (first, second) = servers.split_at(each);
     created(first);
     created(second);
-    assert_eq!(first[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", second[0].port)), Value::ok());
-    wait_until("the clusters are one", || {
-        let mut tables = servers.iter().map(|server| text(server, "CLUSTER NODES"));
-        tables.all(|table| table.lines().count() == 2 * each && !table.contains("handshake"))
-    });
+    meet(&mut first[0].connect(), second[0].port);
+    wait_until_joined(&servers);
     let (confirmed, confirmations) = std::sync::mpsc::channel();
     let producers_go_on = std::sync::atomic::AtomicBool::new(true);
     let added = std::thread::scope(|scope| {

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use crate::cli::cluster::{address, cluster, created, members, start};
+use crate::clusters::meet;
 use crate::support::{Server, lacks};
 use crate::tools::{bodies, freeze, info, text, wait_until};
 
@@ -115,7 +116,7 @@ fn a_node_whose_announced_address_is_out_of_reach_is_called_down_only_if_it_stop
 #[test]
 fn check_fails_on_a_lone_node_that_cannot_join() {
     let server = Server::start(&["--cluster-node-timeout", "600000"]);
-    server.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", crate::support::free_port()));
+    meet(&mut server.connect(), crate::support::free_port());
     let (code, output) = cluster(&["check", &address(&server)]);
     assert!(code == Some(1) && output.contains("unfinished handshake"), "{output}");
 }

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::clusters::start_cluster;
 use crate::support::{PATIENCE, Server};
 use crate::tools::{Errno, strerror, wait_until};
 use disque::client::{AddOptions, Client, Config, Error, Failure, GetOptions, Job, Pool, Worker};
@@ -26,9 +27,7 @@ pub fn no_wait() -> GetOptions {
 
 /// Two nodes that each know the other as working.
 pub fn pair() -> (Server, Server) {
-    let (one, two) = (Server::start(&[]), Server::start(&[]));
-    let meet = one.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", two.port));
-    assert_eq!(meet, Value::ok());
+    let [one, two] = start_cluster(&[]);
     for server in [&one, &two] {
         let mut client = client(server).refreshed();
         wait_until("the nodes find each other", || client.sees_one_good_node());

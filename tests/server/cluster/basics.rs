@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use disque::resp::Value;
 
 use crate::budget::is_full;
+use crate::clusters::{self, join, meet};
 use crate::support::{Connection, Scratch, Server, free_port, request};
 use crate::tools::{
     PROGRAM, alone, bodies, error, freeze, info, info_number, launch, launch_at, let_pass, text, wait_until,
@@ -68,10 +69,7 @@ impl Node {
 
     /// Whether this node can reach so many others, and knows no more.
     fn reaches(&self, others: usize) -> bool {
-        let mut connection = self.connect();
-        let mut number = |field: &str| info_number(&mut connection, field);
-        number("cluster_reachable_nodes") == others as u64
-            && number("cluster_known_nodes") == others as u64 + 1
+        clusters::reaches(&self.server, others)
     }
 }
 
@@ -80,18 +78,13 @@ fn run(dir: &Path, more: &str) -> Server {
 }
 
 fn wait_until_joined(nodes: &[Node]) {
-    for node in nodes {
-        wait_until("the nodes are one cluster", || node.reaches(nodes.len() - 1));
-    }
+    clusters::wait_until_joined(nodes.iter().map(|node| &node.server));
 }
 
 /// Nodes that met each other through the first.
 fn cluster(size: usize, more: &str) -> Vec<Node> {
     let nodes: Vec<Node> = (0..size).map(|_| Node::start(more)).collect();
-    for other in &nodes[1..] {
-        assert_eq!(nodes[0].run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port())), Value::ok());
-    }
-    wait_until_joined(&nodes);
+    join(nodes.iter().map(|node| &node.server));
     nodes
 }
 
@@ -226,11 +219,9 @@ fn a_new_node_whose_seeds_do_not_resolve_confirms_no_job_with_one_replica() {
         new.server = run(new.dir.path(), &seeds);
     }
     let nodes = [new, Node::start(""), Node::start("")];
-    let meet = |other: &Node| nodes[0].run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port()));
-    meet(&nodes[1]);
-    wait_until_joined(&nodes[..2]);
+    join([&nodes[0].server, &nodes[1].server]);
     assert!(text(&nodes[0].run("ADDJOB q x 0")).starts_with("D-"));
-    meet(&nodes[2]);
+    meet(&mut nodes[0].connect(), nodes[2].port());
     wait_until("the job has a third replica", || info(&mut nodes[2].connect(), "registered_jobs") == "1");
 }
 
@@ -520,7 +511,7 @@ fn the_logs_say_why_a_meet_has_failed() {
     let (with_secret, unused_port) =
         (Node::start(&format!("--cluster-secret {}", "0123".repeat(16))), free_port());
     for port in [with_secret.port(), unused_port] {
-        assert_eq!(node.run(&format!("CLUSTER MEET 127.0.0.1 {port}")), Value::ok());
+        meet(&mut node.connect(), port);
     }
     let silence =
         format!("CLUSTER MEET led to nothing: no node answers at 127.0.0.1:{}", unused_port + 10_000);

@@ -10,8 +10,9 @@ use std::time::Duration;
 use disque::client::{AddOptions, Client, Config, Error, GetOptions};
 use disque::resp::Value;
 
+use crate::clusters::{join, reaches};
 use crate::support::{Scratch, Server, free_port};
-use crate::tools::{alone, info_number, launch_at, signal, text, wait_until, wait_within, words};
+use crate::tools::{alone, info_number, launch_at, signal, wait_until, wait_within, words};
 
 /// Bodies of jobs.
 type Bodies = BTreeSet<String>;
@@ -26,10 +27,7 @@ impl Member {
     /// Three that know each other.
     pub fn three() -> Vec<Member> {
         let members: Vec<Member> = (0..3).map(|_| Member::start(free_port(), Scratch::new())).collect();
-        for other in &members[1..] {
-            members[0].server.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", other.server.port));
-        }
-        wait_until("the nodes are one cluster", || members.iter().all(Member::is_whole));
+        join(members.iter().map(|member| &member.server));
         members
     }
 
@@ -68,9 +66,7 @@ impl Member {
 
     /// Whether it has links to two others, which answer.
     pub fn is_whole(&self) -> bool {
-        let nodes = text(&self.server.connect().run("CLUSTER NODES"));
-        let good = |line: &&str| line.ends_with(" connected") && !line.contains("handshake");
-        nodes.lines().filter(good).count() == 3
+        reaches(&self.server, 2)
     }
 }
 

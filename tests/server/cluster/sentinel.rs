@@ -6,6 +6,7 @@ use disque::resp::Value;
 
 use crate::cli::cluster;
 use crate::cli::stuck_and_failed::disque;
+use crate::clusters::start_cluster;
 use crate::security::acl::{all_text, is_denied, log_in};
 use crate::support::{Connection, Server, request};
 use crate::tools::{client_line, freeze, text, wait_until};
@@ -19,12 +20,9 @@ fn address(server: &Server) -> String {
 /// A cluster that announces host names, in the order in which they become the master. A busy machine causes no failover.
 fn cluster<const SIZE: usize>() -> [Server; SIZE] {
     let options = ["--cluster-announce-hostname", "localhost", "--cluster-takeover-timeout", "15000"];
-    let mut nodes: [Server; SIZE] = std::array::from_fn(|_| Server::start(&options));
-    for other in &nodes[1..] {
-        nodes[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
-    }
+    let mut nodes: [Server; SIZE] = start_cluster(&options);
     for mut node in nodes.iter().map(Server::connect) {
-        wait_until("the nodes have met", || {
+        wait_until("the names have spread", || {
             all_text(&node.run("SENTINEL SENTINELS disque")).matches("ip localhost").count() == SIZE - 1
         });
     }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::clusters::meet;
 use crate::http::endpoints::Http;
 use crate::support::{Connection, Server};
 use crate::tools::{alone, text, wait_blocked, wait_until};
@@ -89,7 +90,7 @@ fn one_node_shows_the_memory_and_the_workers_of_all() {
     let _alone = alone();
     let (http, mut operator) = start();
     let remote = Server::start(&["--maxmemory", "7mb", "--http-page", "yes"]);
-    operator.run(&format!("CLUSTER MEET 127.0.0.1 {}", remote.port));
+    meet(&mut operator, remote.port);
     let mut nodes = Value::Null;
     wait_until("both report", || {
         nodes = http.get("/api/nodes").json()["nodes"].take();

@@ -8,8 +8,9 @@ use std::time::Duration;
 use disque::admin;
 use disque::resp::Value;
 
+use crate::clusters::join;
 use crate::support::{PATIENCE, Server, free_port};
-use crate::tools::{alone, info_number, text, wait_until};
+use crate::tools::{alone, text, wait_until};
 
 /// What came back.
 pub struct Answer {
@@ -42,11 +43,7 @@ impl Http {
     /// Nodes that all reach each other.
     pub fn cluster<const N: usize>(args: &[&str]) -> [Http; N] {
         let nodes = [(); N].map(|()| Http::start(args));
-        for other in &nodes[1..] {
-            nodes[0].server.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", other.server.port));
-        }
-        let reachable = |node: &Http| info_number(&mut node.server.connect(), "cluster_reachable_nodes");
-        wait_until("the nodes have met", || nodes.iter().all(|node| reachable(node) == N as u64 - 1));
+        join(nodes.iter().map(|node| &node.server));
         nodes
     }
 
@@ -330,11 +327,9 @@ fn the_dashboard_of_one_node_shows_the_whole_cluster() {
     let _alone = alone();
     let http = Http::start(&["--http-page", "yes"]);
     let others = [Server::start(&[]), Server::start(&[])];
-    let mut connection = http.server.connect();
-    others.iter().for_each(|other| drop(connection.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port))));
+    join([&http.server, &others[0], &others[1]]);
     for (number, server) in others.iter().enumerate() {
         let mut connection = server.connect();
-        wait_until("they know each other", || text(&connection.run("CLUSTER NODES")).lines().count() == 3);
         connection.run(&format!("ADDJOB q from-{number} 0 REPLICATE 1"));
         connection.run(&format!("ADDJOB q late-{number} 0 REPLICATE 1 DELAY 1000"));
     }

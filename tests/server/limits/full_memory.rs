@@ -3,6 +3,7 @@
 use disque::resp::Value;
 
 use crate::budget::tries;
+use crate::clusters::join;
 use crate::limits::memory_relief::{ids_of, is_oom, parts_add_up, pipeline};
 use crate::storage::aof::{self, kill};
 use crate::support::{Connection, Scratch, Server};
@@ -20,17 +21,8 @@ impl Nodes {
     fn start(count: usize) -> Nodes {
         let servers: Vec<_> =
             (0..count).map(|_| Server::start(&["--maxmemory", &MAXMEMORY.to_string()])).collect();
-        let mut client = servers[0].connect();
-        for server in &servers[1..] {
-            client.run(&format!("CLUSTER MEET 127.0.0.1 {}", server.port));
-        }
-        for server in &servers {
-            let mut client = server.connect();
-            wait_until("the nodes have met", || {
-                !ids_of(&client.run(&format!("ADDJOB met x 100 TTL 1 REPLICATE {count}"))).is_empty()
-            });
-        }
-        Nodes { servers, client }
+        join(&servers);
+        Nodes { client: servers[0].connect(), servers }
     }
 
     /// Adds jobs that must all be accepted.

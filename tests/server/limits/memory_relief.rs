@@ -4,6 +4,7 @@ use std::path::Path;
 
 use disque::resp::Value;
 
+use crate::clusters::start_cluster;
 use crate::support::{Connection, Scratch, Server, request};
 use crate::tools::{info_number, launch, text, wait_until, words};
 
@@ -105,16 +106,8 @@ fn a_purge_frees_retained_bodies_for_good() {
 
 #[test]
 fn a_purge_frees_results_on_every_node() {
-    let servers = [(); 3].map(|()| Server::start(&[]));
+    let servers = start_cluster::<3>(&[]);
     let mut clients = servers.each_ref().map(Server::connect);
-    for server in &servers[1..] {
-        clients[0].run(&format!("CLUSTER MEET 127.0.0.1 {}", server.port));
-    }
-    for client in &mut clients {
-        wait_until("the nodes have met", || {
-            !ids_of(&client.run("ADDJOB first x 100 REPLICATE 3")).is_empty()
-        });
-    }
     let id = finish(&mut clients[0], "app:q x 0 REPLICATE 3 KEEP 3d");
     for client in &mut clients {
         wait_until("it has the result", || shows(client, &id, "result"));

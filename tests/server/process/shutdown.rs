@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use disque::resp::Value;
 
+use crate::clusters::join;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{
     Errno, PROGRAM, answers, freeze, info, launch, launch_piped, let_pass, signal, strerror, text,
@@ -207,11 +208,7 @@ fn pair(dirs: &[Scratch; 2]) -> [Server; 2] {
         launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile my.log")))
     };
     let nodes = dirs.each_ref().map(start);
-    nodes[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[1].port));
-    let mut client = nodes[0].connect();
-    wait_until("jobs are replicated", || {
-        matches!(client.run("ADDJOB q x 100 REPLICATE 2"), Value::Status(_))
-    });
+    join(&nodes);
     nodes
 }
 

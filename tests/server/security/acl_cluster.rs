@@ -5,6 +5,7 @@ use std::process::Command;
 
 use disque::resp::Value;
 
+use crate::clusters::meet;
 use crate::security::acl::{all_text, is_denied, log_in};
 use crate::support::{Connection, Scratch, Server, free_port, request};
 use crate::tools::{PROGRAM, freeze, info_number, launch, text, wait_blocked, wait_until, words};
@@ -16,7 +17,7 @@ fn node(dir: &Scratch, more: &str) -> Server {
 }
 
 fn join(one: &Server, other: &Server) {
-    ok(one, &format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+    meet(&mut one.connect(), other.port);
     for mut client in [one.connect(), other.connect()] {
         wait_until("they are a cluster", || info_number(&mut client, "cluster_size") == 2);
     }

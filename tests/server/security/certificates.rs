@@ -11,6 +11,7 @@ use disque::resp::Value;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
+use crate::clusters::join;
 use crate::security::tls::{connect_as, file, is_served};
 use crate::support::{Scratch, Server, free_port};
 use crate::tools::{Outcome, finish, launch, run_to_end, signal, text, wait_until, words};
@@ -158,7 +159,7 @@ fn an_announced_hostname_spreads_and_can_be_withdrawn() {
         format!("{:?}", server.connect().run("HELLO")).contains(&format!("{:?}", Value::bulk("two.example")))
     };
     assert!(names(&second) && !names(&first));
-    first.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", second.port));
+    join([&first, &second]);
     wait_until("the name has spread", || names(&first));
     let mut operator = second.connect();
     operator.send(&["CONFIG", "SET", "cluster-announce-hostname", ""]);

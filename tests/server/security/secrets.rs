@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 
 use disque::resp::Value;
 
+use crate::clusters::meet;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{
     PROGRAM, answers, finish, info_number, launch, run_to_end, signal, text, wait_until, words,
@@ -24,10 +25,6 @@ fn members(connection: &mut Connection) -> u64 {
     info_number(connection, "cluster_size")
 }
 
-fn meet(connection: &mut Connection, other: &Server) {
-    assert_eq!(connection.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port)), Value::ok());
-}
-
 #[test]
 fn nodes_with_the_secret_are_a_cluster_and_others_see_nothing_of_it() {
     let dirs: [Scratch; 4] = std::array::from_fn(|_| Scratch::new());
@@ -40,7 +37,7 @@ fn nodes_with_the_secret_are_a_cluster_and_others_see_nothing_of_it() {
     ];
     let mut clients = nodes.each_ref().map(Server::connect);
     let [first, member, strangers @ ..] = &mut clients;
-    meet(first, &nodes[1]);
+    meet(first, nodes[1].port);
     for client in [&mut *first, member] {
         wait_until("both are members, and have proved it", || {
             members(client) == 2 && info_number(client, "cluster_links_sealed") == 2
@@ -49,8 +46,8 @@ fn nodes_with_the_secret_are_a_cluster_and_others_see_nothing_of_it() {
     let added = first.run("ADDJOB q secret 5000 REPLICATE 2 RETRY 60");
     assert!(matches!(added, Value::Status(_)), "{added:?}");
     // From either side.
-    strangers.iter_mut().for_each(|stranger| meet(stranger, &nodes[0]));
-    meet(first, &nodes[2]);
+    strangers.iter_mut().for_each(|stranger| meet(stranger, nodes[0].port));
+    meet(first, nodes[2].port);
     for stranger in strangers {
         wait_until("it was refused", || info_number(stranger, "cluster_links_connecting") == 0);
         assert_eq!(members(stranger), 1);
@@ -97,7 +94,7 @@ fn a_file_with_another_secret_is_read_on_a_signal_and_a_bad_one_changes_nothing(
     dirs.iter().for_each(|dir| write(dir, SECRET));
     let nodes = dirs.each_ref().map(|dir| node(dir, "--cluster-secret-file secret"));
     let mut clients = nodes.each_ref().map(Server::connect);
-    meet(&mut clients[0], &nodes[1]);
+    meet(&mut clients[0], nodes[1].port);
     let mut sealed = |count| {
         for client in &mut clients {
             wait_until("links are sealed", || {
@@ -126,7 +123,7 @@ fn a_config_set_that_fails_leaves_the_secret_as_it_was() {
     let mut client = nodes[0].connect();
     let reply = client.run(&format!("CONFIG SET dir missing cluster-secret {OTHER}"));
     assert!(matches!(reply, Value::Error(_)), "{reply:?}");
-    meet(&mut client, &nodes[1]);
+    meet(&mut client, nodes[1].port);
     wait_until("the nodes still share a secret", || members(&mut client) == 2);
 }
 
@@ -136,10 +133,10 @@ fn a_wrong_meet_merges_no_clusters_with_different_names() {
     let named = |number: usize, name: &str| node(&dirs[number], &format!("--cluster-name={name}"));
     let nodes = [named(0, "shop"), named(1, "staging"), named(2, "")];
     let [mut shop, mut staging, _] = nodes.each_ref().map(Server::connect);
-    meet(&mut shop, &nodes[1]);
+    meet(&mut shop, nodes[1].port);
     wait_until("it is refused", || log(&dirs[1]).contains("the other has another cluster-name"));
     assert_eq!((members(&mut shop), members(&mut staging)), (1, 1));
-    meet(&mut shop, &nodes[2]);
+    meet(&mut shop, nodes[2].port);
     wait_until("a node without a name joins", || members(&mut shop) == 2);
 }
 

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use disque::resp::Value;
 
+use crate::clusters::join;
 use crate::support::{Connection, Scratch, Server, free_port, lacks};
 use crate::tools::{
     Errno, PROGRAM, bodies, error, info, info_number, launch, signal, strerror, text, wait_until, words,
@@ -581,8 +582,7 @@ fn a_node_whose_file_is_damaged_gets_its_copies_from_the_others() {
     let server = start(dir.path(), cluster);
     let other = start(other_dir.path(), cluster);
     let mut client = server.connect();
-    assert_eq!(client.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port)), Value::ok());
-    wait_until("they are one cluster", || info(&mut client, "cluster_reachable_nodes") == "1");
+    join([&server, &other]);
     let add = |n: u32| format!("ADDJOB q body{n} 5000 REPLICATE 2 RETRY 3600");
     let jobs: Vec<String> = (0..10).map(|n| text(&client.run(&add(n)))).collect();
     kill(server);

@@ -11,6 +11,7 @@ use std::thread::{self, JoinHandle};
 
 use disque::resp::Value;
 
+use crate::clusters::{self, meet};
 use crate::security::hardened::{Hardened, Secure};
 use crate::storage::spill;
 use crate::support::{Scratch, Server, free_port, skip_without};
@@ -195,8 +196,7 @@ fn backed_up_pair(root: &Path) -> [Server; 2] {
         fs::create_dir(root.join(name)).unwrap();
         start(&root.join(name), "")
     });
-    nodes[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[1].port));
-    wait_until("they have met", || knows_at(&nodes[0], &nodes[1]) && knows_at(&nodes[1], &nodes[0]));
+    clusters::join(&nodes);
     assert!(text(&nodes[1].connect().run("ADDJOB q live 0 REPLICATE 2")).starts_with("D-"));
     succeed(root, "--backup backup a/disque.aof");
     nodes
@@ -252,7 +252,7 @@ fn a_restored_copy_of_an_unreachable_node_waits_for_the_operator() {
     copy.connect().run("QCONF SET q retry 1m");
     wait_until("the copy is not accepted", || log(&root.join("copy")).contains("does not accept this node"));
     assert!(!knows_at(&b, &copy) && b.connect().run("QCONF LIST") == Value::Array(Vec::new()));
-    b.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", copy.port));
+    meet(&mut b.connect(), copy.port);
     wait_until("it has joined", || {
         knows_at(&b, &copy) && b.connect().run("QCONF LIST") != Value::Array(Vec::new())
     });
@@ -332,12 +332,8 @@ fn an_original_that_was_cut_off_takes_its_place_back_from_a_file_copy() {
         },
     );
     let relay = Relay::open(relayed, a.port + 10_000);
-    a.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", b.port));
-    wait_until("they have met", || {
-        knows_at(&a, &b)
-            && knows_at(&b, &a)
-            && text(&a.connect().run("ADDJOB q x 1000 REPLICATE 2")).starts_with("D-")
-    });
+    clusters::join([&a, &b]);
+    assert!(text(&a.connect().run("ADDJOB q x 0 REPLICATE 2")).starts_with("D-"));
     let frozen = freeze(&a);
     drop(relay);
     let copy = start_file_copy(root);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use disque::resp::Value;
 
+use crate::clusters::meet;
 use crate::limits::memory_relief::{ids_of, is_oom, pipeline};
 use crate::storage::aof::{files, kill};
 use crate::support::{Connection, PATIENCE, Scratch, Server};
@@ -287,7 +288,7 @@ fn segments_stay_readable_while_the_file_is_off_and_keep_dir_from_changing() {
 pub fn join(dir: &Path, others: &[&Server]) -> (Server, Connection) {
     let (server, mut client) = start(dir, "--maxmemory 4mb");
     for other in others {
-        client.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+        meet(&mut client, other.port);
     }
     for member in others.iter().copied().chain([&server]) {
         let mut member = member.connect();

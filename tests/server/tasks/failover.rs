@@ -7,6 +7,7 @@ use disque::tasks::{AddOptions, Disque, Error, Job, State};
 use tokio::sync::Semaphore;
 
 use crate::client::basics::{client, config, pair};
+use crate::clusters::start_cluster;
 use crate::support::{PATIENCE, Server};
 use crate::tasks::producer::{SECOND, SEND, block_on, mail};
 use crate::tasks::worker::{Running, enqueue, send, worker};
@@ -19,10 +20,7 @@ fn reach(server: &Server) -> usize {
 
 #[test]
 fn acknowledgements_and_cancellations_leave_a_node_that_has_lost_its_peers() -> Result<(), Error> {
-    let nodes = [(); 3].map(|()| Server::start(&[]));
-    for other in &nodes[1..] {
-        client(&nodes[0]).command(&["CLUSTER", "MEET", "127.0.0.1", &other.port.to_string()])?;
-    }
+    let nodes = start_cluster::<3>(&[]);
     wait_until("the nodes find each other", || nodes.iter().all(|node| reach(node) == 3));
     let [cut_off, healthy] = [&nodes[0], &nodes[1]].map(|node| Disque::with_config(config(&[node])));
     // An acknowledgement may still go to the old node in the first second. The job then runs again.

@@ -9,6 +9,7 @@ use std::io::{Read as _, Write as _};
 
 use disque::resp::Value;
 
+use crate::clusters::{self, join};
 use crate::http::endpoints::Http;
 use crate::limits::memory_relief::{ids_of, is_oom, pipeline};
 use crate::security::acl::{all_text, log_in};
@@ -252,7 +253,7 @@ fn repair_sends_large_jobs_a_few_at_a_time() {
     let (owner, lost, spare) = (start(), start(), start());
     let (mut client, body) = (owner.connect(), "x".repeat(1 << 20));
     let meet = |client: &mut Connection, other: &Server| {
-        client.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+        clusters::meet(client, other.port);
         wait_until("the nodes have met", || info_number(client, "cluster_reachable_nodes") == 1);
     };
     lost.connect().run("CONFIG SET maxmemory 1gb");
@@ -284,8 +285,7 @@ fn a_drain_sends_large_jobs_a_few_at_a_time() {
         client.send(&["ADDJOB", "q", &body, "0"]);
         assert_eq!(ids_of(&client.reply()).len(), 1);
     }
-    client.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
-    wait_until("the nodes have met", || info_number(&mut client, "cluster_reachable_nodes") == 1);
+    join([&leaving, &other]);
     let before = peak_rss_kib(&leaving);
     assert_eq!(client.run("CLUSTER LEAVING yes"), Value::ok());
     let mut receiver = other.connect();

@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 
 use super::in_own_process;
 use super::trace::{Hang, Traced, spawn};
+use crate::clusters::meet;
 use crate::storage::aof::has_answer;
 use crate::support::{Connection, Scratch, free_port};
 use crate::tools::wait_until;
@@ -44,7 +45,7 @@ fn text(value: &Value) -> String {
 
 fn join(client: &mut Connection, others: &[u16]) {
     for port in others {
-        assert_eq!(client.run(&format!("CLUSTER MEET 127.0.0.1 {port}")), Value::ok());
+        meet(client, *port);
     }
     let size = format!("cluster_reachable_nodes:{}", others.len());
     wait_until("they are joined", || text(&client.run("CLUSTER INFO")).contains(&size));
