@@ -182,7 +182,7 @@ fn every_conversation_holds_for_a_tenant_who_owns_its_queues() {
     let is_about_connections = |case: &Case| names.iter().any(|name| case.name.contains(name));
     let server = support::Server::start(&[]);
     run_all(
-        |case| !case.needs_engine() && !(case.needs_server && is_about_connections(case)),
+        |case| !(case.needs_engine() || (case.needs_server && is_about_connections(case))),
         || Box::new(tenant_driver::TenantDriver::new(server.port)),
     );
 }
