@@ -1,0 +1,19 @@
+//! Which worker gets which job and when: matching, order, limits and retries.
+
+mod attempts;
+mod barriers;
+mod batch_fetches;
+mod delivery_order;
+mod fairness;
+mod federation;
+mod groups;
+mod limit_order;
+mod limits;
+mod matching;
+pub mod nack_nocount;
+mod nack_state;
+mod patterns;
+mod rate_shares;
+mod rates_per_key;
+mod retries;
+mod scaling;

@@ -1,0 +1,10 @@
+//! Slow, full and frozen nodes, and broken links.
+
+mod degraded_nodes;
+mod full_clusters;
+mod interruptions;
+mod mild_faults;
+pub mod networks;
+mod reclaiming;
+mod stalled_coordinators;
+mod throttling;

@@ -1,0 +1,15 @@
+//! What an operator sees of all jobs, and does to them.
+
+mod bulk_commands;
+mod bulk_faults;
+mod damaged_policies;
+mod dashboard_pages;
+mod filters;
+mod global_statistics;
+mod policy;
+mod policy_space;
+mod purge_guard;
+mod purge_times;
+mod queue_controls;
+mod searches;
+mod selection;
