@@ -3,7 +3,7 @@
 `changed` lists the modules that need a run. A test needs none if today's suites run the same code: the test, the rest
 of its module apart from other tests, the support files, and the examples in the documents that it reads. `run` runs the
 tests of one module that need it, with this interpreter or Node, and reports its cases as lines that begin with ok or
-not ok, as in the other suites.
+not ok, as in the other suites. The tests run as they were released, except those that use private names.
 """
 
 import argparse
@@ -22,6 +22,18 @@ from support.installations import COMMITS
 SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks`"
 REFUSES_TOO_MUCH = "it expects a refusal where an annotation or schema drops or excludes a field, which 0.6.0 accepted"
 KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
+POLLS_CALLBACKS = "it waits until a worker has polled a callback, which the server now holds back"
+COUNTS_WAITS = {
+    "test_callbacks.InACluster.test_forgotten_members_need_no_long_wait": (
+        "a wait takes two WAITJOB commands if the server's timeout ends just before the client's"
+    )
+}
+COUNTS_FETCHES = {
+    f"test_worker_options.{kind}.test_free_slots_share_a_fetch_also_beside_a_task_with_a_concurrency": (
+        "the scheduling of threads decides the number of fetches"
+    )
+    for kind in ("Threads", "Asyncio")
+}
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
@@ -29,6 +41,15 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
     },
     ("0.2.0", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
+    ("0.6.0", "batches.test.js"): {
+        "a callback runs once, when its members of any task have ended in any way": POLLS_CALLBACKS,
+        "a barrier that is its own task waits for the members of its group": POLLS_CALLBACKS,
+    },
+    ("0.6.0", "task-types.test.js"): {
+        "a Date needs a schema, and earlier uses of tasks compile": (
+            "it expects the types to refuse a call that is correct if the task has a schema or is Python's"
+        ),
+    },
     ("0.7.0", "test_conversion.py"): {
         "test_conversion.Examples.test_a_value_that_would_change_is_refused": REFUSES_TOO_MUCH,
         "test_conversion.Property.test_generated_values_arrive_equal_or_are_refused": REFUSES_TOO_MUCH,
@@ -59,104 +80,28 @@ CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
             "it renews unannounced leases, and on a busy machine the jobs of the frozen node fail over first"
         ),
     },
+    ("0.6.0", "applications.test.js"): {
+        "after SIGTERM, only a program that goes on serving without a listener is ended": (
+            "on a busy machine, it kills its programs before they have started"
+        ),
+    },
+    ("0.6.0", "processes.test.js"): {
+        "a task without a time limit cannot block its process for good": (
+            "on a busy machine, its shortened limit on silence also kills healthy processes"
+        ),
+    },
+    **{(release, "test_callbacks.py"): COUNTS_WAITS for release in ("0.7.0", "0.8.0", "0.9.0")},
+    **{(release, "test_worker_options.py"): COUNTS_FETCHES for release in ("0.7.0", "0.8.0", "0.9.0")},
 }
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 PYTHON_TESTS, NODE_TESTS = Path("clients/python/tests"), Path("clients/node/test")
 MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
-#: The test of the layers must list every module, also those that were added after its release.
-WITH_OUTBOX_MODULES = (PYTHON_TESTS / "test_layout.py", ' results testing"', ' results testing _outbox sqlalchemy"')
-#: One wait can take two WAITJOB commands, because the server's timeout may end up to a millisecond before the client's.
-COUNTING_WAITS = (
-    PYTHON_TESTS / "test_callbacks.py",
-    """self.start()
-        eventually(lambda: callback.status().is_finished, "it has run")
-        self.assertEqual((commands(self.disque, "waitjob"), callback.result()), (1, 1))""",
-    """with mock.patch("disque._core.Core.wait", autospec=True, side_effect=disque._core.Core.wait) as wait:
-            self.start()
-            eventually(lambda: callback.status().is_finished, "it has run")
-        timeouts = [call.args[2] for call in wait.call_args_list if call.args[1]]
-        self.assertEqual((timeouts, callback.result()), ([0.05], 1))""",
-)
-#: A fetch of one job competes with the batches, so thread scheduling would decide the number of fetches. As in today's
-#: test, that fetch is held back until the batches have taken the other slots.
-COUNTING_FETCHES = (
-    PYTHON_TESTS / "test_worker_options.py",
-    """enqueue_many([()] * 70)
-        self.start()
-        self.addCleanup(release.set)""",
-    """enqueue_many([()] * 70)
-        from unittest import mock
-        resume, fetch, sent = threading.Event(), disque._core.Core.fetch, []
-        def fetch_batches_first(core, queues, *arguments):
-            while sent and "video" in queues and not resume.is_set():
-                yield "sleep", 0.01
-            sent.append(queues)
-            return (yield from fetch(core, queues, *arguments))
-        self.enter(mock.patch("disque._core.Core.fetch", fetch_batches_first))
-        self.start()
-        self.addCleanup(release.set)
-        self.addCleanup(resume.set)
-        eventually(lambda: self.disque.length("q") == 7, "all slots but one are taken")
-        resume.set()""",
-)
-#: By release, the lines that depend on a corrected result, on the package's layout or on chance, each with its file and
-#: its replacement. Unlike with an exception, the rest of the test must still pass.
-REPLACED_LINES: dict[str, list[tuple[Path, str, str]]] = {
-    "0.6.0": [
-        # These wait until a worker has polled a callback twice. The server now holds it, so they wait for a member.
-        (
-            PYTHON_TESTS / "test_task_features.py",
-            'eventually(lambda: self.put_off(callback) > 1, "it has been put off")',
-            'batch[2].result(PATIENCE); self.assertEqual(callback.status().state, "waiting")',
-        ),
-        (
-            NODE_TESTS / "batches.test.js",
-            "await wasOfferedTwice(disque, callback);",
-            "await members.at(-1).result().catch(() => {}); assert.equal((await callback.status()).state, 'delayed');",
-        ),
-        # The types refused this call, which is correct if the task has a schema or is Python's.
-        (
-            NODE_TESTS / "task-programs.ts",
-            "// @ts-expect-error It would arrive as a string.\nnew Disque()",
-            "new Disque()",
-        ),
-        # On a busy machine, the programs were killed before they had started.
-        (
-            NODE_TESTS / "applications.test.js",
-            "timeout: 20_000, killSignal: 'SIGKILL'",
-            "signal: t.signal, killSignal: 'SIGKILL'",
-        ),
-        (
-            NODE_TESTS / "applications.test.js",
-            "await disque.call(queue, 'x')), 'done'",
-            "await disque.call(queue, 'x', { timeout: 120_000 })), 'done'",
-        ),
-        # On a busy machine, the shortened limit on silence also killed healthy processes.
-        (
-            NODE_TESTS / "processes.test.js",
-            "() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));",
-            "() => (note('blocks'), Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));",
-        ),
-        (
-            NODE_TESTS / "processes.test.js",
-            "globalThis.setTimeout = (callback, ms, ...rest) => "
-            "setTimeout(callback, ms === 310_000 ? 2000 : ms, ...rest);",
-            """import { readFileSync } from 'node:fs';
-      const isAlive = (pid) => { try { return process.kill(pid, 0); } catch { return false; } };
-      // While no process is blocked, a silent one is only slow.
-      const isBlocked = () => readFileSync('notes', 'utf8').match(/[0-9]+/g)?.map(Number).some(isAlive);
-      globalThis.setTimeout = (callback, ms, ...rest) =>
-        ms === 310_000 ? setInterval(() => isBlocked() && callback(), 2000) : setTimeout(callback, ms, ...rest);""",
-        ),
-    ],
-    "0.7.0": [COUNTING_WAITS, COUNTING_FETCHES],
-    "0.8.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS, COUNTING_FETCHES],
-    "0.9.0": [WITH_OUTBOX_MODULES, COUNTING_WAITS, COUNTING_FETCHES],
-}
-#: The releases whose private Python modules were all in one folder.
-WITH_FLAT_MODULES = ("0.2.0", "0.5.8", "0.6.0", "0.7.0")
+#: It checks how the package is built, and not what a program sees.
+LAYOUT_MODULE = "test_layout.py"
+#: The reason with which released_python.py skips a test.
+USES_PRIVATE_NAMES = ": it uses private names"
 #: .ci/lint-scripts installs it. Without it, modules that were only reformatted count as changed.
 PRETTIER = ROOT / "target/lint/node_modules/.bin/prettier"
 #: What tests take from documents: code blocks, and ACL rules in the text.
@@ -198,6 +143,8 @@ def node_tests(source):
 
 def tests_to_run(old, module):
     """Return the names of the module's tests that today's suites do not run unchanged. `None` stands for all."""
+    if module.name == LAYOUT_MODULE:
+        return []
 
     def is_same(path, read=Path.read_bytes):
         return (ROOT / path).is_file() and read(ROOT / path) == read(old / path)
@@ -225,23 +172,7 @@ def unpack(release, old):
     command = ["git", "archive", COMMITS[release], *paths]
     archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)
-    for path, line, replacement in REPLACED_LINES.get(release, []):
-        before, after = (old / path).read_text().split(line)
-        (old / path).write_text(before + replacement + after)
-    if release in WITH_FLAT_MODULES:
-        for path in (old / PYTHON_TESTS).glob("*.py"):
-            path.write_text(with_todays_private_modules(path.read_text()))
 
-
-def with_todays_private_modules(source):
-    """Tests shorten waits by patching private modules, which were all in one folder up to 0.7.0."""
-    for path in (ROOT / "clients/python/src/disque").glob("_[a-z]*/_[a-z]*.py"):
-        package, name = f"disque.{path.parent.name}", path.stem
-        old = f"_celery{name}" if package == "disque._celery" else name
-        source = re.sub(rf"disque\.{old}\b", f"{package}.{name}", source)
-        imported = name if name == old else f"{name} as {old}"
-        source = re.sub(rf"from disque import {old}\b", f"from {package} import {imported}", source)
-    return source.replace("disque.{module}.WAIT", "disque._worker.{module}.WAIT")
 
 
 def reformat(old, module=None):
@@ -262,15 +193,11 @@ def add_node_package(old, node_package):
     (package / "node_modules").symlink_to(node_package / "node_modules")
 
 
-def run(release, old, module):
-    """Return the status and name of each case, and the whole output."""
-    names = tests_to_run(old, module) or []
+def run(old, module, names):
+    """Run the tests with these names, or all. Return the status and name of each case, and the whole output."""
     if module.suffix == ".py":
-        command = [sys.executable, HERE / "disque_client.py", module.stem, *(f"*.{name}" for name in names)]
+        command = [sys.executable, HERE / "released_python.py", module.stem, *(f"*.{name}" for name in names)]
     else:
-        if release == "0.2.0":
-            # Its tests name its entry point for `import` by a path that has since changed.
-            (old / module).write_text((old / module).read_text().replace("/src/index.js", "/src/index.mjs"))
         patterns = [f"--test-name-pattern=^{name}$" for name in names]
         command = ["node", "--test", "--test-reporter=tap", *patterns, old / module]
     paths = {"DISQUE_PYTHON_TESTS": PYTHON_TESTS, "DISQUE_MANUAL": MANUAL.parent, "DISQUE_CERTIFICATES": CERTIFICATES}
@@ -293,6 +220,8 @@ def report(release, module, cases, output):
     for status, name in cases:
         if status == "not ok" and name in reasons:
             print(f"excluded {release}: {name}: {reasons[name]}")
+        elif status == "skip" and name.endswith(USES_PRIVATE_NAMES):
+            print(f"excluded {release}: {name}")
         else:
             print(f"{status} {release}: {name}")
     for name in expected.keys() - failed:
@@ -319,8 +248,11 @@ def main():
         else:
             if options.module.suffix == ".js":
                 reformat(old, options.module)
+            names = tests_to_run(old, options.module) or []
+            # The formatted tests served only the comparison.
+            unpack(options.release, old)
             add_node_package(old, options.node_package.resolve())
-            report(options.release, options.module, *run(options.release, old, options.module))
+            report(options.release, options.module, *run(old, options.module, names))
 
 
 if __name__ == "__main__":
