@@ -11,8 +11,8 @@ use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
 use self::Phase::{
-    AwaitingFanOut, AwaitingMembers, BackingOff, Delayed, Ended, HandingOff, Leased, LeasedAtMostOnce,
-    Prepared, Queued, Replicating, Reserved, Standby, Suspended,
+    AwaitingFanOut, AwaitingJobs, BackingOff, Delayed, Ended, HandingOff, Leased, LeasedAtMostOnce, Prepared,
+    Queued, Replicating, Reserved, Standby, Suspended,
 };
 use crate::net::{Net, NodeNumber};
 use crate::support::{HOUR, cluster, each, pairs, values};
@@ -31,7 +31,7 @@ enum Phase {
     HandingOff,
     Prepared,
     AwaitingFanOut,
-    AwaitingMembers,
+    AwaitingJobs,
     Reserved,
 }
 
@@ -48,7 +48,7 @@ const PHASES: [Phase; 14] = [
     HandingOff,
     Prepared,
     AwaitingFanOut,
-    AwaitingMembers,
+    AwaitingJobs,
     Reserved,
 ];
 
@@ -84,14 +84,14 @@ impl Case {
             Replicating => lose(&mut net, |message| message.name() == "REPLJOB"),
             AwaitingFanOut => _ = net.call_ok(0, "QBIND q next"),
             // The job leaves a dead letter if it expires.
-            AwaitingMembers => _ = net.call_ok(0, "QCONF SET q dead-ttl 1s"),
+            AwaitingJobs => _ = net.call_ok(0, "QCONF SET q dead-ttl 1s"),
             Reserved => {
                 net.set_short_of_memory(0, true);
                 lose(&mut net, |message| matches!(message, Message::Notice { notice: Notice::GotJob, .. }));
             }
             _ => {}
         }
-        let member = (phase == AwaitingMembers).then(|| net.add_job(0, "ADDJOB member x 1000 TTL 1h"));
+        let member = (phase == AwaitingJobs).then(|| net.add_job(0, "ADDJOB member x 1000 TTL 1h"));
         let after = member.as_ref().map_or(String::new(), |member| format!(" AFTER 1 {member}"));
         let options = match phase {
             LeasedAtMostOnce | Reserved => "REPLICATE 1 RETRY 0",
@@ -126,7 +126,7 @@ impl Case {
             Leased | LeasedAtMostOnce => &["GETJOB LEASE 6 FROM q"],
             BackingOff => &["GETJOB FROM q", "NACK % DELAY 6"],
             Suspended => &["PAUSE q in bcast"],
-            Replicating | Queued | Standby | Delayed | Prepared | AwaitingFanOut | AwaitingMembers
+            Replicating | Queued | Standby | Delayed | Prepared | AwaitingFanOut | AwaitingJobs
             | Reserved => &[],
         };
         commands.iter().for_each(|command| _ = net.call_ok(0, &command.replace('%', &job)));
@@ -144,7 +144,7 @@ impl Case {
     /// Removes what keeps the job in its phase.
     fn release(&mut self) {
         let net = &mut self.net;
-        if matches!(self.phase, Suspended | Prepared | AwaitingMembers) {
+        if matches!(self.phase, Suspended | Prepared | AwaitingJobs) {
             assert_eq!(QUEUES.map(|queue| net.waiting(queue).len()), [0, 0], "queued too early");
         }
         net.lose = None;
@@ -196,7 +196,7 @@ impl Case {
         match self.phase {
             Ended | LeasedAtMostOnce => 0..=0,
             Replicating | Queued | Leased | Standby | Delayed | BackingOff | Suspended | HandingOff
-            | Prepared | AwaitingFanOut | AwaitingMembers | Reserved => 1..=1,
+            | Prepared | AwaitingFanOut | AwaitingJobs | Reserved => 1..=1,
         }
     }
 
@@ -309,7 +309,11 @@ fn a_pause_holds_a_job_in_any_phase_and_loses_none() {
         let mut case = Case::new(phase);
         case.release();
         let set = |net: &mut Net, state| {
-            QUEUES.map(|queue| net.call_ok(1, &format!("PAUSE {queue} {state} bcast")))
+            // The output of a topic cannot be paused by itself.
+            let is_topic = |queue| phase == AwaitingFanOut && queue == "q" && state == "out";
+            for queue in QUEUES.into_iter().filter(|queue| !is_topic(*queue)) {
+                net.call_ok(1, &format!("PAUSE {queue} {state} bcast"));
+            }
         };
         set(&mut case.net, pause);
         case.net.run(Millis(8000));
