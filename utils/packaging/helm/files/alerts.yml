@@ -261,7 +261,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The outbox of {{ $labels.job }} has had an unsent row, or could not be read, for {{ $value | humanizeDuration }}."
-          description: "Committed tasks are not running. The workers' log lines with disque_outbox say why, and so does the table's column error."
+          description: "Committed tasks are not running. The workers' log says why, and so does the table's column error."
 
       - alert: DisqueQueueGrows
         expr: >
