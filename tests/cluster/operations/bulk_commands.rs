@@ -117,6 +117,17 @@ fn a_queue_with_exactly_the_name_of_a_prefix_is_meant_whichever_node_has_it() {
 }
 
 #[test]
+fn a_repeated_command_for_a_queue_with_the_name_of_a_prefix_reaches_no_other_queue() {
+    let mut net = cluster_with_customers();
+    net.add_job(0, "ADDJOB api.* x 0 REPLICATE 1 DELAY 900");
+    assert_eq!(net.call(2, "CANCEL IN api.* STATE delayed"), ":1");
+    assert_eq!(net.call(2, "CANCEL IN api.* STATE delayed"), ":0");
+    net.freeze(0);
+    let answer = net.call_within(2, "CANCEL IN api.* STATE delayed", Millis(10_000));
+    assert!(answer.starts_with("-PARTIAL 0 "), "{answer}");
+}
+
+#[test]
 fn a_prefix_is_refused_beside_a_node_that_takes_it_for_a_name() {
     let mut net = cluster_with_customers();
     // Releases up to 0.10.0 never say that they have no queue of that name.

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use super::error_group::GroupSearch;
 use super::moving::{self, MOST_IN_TRANSIT};
-use super::names::{self, Meaning, NameReports};
+use super::names::{self, KnownQueues, Meaning, NameReports};
 use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::internal::Message;
 use crate::engine::api::reply::PartialCause;
@@ -145,6 +145,7 @@ pub(crate) struct BulkOperations {
     turns: Turns,
     /// The operations that are about to run again for a prefix.
     for_prefixes: Vec<Start>,
+    known_queues: KnownQueues,
 }
 
 impl BulkOperations {
@@ -429,7 +430,11 @@ impl BulkOperations {
             0 => tally.omission.map(Omission::cause),
             _ => Some(PartialCause::Unanswered(missing)),
         };
-        let reply = match maybe_prefix.map(|pending| (pending.2.meaning(tally.jobs), *pending)) {
+        let mut meaning_of = |(call, _, reports): &(BulkCall, _, NameReports)| {
+            let name = call.search.queue.as_deref().unwrap_or_default();
+            self.known_queues.meaning(name, reports.meaning(tally.jobs), local.store.now)
+        };
+        let reply = match maybe_prefix.map(|pending| (meaning_of(&pending), *pending)) {
             Some((Meaning::Prefix, (mut call, deadline, reports))) if deadline > local.store.now => {
                 call.search.mode = Mode::Prefix;
                 self.for_prefixes.push((call, user, deadline, reports.without_queue));

@@ -4,9 +4,16 @@
 //! every release understands it, and each node reports if it has no such queue. If all that answer report so, it runs
 //! again for the prefix. Nodes before 0.11.0 report nothing, and so never get a prefix.
 
+use std::collections::BTreeMap;
+
 use crate::engine::store::Store;
 use crate::engine::store::derived::DEAD_SUFFIX;
-use crate::types::NodeSet;
+use crate::types::{Millis, NodeSet, UnixMillis};
+
+/// How long a name stays that of one queue after the queue was last found.
+const RETENTION: Millis = Millis(24 * 3_600_000);
+const MAX_KNOWN_QUEUES: usize = 1000;
+const MAX_KNOWN_NAME_LEN: usize = 1024;
 
 /// Whether this node has jobs or dead letters of the queue `name`, or had any since the queue was last retired. Workers
 /// that only wait for the name do not count.
@@ -44,5 +51,25 @@ impl NameReports {
         } else {
             Meaning::Unknown
         }
+    }
+}
+
+/// The names that have turned out to be queues, each with the time until which that counts.
+///
+/// A command may remove the last trace of its queue, or the queue's only node may fall silent. The repetition of that
+/// command must not reach other queues.
+#[derive(Debug, Default)]
+pub(super) struct KnownQueues(BTreeMap<Box<[u8]>, UnixMillis>);
+
+impl KnownQueues {
+    /// Returns the meaning of a name for which the nodes' reports say `reported`.
+    pub(super) fn meaning(&mut self, name: &[u8], reported: Meaning, now: UnixMillis) -> Meaning {
+        self.0.retain(|_, until| *until > now);
+        let is_known = self.0.contains_key(name);
+        let has_room = self.0.len() < MAX_KNOWN_QUEUES && name.len() <= MAX_KNOWN_NAME_LEN;
+        if reported == Meaning::Queue && (is_known || has_room) {
+            self.0.insert(name.into(), now + RETENTION);
+        }
+        if is_known { Meaning::Queue } else { reported }
     }
 }
