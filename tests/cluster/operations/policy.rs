@@ -186,3 +186,14 @@ fn an_exemption_ends_with_its_pause_on_all_nodes() {
         );
     }
 }
+
+#[test]
+fn a_topic_that_has_jobs_from_before_its_binding_can_be_paused_at_any_holder() {
+    let mut net = Net::cluster(3);
+    net.add_job(0, "ADDJOB orders early 0");
+    net.call_ok(0, "QBIND orders invoices");
+    assert!(net.try_fetch(0, "FROM orders").is_some());
+    for place in 0..3 {
+        assert_eq!(net.call(place, "PAUSE orders out bcast"), "+out");
+    }
+}

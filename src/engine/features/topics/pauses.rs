@@ -7,25 +7,39 @@ use std::collections::BTreeSet;
 
 use crate::engine::api::request::{QConf, QueueRequest};
 use crate::engine::api::{PauseState, PolicyField, Reply};
-use crate::engine::store::Store;
+use crate::engine::store::derived::derived_suffix;
+use crate::engine::store::{Job, Phase, Store};
+use crate::types::extras::TARGETS;
 
 /// Returns the refusal of a request that pauses only the output of topics. It has their bound queues.
 pub(crate) fn refusal_of(store: &Store, request: &QueueRequest<'_>) -> Option<Reply> {
     let name = name_with_paused_output(request)?;
     let policies = &store.queues.policies;
-    if !policies.policy_of(name).is_topic() {
+    // The binding of a prefix skips dead-letter queues.
+    let policy = policies.policy_of(name);
+    if !policy.is_topic() || (derived_suffix(name).is_some() && !policy.has_own_bindings()) {
         return None;
     }
     // A topic delivers jobs itself if it is bound to another topic, or has jobs from before its first binding.
     let is_named =
         |queue: &[u8]| name.strip_suffix(b"*").map_or(queue == name, |start| queue.starts_with(start));
-    let has_waiting_jobs = |id| store.queues.queue(id).is_some_and(|queue| !queue.is_empty());
-    if policies.bound_queues().any(is_named) || store.queues.matching(name).into_iter().any(has_waiting_jobs)
-    {
+    if policies.bound_queues().any(is_named) || has_own_jobs(store, name) {
         return None;
     }
     let bound: BTreeSet<&[u8]> = policies.bindings(name).flat_map(|bindings| bindings.queues()).collect();
     Some(Reply::IsTopic(bound.into_iter().map(Box::from).collect()))
+}
+
+/// Whether this node holds a job that a queue with this name or prefix would deliver itself, now or later.
+fn has_own_jobs(store: &Store, name: &[u8]) -> bool {
+    let named = store.queues.matching(name).into_iter().chain(store.queues.find(name));
+    let queues = BTreeSet::from_iter(named.filter(|id| store.queues.has_jobs(*id)));
+    let is_own = |job: &Job| {
+        queues.contains(&job.queue)
+            && job.phase != Phase::Ended
+            && store.jobs.extras(job).get(TARGETS).is_none()
+    };
+    !queues.is_empty() && store.jobs.iter().any(|(_, job)| is_own(job))
 }
 
 /// Returns the name whose output the request pauses, unless it also pauses the input.
