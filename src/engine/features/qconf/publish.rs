@@ -16,8 +16,14 @@ pub(super) const ROWS: usize = 200;
 
 /// Sets or deletes fields for a name. If that ends the pause of a prefix, it also ends the exemptions that were made
 /// during the pause.
-pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+pub(crate) fn change_policy(local: &mut Local, name: &[u8], mut values: Vec<FieldValue>, out: &mut Effects) {
     let pause = PolicyField::Pause.name().as_bytes();
+    // A new stamp would make an earlier exemption count as made during the pause.
+    let is_repeated = |(field, value): &FieldValue| {
+        let resumes = **field == *pause && value.as_deref() == Some(PauseState::NONE.word().as_bytes());
+        resumes && local.store.queues.policies.is_exempt(name)
+    };
+    values.retain(|value| !is_repeated(value));
     let changes_pause = values.iter().any(|(field, _)| **field == *pause);
     let exemptions =
         if changes_pause { local.store.queues.policies.exemptions_from(name) } else { Vec::new() };

@@ -20,6 +20,14 @@ impl PolicyMap {
         })
     }
 
+    /// Whether a prefix of `name` is paused, and `name` is resumed on all nodes, this one included.
+    pub(crate) fn is_exempt(&self, name: &[u8]) -> bool {
+        let resumed = Some(PauseState::NONE.word().as_bytes());
+        self.register(name, PAUSE).is_some_and(|own| own.value.as_deref() == resumed)
+            && self.inherited(name).pause != PauseState::NONE
+            && self.policy_of(name).pause == PauseState::NONE
+    }
+
     /// Removes this node's own exemptions below the prefix `name`, as far as no pause covers them any more.
     pub(crate) fn drop_unneeded_local_exemptions(&mut self, name: &[u8]) {
         for exempted in self.names_below(name, |entry| entry.local_pause == Some(PauseState::NONE)) {
