@@ -5,12 +5,13 @@
 use super::batch_parts::BatchParts;
 use super::bootstrap::Bootstrap;
 use super::outcome_transfer::OutcomeTransfer;
+use super::pending::Requester;
 use super::pipelines::Pipelines;
 use super::repair::Repairs;
 use super::resync::Resync;
 use super::sequence::Sequencer;
 use super::{Replicator, handoff};
-use crate::engine::api::Effects;
+use crate::engine::api::{Effects, Refusal};
 use crate::engine::cluster::references::NodeReferences;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Lifecycle, QueueId, WaitsFor};
@@ -79,6 +80,21 @@ impl Replicator {
                 self.sequencer = Sequencer::default();
             }
             Lifecycle::CatchingUp(_) | Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
+        }
+    }
+
+    /// Answers NOREPL to the adds that still wait for replicas when this node stops, and withdraws their replicas. A
+    /// producer that gets no answer would add the jobs a second time.
+    pub(crate) fn refuse_open_adds(&mut self, local: &mut Local, out: &mut Effects) {
+        let ids = Vec::from_iter(self.pending.jobs().into_iter().map(|index| local.store.jobs[index].id));
+        for id in ids {
+            // The refusal of a batch removes all its jobs.
+            if let Some(index) = local.store.jobs.find(&id)
+                && local.store.jobs[index].phase == Phase::Replicating
+                && matches!(self.pending.of(index).requester, Requester::Client(_) | Requester::Batch(_))
+            {
+                self.fail_replication(local, index, Refusal::NotReplicated, out);
+            }
         }
     }
 

@@ -258,6 +258,7 @@ impl Engine {
             }
             Control::Shutdown => {
                 self.local.save_policies(out);
+                self.replicator.refuse_open_adds(&mut self.local, out);
                 ownership::announce_stop(&mut self.local, out)
             }
             Control::Stalled(time) => {

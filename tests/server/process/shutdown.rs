@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use disque::resp::Value;
 
-use crate::clusters::join;
+use crate::clusters::{join, start_cluster};
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{
-    Errno, PROGRAM, answers, freeze, info, launch, launch_piped, let_pass, signal, strerror, text,
-    wait_blocked, wait_until, words,
+    Errno, PROGRAM, answers, freeze, info, info_number, launch, launch_piped, let_pass, signal, strerror,
+    text, wait_blocked, wait_until, words,
 };
 
 #[test]
@@ -240,14 +240,23 @@ fn a_stopping_node_answers_the_add_that_it_replicates_and_takes_no_new_one() {
 }
 
 #[test]
-fn an_add_that_waits_for_a_frozen_node_does_not_keep_a_node_from_stopping() {
-    let dirs = [Scratch::new(), Scratch::new()];
-    let [mut node, peer] = pair(&dirs);
-    let (mut producer, _frozen) = (node.connect(), freeze(&peer));
-    producer.send(&words("ADDJOB q x 0 REPLICATE 2"));
-    wait_blocked(&mut node.connect(), 1);
+fn an_add_that_waits_for_a_frozen_node_is_refused_and_withdrawn_when_its_node_stops() {
+    let [mut node, healthy, peer] = start_cluster(&[]);
+    let _frozen = freeze(&peer);
+    let adds = ["ADDJOB q x 0 REPLICATE 3", "ADDJOBS q 0 REPLICATE 3 BODIES a b"];
+    let producers = adds.map(|add| {
+        let mut producer = node.connect();
+        producer.send(&words(add));
+        producer
+    });
+    let mut operator = healthy.connect();
+    wait_until("the healthy node has the replicas", || info_number(&mut operator, "registered_jobs") == 3);
     signal(&node, "TERM");
     assert_eq!(node.wait(), Some(0));
+    for mut producer in producers {
+        assert!(text(&producer.reply()).starts_with("NOREPL"));
+    }
+    wait_until("they are withdrawn", || info_number(&mut operator, "registered_jobs") == 0);
 }
 
 #[test]
