@@ -229,6 +229,7 @@ impl std::error::Error for NodesConfError {}
 impl NodesConf {
     /// Parses the text of `nodes.conf`. Skips blank lines and, like RC1, unknown or malformed `vars` entries.
     pub fn parse(text: &[u8]) -> Result<NodesConf, NodesConfError> {
+        let is_cut_off = !text.ends_with(b"\n");
         let text = crate::types::text::normalize(text).map_err(|_| NodesConfError::NotText)?;
         let text = std::str::from_utf8(&text).map_err(|_| NodesConfError::NotText)?;
         let mut conf = NodesConf::default();
@@ -236,7 +237,7 @@ impl NodesConf {
         // Becomes `Some` at the line `CHANGES_FOLLOW`. From there on, a crash may have torn a line.
         let mut changes: Option<Vec<PolicyRow>> = None;
         let mut rows = RowReader::default();
-        let unterminated_line = (!text.ends_with('\n')).then(|| text.lines().count());
+        let unterminated_line = is_cut_off.then(|| text.lines().count());
         for (number, line) in (1..).zip(text.lines()) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             match (words.first(), &mut changes) {
