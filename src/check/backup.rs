@@ -231,7 +231,7 @@ fn open(dir: &Path, names: &Names) -> io::Result<Result<Vec<Source>, String>> {
         if let Some(marker) =
             chain.as_ref().ok().and_then(|chain| names.find_marker(Marker::Stale, &listed, chain))
         {
-            let remedy = "Turn it on again, or run BGREWRITEAOF. To copy the old jobs anyway, delete";
+            let remedy = "Turn it on again. To copy the old jobs anyway, delete";
             return Ok(Err(format!("{STALE}. {remedy} {}", path_text(&dir.join(marker)))));
         }
         let opened = chain.as_ref().map(|chain| {

@@ -183,7 +183,7 @@ impl Server {
 
     fn switch_aof(&mut self, changed: &Configuration) -> Result<(), SetError> {
         if !changed.appendonly {
-            self.storage.mark_as_stale(changed);
+            self.storage.watch_for_changes(&self.engine, changed);
             self.turn_off_aof();
             return Ok(());
         }

@@ -346,6 +346,7 @@ impl Server {
         }
         self.storage.measure_disk(&mut self.engine, self.reactor.now());
         self.storage.check_format(&self.engine, &self.config);
+        self.storage.mark_if_stale(&self.engine);
         // Handle a due rewrite now, because the loop does not sleep while one is due.
         if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());

@@ -166,7 +166,10 @@ fn a_backup_and_a_restart_say_that_the_aof_was_turned_off() {
     let mut client = server.connect();
     let ids = add(&mut client, "q", 0..10, "");
     assert_eq!(client.run("CONFIG SET appendonly no"), Value::ok());
+    assert!(succeed(dir.path(), "--backup unchanged disque.aof").contains("10 jobs"));
     client.run(&format!("ACKJOB {}", ids.join(" ")));
+    // The reply may leave before the end of its iteration.
+    client.run("PING");
     assert_fails(dir.path(), BACKUP, "the AOF is stale");
     assert!(succeed(dir.path(), "disque.aof").contains("WARNING: the AOF is stale"));
     succeed(dir.path(), "--to-rc1 old disque.aof");

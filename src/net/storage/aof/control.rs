@@ -15,7 +15,7 @@ use crate::engine::internal::Engine;
 use crate::engine::{Persistence, Walk};
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
-use crate::types::UnixMillis;
+use crate::types::{Ended, UnixMillis};
 
 /// How many job slots are visited between two writes of a synchronous rewrite.
 const BATCH_SLOTS: usize = 4096;
@@ -97,7 +97,7 @@ impl Storage {
         self.spill.open(self.aof_location(engine, config)?, engine, waker)?;
         let mut file = OpenFile::turn_on(config, self.aof_location(engine, config)?, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
-        self.aof.file = Some(Box::new(file));
+        (self.aof.file, self.aof.turned_off) = (Some(Box::new(file)), None);
         Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
     }
 
@@ -126,11 +126,20 @@ impl Storage {
         Ok((files, names, lock))
     }
 
-    /// Records in the directory that the AOF will lack all further changes. Call this before CONFIG SET turns it off. A
-    /// failure is only logged, because a broken disk is a reason to turn the AOF off.
-    pub(in crate::net) fn mark_as_stale(&self, config: &Configuration) {
-        let Some(file) = self.aof.file.as_ref().filter(|file| !file.once) else { return };
-        if let Err(error) = create_marker(&mut file.space.files().clone(), &names(config), Marker::Stale) {
+    /// Remembers the jobs that the AOF has. Call this before CONFIG SET turns it off.
+    pub(in crate::net) fn watch_for_changes(&mut self, engine: &Engine, config: &Configuration) {
+        if let Some(file) = self.aof.file.as_ref().filter(|file| !file.once) {
+            let (files, names) = (file.space.files().clone(), names(config));
+            self.aof.turned_off = Some(Box::new(TurnedOff { files, names, jobs: job_totals(engine) }));
+        }
+    }
+
+    /// Marks an AOF that was turned off as stale, once a job has been added or has ended. Until then, it may still be
+    /// backed up. A failure is only logged, because a broken disk is a reason to turn the AOF off.
+    pub(in crate::net) fn mark_if_stale(&mut self, engine: &Engine) {
+        if let Some(mut off) = self.aof.turned_off.take_if(|off| off.jobs != job_totals(engine))
+            && let Err(error) = create_marker(&mut off.files, &off.names, Marker::Stale)
+        {
             tracing::error!(%error, "the append-only file cannot be marked as stale");
         }
     }
@@ -218,6 +227,18 @@ impl Storage {
             file.set_policy(policy);
         }
     }
+}
+
+/// An AOF that was turned off, and still has all jobs.
+pub(super) struct TurnedOff {
+    files: OsFiles,
+    names: Names,
+    jobs: (usize, Ended),
+}
+
+/// Returns numbers that change when a job is added or ends.
+fn job_totals(engine: &Engine) -> (usize, Ended) {
+    (engine.job_count(), engine.ended())
 }
 
 /// Durably creates a marker with the number of the next log.

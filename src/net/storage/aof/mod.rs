@@ -64,6 +64,7 @@ pub(crate) struct Aof {
     wall_ahead: i64,
     /// The files that this process has loaded or written, in the state in which it left them.
     known: unloaded::Records,
+    turned_off: Option<Box<control::TurnedOff>>,
 }
 
 /// An AOF that is open for writing.
