@@ -207,7 +207,8 @@ fn read_and_copy_segments(
     }
 }
 
-const DAMAGED_SOURCE: &str = "The node's files are damaged. Run BGREWRITEAOF on it, and make another backup.";
+const DAMAGED_SOURCE: &str = "The node's files are damaged. Run BGREWRITEAOF on it, and make another backup. A job \
+     whose spilled body is damaged must end first.";
 
 const RELATIVE_DIR: &str = "\nIf the configuration has a relative dir or none, run this in the server's working directory, or \
      name the AOF as well";
@@ -268,6 +269,11 @@ fn with_sizes(files: Vec<(String, File)>) -> io::Result<Vec<Source>> {
 fn conclude(mut report: Report, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     for tail in std::mem::take(&mut report.found.tails) {
         truncate(&dir.join(&tail.file), tail.at)?;
+        let (file, len) = (&tail.file, bytes(tail.len));
+        print_line(
+            terminal,
+            &format!("WARNING: {file}: left out its last {len}, which are not a whole record"),
+        )?;
     }
     print_line(terminal, &report.text())?;
     Ok(if report.is_valid() { VALID } else { INVALID })
