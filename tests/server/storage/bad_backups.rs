@@ -105,7 +105,7 @@ fn commands_that_meet_a_full_disk_give_its_space_back() {
 }
 
 #[test]
-fn the_cron_line_of_the_manual_recovers_from_a_full_disk_and_keeps_the_newest_backup() {
+fn the_cron_line_of_the_manual_recovers_from_a_full_disk_and_keeps_the_latest_successful_backup() {
     let Some(disk) = SmallDisk::mount("3m") else { return };
     let dir = Scratch::new();
     let server = start(dir.path(), "");
@@ -129,15 +129,19 @@ fn the_cron_line_of_the_manual_recovers_from_a_full_disk_and_keeps_the_newest_ba
     old.iter().for_each(|name| {
         _ = succeed(dir.path(), &format!("--backup {}/{name} disque.aof", disk.path().display()))
     });
-    assert_eq!((run(), names_in(disk.path())), (Some(1), old.map(String::from).to_vec()), "both are recent");
+    // As if the second had failed, and had kept its copy of damaged files.
+    std::os::unix::fs::symlink(old[0], disk.path().join("latest")).unwrap();
+    assert_eq!(run(), Some(1), "both are recent");
+    assert_eq!(names_in(disk.path()), [old[0], old[1], "latest"]);
     for name in old {
         let time = SystemTime::now() - Duration::from_secs(3 * DAY as u64);
         fs::File::open(disk.path().join(name)).unwrap().set_modified(time).unwrap();
     }
     assert_eq!(run(), Some(0));
     let left = names_in(disk.path());
-    assert!(left.len() == 2 && left[0] == old[1], "{left:?}");
-    assert!(succeed(disk.path(), &format!("--verify {}", left[1])).contains("1000 jobs"));
+    assert!(left.len() == 3 && left[0] == old[0] && left[1] != old[1], "{left:?}");
+    assert_eq!(fs::read_link(disk.path().join("latest")).unwrap().to_str(), Some(&*left[1]));
+    assert!(succeed(disk.path(), "--verify latest").contains("1000 jobs"));
 }
 
 #[test]
