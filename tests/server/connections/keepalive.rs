@@ -5,12 +5,17 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{Connection, Server, run_again, runs_again, skip_without};
-use crate::tools::{bodies, let_pass, wait_blocked, wait_within};
+use crate::support::{Connection, Scratch, Server, run_again, runs_again, skip_without};
+use crate::tools::{bodies, launch, let_pass, wait_blocked, wait_within, words};
+
+const JOBS: usize = 16;
 
 /// With `tcp-keepalive 1`, a peer may be silent for four seconds.
-const OPTIONS: [&str; 4] = ["--tcp-keepalive", "1", "--logfile", "log"];
-const JOBS: usize = 16;
+fn start(dir: &Scratch) -> Server {
+    launch(dir.path(), |port| {
+        words(&format!("--port {port} --bind 127.0.0.1 --tcp-keepalive 1 --logfile log"))
+    })
+}
 
 /// Returns a worker that has asked for more than its socket holds.
 fn overfed_worker(server: &Server) -> Connection {
@@ -24,7 +29,8 @@ fn overfed_worker(server: &Server) -> Connection {
 
 #[test]
 fn a_worker_that_reads_nothing_for_a_while_keeps_its_connection_and_its_jobs() {
-    let server = Server::start(&OPTIONS);
+    let dir = Scratch::new();
+    let server = start(&dir);
     let mut worker = overfed_worker(&server);
     let_pass(Duration::from_secs(7));
     (0..JOBS).for_each(|_| assert_eq!(bodies(&worker.reply()).len(), 1));
@@ -47,7 +53,8 @@ fn clients_whose_machine_vanishes_with_output_on_its_way_are_closed() {
         |state| assert!(Command::new("ip").args(["link", "set", "lo", state]).status().unwrap().success());
     set_link("up");
     for has_closed_window in [false, true] {
-        let server = Server::start(&OPTIONS);
+        let dir = Scratch::new();
+        let server = start(&dir);
         let mut worker = if has_closed_window { overfed_worker(&server) } else { server.connect() };
         if has_closed_window {
             worker.stream.peek(&mut [0]).unwrap();
@@ -57,7 +64,7 @@ fn clients_whose_machine_vanishes_with_output_on_its_way_are_closed() {
         }
         set_link("down");
         wait_within(Duration::from_secs(60), "the client is closed", || {
-            fs::read_to_string(server.dir.path().join("log")).unwrap().contains("its machine does not answer")
+            fs::read_to_string(dir.path().join("log")).unwrap().contains("its machine does not answer")
         });
         set_link("up");
     }
