@@ -115,10 +115,12 @@ impl Usage {
     /// half of the margin.
     pub(super) fn budget(&self, level: Level) -> DiskBudget {
         let needed = self.log_allowance().saturating_add(self.jobs.base) - FOR_WORKERS.of(self.margin());
+        // A running rewrite may hold both a job and its later outcome, so a low disk keeps a share of the outcomes too.
+        let protected = if level == Level::Low { self.jobs.base } else { self.unfinished() };
         DiskBudget {
             is_low: level == Level::Low,
             left: self.disk.free.saturating_sub(needed),
-            for_successors: SUCCESSORS.of(self.unfinished()),
+            for_successors: SUCCESSORS.of(protected),
         }
     }
 
