@@ -174,7 +174,7 @@ fn the_queues_of_a_prefix_share_one_series() {
     connection.run("PAUSE sync/a out");
     assert_eq!(samples("disque_queue_paused{queue=\"sync/*\","), ["direction=in} 0", "direction=out} 1"]);
     connection.send(&["CONFIG", "SET", "http-metrics-prefixes", ""]);
-    connection.reply();
+    assert_eq!(connection.reply(), disque::resp::Value::ok());
     assert_eq!(samples("disque_queue_jobs{queue=").len(), 5);
 }
 

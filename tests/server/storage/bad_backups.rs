@@ -53,7 +53,7 @@ fn the_time_in_a_backup_does_not_count_towards_the_limits_of_working() {
         succeed(old.path(), &format!("--restore backup {} --extend-ttl", new.path().display()));
         if !keeps_id {
             let table = fs::read_to_string(new.path().join("nodes.conf")).unwrap();
-            fs::write(new.path().join("nodes.conf"), table.replace(&table[..40], &"a".repeat(40))).unwrap();
+            fs::write(new.path().join("nodes.conf"), "a".repeat(40) + &table[40..]).unwrap();
         }
         set_clock(new.path(), 0);
         let server = start_with_fake_clock(new.path(), "");
