@@ -15,9 +15,12 @@ use crate::types::extras::TARGETS;
 pub(crate) fn refusal_of(store: &Store, request: &QueueRequest<'_>) -> Option<Reply> {
     let name = name_with_paused_output(request)?;
     let policies = &store.queues.policies;
-    // The binding of a prefix skips dead-letter queues.
     let policy = policies.policy_of(name);
-    if !policy.is_topic() || (derived_suffix(name).is_some() && !policy.has_own_bindings()) {
+    // The request also resumes a paused input. The binding of a prefix skips dead-letter queues.
+    if !policy.is_topic()
+        || policy.pause.input
+        || (derived_suffix(name).is_some() && !policy.has_own_bindings())
+    {
         return None;
     }
     // A topic delivers jobs itself if it is bound to another topic, or has jobs from before its first binding.
