@@ -340,9 +340,10 @@ impl Generator {
         if session.command.words().any(|word| word == "PREPARED") {
             // The producer of a prepared job stays silent, rolls back, commits, or commits twice.
             let answers: [&[&str]; 5] =
-                [&[], &["CANCEL"], &["ENQUEUE"], &["ENQUEUE"], &["ENQUEUE", "ENQUEUE"]];
+                [&[], &["CANCEL"], &["ENQUEUE"], &["ENQUEUE PREPARED"], &["ENQUEUE", "ENQUEUE PREPARED"]];
             for answer in self.rng.pick(&answers) {
-                let next = self.follow_up(Command::of(&format!("{answer} $job")), 4000, 200);
+                let (name, option) = answer.split_once(' ').unwrap_or((answer, ""));
+                let next = self.follow_up(Command::of(format!("{name} $job {option}").trim_end()), 4000, 200);
                 session.follow_ups.push(next);
             }
         } else if self.rng.permille(300)
