@@ -130,7 +130,10 @@ impl Configuration {
         if parameter.change() == Change::AtStart {
             return Err(SetError::NeedsRestart { name: text(name) });
         }
-        let words: Vec<&[u8]> = if parameter.takes_many_words() {
+        let clears_prefixes = parameter == Setting::HttpMetricsPrefixes && value.trim_ascii().is_empty();
+        let words: Vec<&[u8]> = if clears_prefixes {
+            vec![b""]
+        } else if parameter.takes_many_words() {
             value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect()
         } else {
             vec![value]
