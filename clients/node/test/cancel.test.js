@@ -10,9 +10,10 @@ import { client } from './setup.js';
 test('every node reports a cancellation as one', { timeout: 120_000 }, async (t) => {
   const clients = (await cluster(t, 5)).map(({ address }) => client(t, address));
   const [own, ...others] = clients.map((disque) => disque.task('q'));
+  const unkept = clients.slice(1).map((disque) => disque.task('q', { keep: 0 }));
 
   await t.test('also of a job that leaves no outcome, and only once', async () => {
-    for (const [n, other] of others.entries()) {
+    for (const [n, other] of unkept.entries()) {
       const { id } = await own.enqueue(null, { replicate: 1, key: `k${n}`, keep: 0 });
       assert.equal(await other.handle(id).cancel(), true);
       await eventually(async () => (await clients[0].length('q')) === 0, 'its holder has ended it');
@@ -23,7 +24,7 @@ test('every node reports a cancellation as one', { timeout: 120_000 }, async (t)
   await t.test('but not of a job that has succeeded', async () => {
     const { id } = await own.enqueue(null, { replicate: 1, key: 'done', keep: 0 });
     await clients[0].command('ACKJOB', id);
-    assert.equal(await others[0].handle(id).cancel(), false);
+    assert.equal(await unkept[0].handle(id).cancel(), false);
   });
 
   await t.test('while the node still passes the cancellation on', async (t) => {
@@ -42,10 +43,18 @@ test('every node reports a cancellation as one', { timeout: 120_000 }, async (t)
   });
 });
 
+test('a cancellation frees its key for a call that does not await it', async (t) => {
+  const [node] = await cluster(t, 1);
+  const task = client(t, node.address).task('q');
+  const first = await task.enqueue(1, { key: 'k' });
+  const [, second] = await Promise.all([task.handle(first.id).cancel(), task.enqueue(2, { key: 'k' })]);
+  assert.equal((await second.status()).state, 'waiting');
+});
+
 test('a silent holder does not keep a cancellation from being sent', { timeout: 120_000 }, async (t) => {
   const [holder, other] = await cluster(t, 2);
   const handle = await client(t, holder.address).task('q').enqueue(null, { replicate: 1 });
-  const task = client(t, other.address).task('q', { enqueueTimeout: 200 });
+  const task = client(t, other.address).task('q', { enqueueTimeout: 200, keep: 0 });
   await eventually(
     async () =>
       (

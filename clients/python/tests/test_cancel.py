@@ -2,8 +2,10 @@
 
 import contextlib
 import signal
+from unittest import mock
 
 from disque import DisqueError, Worker
+from disque._client import _status
 from servers import cluster, eventually
 from support import ServerTest
 
@@ -17,7 +19,7 @@ class WithoutReplica(ServerTest):
 
     def test_a_job_that_leaves_no_outcome_counts_as_cancelled_once(self):
         for number, other in enumerate(self.others):
-            handle = other.handle(self.own.using(key=f"k{number}", keep=0).enqueue(1).id)
+            handle = other.using(keep=0).handle(self.own.using(key=f"k{number}", keep=0).enqueue(1).id)
             self.assertTrue(handle.cancel())
             eventually(lambda: self.nodes[0].has_done("q"), "its holder has ended it")
             self.assertFalse(handle.cancel())
@@ -25,13 +27,19 @@ class WithoutReplica(ServerTest):
     def test_a_job_that_has_succeeded_does_not(self):
         id = self.own.using(key="done", keep=0).enqueue(1).id
         self.client(self.nodes[0]).ack(id)
-        self.assertFalse(self.others[0].handle(id).cancel())
+        self.assertFalse(self.others[0].using(keep=0).handle(id).cancel())
+
+    def test_a_job_that_is_kept_gets_no_look_before_its_cancellation(self):
+        handle = self.own.enqueue(1)
+        with mock.patch.object(_status, "show", wraps=_status.show) as show:
+            self.assertTrue(handle.cancel())
+        show.assert_not_called()
 
     def test_a_silent_holder_does_not_keep_a_cancellation_from_being_sent(self):
         handle = self.own.enqueue(1)
         self.assertEqual(self.others[0].handle(handle.id).status().state, "waiting")
         self.nodes[0].process.send_signal(signal.SIGSTOP)
         with contextlib.suppress(DisqueError):
-            self.others[0].using(enqueue_timeout=0.2).handle(handle.id).cancel()
+            self.others[0].using(enqueue_timeout=0.2, keep=0).handle(handle.id).cancel()
         self.nodes[0].process.send_signal(signal.SIGCONT)
         eventually(lambda: handle.status().state == "cancelled", "it is cancelled")

@@ -53,15 +53,17 @@ const isPlaceholder = ({ state, queue }) => state === 'acked' && queue === null;
 class TaskHandle {
   #disque;
   #enqueueTimeout;
+  #isKept;
 
   /**
    * @param {import('../client.js').Disque} disque
    * @param {string} queue
    * @param {string} id
-   * @param {number | null} [enqueueTimeout] That of its task, which also limits the handle's calls.
+   * @param {{ timeout?: number | null, keep?: number | null }} [options] The task's `timeout` also limits the handle's calls.
    */
-  constructor(disque, queue, id, enqueueTimeout) {
-    this.#enqueueTimeout = enqueueTimeout;
+  constructor(disque, queue, id, { timeout, keep } = {}) {
+    this.#enqueueTimeout = timeout;
+    this.#isKept = keep === undefined || Number(keep) > 0;
     this.#disque = disque;
     this.id = id;
     this.queue = queue;
@@ -178,7 +180,8 @@ class TaskHandle {
     /** @type {SilentNodes} */
     const silent = new Set();
     // A job without `keep` leaves no outcome, so only a look beforehand shows that this call has ended it.
-    const { shown: before } = await showIfPermitted(this.#disque[CLUSTER], id, deadline, silent);
+    // Other jobs get no look, since it lets later commands pass the CANCEL.
+    const before = !this.#isKept && (await showIfPermitted(this.#disque[CLUSTER], id, deadline, silent)).shown;
     if (await this.#sendCancel(id, deadline)) return { id, reason: 'cancelled' };
     const { shown } = await showIfPermitted(this.#disque[CLUSTER], id, deadline, silent);
     // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.

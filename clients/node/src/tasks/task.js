@@ -87,8 +87,8 @@ class Task {
     if (request.options.rerun) checkRerun(request.options, request.batch !== undefined);
     const { bodies, options: adding } = await this.#prepare(request);
     const { queue } = request;
-    if (CAPTURE.current) return this.#handleIn(queue, (await CAPTURE.current.add(queue, bodies, adding))[0]);
-    return this.#handleIn(queue, await this.#disque.add(queue, bodies[0], adding));
+    if (CAPTURE.current) return this.#handleOf(request, (await CAPTURE.current.add(queue, bodies, adding))[0]);
+    return this.#handleOf(request, await this.#disque.add(queue, bodies[0], adding));
   }
 
   /**
@@ -104,7 +104,7 @@ class Task {
     /** @type {string[]} */
     const ids = await (CAPTURE.current?.add(request.queue, bodies, adding) ??
       this.#disque.addMany(request.queue, bodies, adding));
-    return ids.map((id) => this.#handleIn(request.queue, id));
+    return ids.map((id) => this.#handleOf(request, id));
   }
 
   /**
@@ -143,17 +143,16 @@ class Task {
 
   /** @param {string} id */
   handle(id) {
-    return (
-      CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options.timeout)
-    );
+    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options);
   }
 
   /**
-   * @param {string} queue
+   * @param {Request} request
    * @param {string} id
    */
-  #handleIn(queue, id) {
-    return queue === this.queue ? this.handle(id) : Object.assign(this.handle(id), { queue });
+  #handleOf({ queue, options: { keep } }, id) {
+    if (CAPTURE.current) return Object.assign(this.handle(id), { queue });
+    return new TaskHandle(this.#disque, queue, id, { timeout: this.#options.timeout, keep });
   }
 
   /**

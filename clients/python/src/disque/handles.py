@@ -116,16 +116,18 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self._capture._cancel(self.id, discard=discard)
         client = self._producer.blocking()
+        cancelling = _cancelling.cancel(client._core, client.cancel, self.id, discard=discard, is_kept=self._is_kept)
         with deadline(self._timeout):
-            return client._run(_cancelling.cancel(client._core, client.cancel, self.id, discard=discard))
+            return client._run(cancelling)
 
     async def acancel(self, *, discard: bool = False) -> Any:
         """Like `cancel`, for a coroutine."""
         if self._capture:
             return self.cancel(discard=discard)
         client = self._producer.asyncio()
+        cancelling = _cancelling.cancel(client._core, client.cancel, self.id, discard=discard, is_kept=self._is_kept)
         with deadline(self._timeout):
-            return await client._run(_cancelling.cancel(client._core, client.cancel, self.id, discard=discard))
+            return await client._run(cancelling)
 
     def _result(self, job: Snapshot) -> R_co:
         if not _public(job).is_finished:

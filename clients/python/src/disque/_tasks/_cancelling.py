@@ -23,9 +23,9 @@ _CANCELLED = ("cancelled", "replaced")
 LOOK_SECONDS = 0.5
 
 
-def cancel(core: Core, send: Send, id: str, *, discard: bool) -> Call[bool]:
+def cancel(core: Core, send: Send, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
     """Return whether the job is now cancelled, or its dead letter was deleted."""
-    latest = yield from _cancel_latest(core, send, id)
+    latest = yield from _cancel_latest(core, send, id, is_kept=is_kept)
     if latest.reason in _CANCELLED:
         return True
     has_letter = latest.dead_since is not None
@@ -39,12 +39,13 @@ def cancel(core: Core, send: Send, id: str, *, discard: bool) -> Call[bool]:
     if not has_letter:
         return False
     # Either this node has no replica of the dead letter, or a redrive has just taken it.
-    again = yield from _cancel_latest(core, send, id)
+    again = yield from _cancel_latest(core, send, id, is_kept=is_kept)
     return again.id == latest.id or again.reason in _CANCELLED
 
 
-def _cancel_latest(core: Core, send: Send, id: str) -> Call[Latest]:
-    was_unfinished = _ids.is_id(id) and (yield from _is_unfinished(core, id))
+def _cancel_latest(core: Core, send: Send, id: str, *, is_kept: bool) -> Call[Latest]:
+    # A look would let later commands pass the CANCEL, so only a job that needs one gets it.
+    was_unfinished = not is_kept and _ids.is_id(id) and (yield from _is_unfinished(core, id))
     if (yield "call", partial(send, id)):
         return Latest(id, "cancelled")
     if not _ids.is_id(id):
