@@ -145,6 +145,13 @@ def test_a_session_with_binds_enqueues_in_the_transaction_of_its_models(app, dat
             assert tasks.calls(app.ship) == [{"order": number}]
 
 
+def test_a_default_bind_to_another_address_of_the_database_keeps_the_row(app):
+    outbox, pooled = app.new_outbox(), app.new_engine(app.url.replace("@/", "@:5432/"))
+    with Session(pooled, binds={app.Order: app.engine}) as session:
+        outbox.enqueue(session, app.ship, 1)
+        assert session.scalar(sql.text("SELECT count(*) FROM disque_outbox")) == 1
+
+
 def test_a_session_with_several_fitting_binds_must_choose(app):
     outbox, table = app.new_outbox(), app.Base.metadata.tables["disque_outbox"]
     binds = {app.Base: app.engine, app.Order: app.new_engine()}
@@ -221,3 +228,13 @@ def test_sent_rows_are_deleted_although_the_transaction_for_that_was_ended(app):
     assert app.sent(outbox) == [1] and ended == [True]
     with app.engine.connect() as connection:
         assert connection.scalar(sql.text("SELECT count(*) FROM disque_outbox")) == 0
+
+
+def test_a_missing_table_costs_no_connections(app):
+    engine, connections = app.new_engine(), []
+    sql.event.listen(engine, "connect", lambda connection, _: connections.append(connection))
+    outbox = app.new_outbox(engine, schemas=[])
+    for _ in range(3):
+        with pytest.raises(sql.exc.ProgrammingError):
+            outbox.flush()
+    assert len(connections) == 1

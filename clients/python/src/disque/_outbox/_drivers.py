@@ -103,17 +103,18 @@ def _execute_chain(connection: Connection, statements: Iterable[Executable]) -> 
     AUTOCOMMIT would fail behind a pooler in transaction mode, where asyncpg's preparation and execution of a statement
     then reach different connections.
     """
-    is_postgres = connection.dialect.name == "postgresql"
+    is_postgres_write = False
     try:
         for statement in statements:
+            is_postgres_write = statement.is_dml and connection.dialect.name == "postgresql"
             with connection.begin():
-                if is_postgres and statement.is_dml:
+                if is_postgres_write:
                     connection.execute(LIMIT_IDLE_TIME)
                 if not (rows := _rows(connection.execute(statement))):
                     break
     except DBAPIError:
         # After a failover the connection may be open but read-only, and the pool would hand it out for ever.
-        if is_postgres:
+        if is_postgres_write:
             connection.invalidate()
         raise
     return rows

@@ -76,7 +76,8 @@ class SessionRouter:
         in_database = {bind for bind in binds.values() if _database_of(bind) == self._database}
         candidates = of_models & in_database
         try:
-            if _database_of(session.get_bind(clause=self._translated.insert)) == self._database:
+            # The name decides, because the application may reach the database at another address, such as a pooler's.
+            if session.get_bind(clause=self._translated.insert).engine.url.database == self._database[-1]:
                 return None
         except UnboundExecutionError:
             candidates = candidates or in_database or of_models or set(binds.values())
