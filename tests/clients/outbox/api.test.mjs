@@ -104,6 +104,21 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
       assert.deepEqual(await rows(), []);
     });
 
+    test(`${library}: with ${kind}, an invalid item leaves no row of the items that were still being saved`, async () => {
+      const calls = [];
+      const saveAll = (client) => {
+        const save = async (item) => {
+          await (client.sql ? client.sql`SELECT 'save'` : client.query("SELECT 'save'"));
+          await outbox.enqueue(client, mail, item);
+        };
+        calls.push(...items.toSpliced(1, 0, { n: 'invalid' }).map(save));
+        return Promise.all(calls);
+      };
+      await assert.rejects(inTransaction(saveAll), /does not fit/);
+      await Promise.allSettled(calls);
+      assert.deepEqual(await rows(), []);
+    });
+
     test(`${library}: with ${kind}, concurrent calls keep their order`, async () => {
       const taskOf = ({ n }) => (n === 2 ? worker.disque.task('mail') : mail);
       await inTransaction((client) => Promise.all(items.map((item) => outbox.enqueue(client, taskOf(item), item))));

@@ -82,8 +82,10 @@ class Outbox {
     try {
       await call;
     } catch (error) {
-      // `Promise.all` rejects at the first error, and the application's ROLLBACK would overtake the other calls.
-      await atMost(Promise.allSettled(calls), CONCURRENT_CALLS_TIME);
+      // `Promise.all` rejects at the first error, and the application's ROLLBACK would overtake the other calls:
+      // those that are made, and those that follow a pending statement of the application.
+      const pending = OutboxTable.awaitPendingStatements(client);
+      await atMost(Promise.allSettled([...calls, pending]), CONCURRENT_CALLS_TIME);
       throw error;
     }
   }

@@ -126,6 +126,11 @@ class OutboxTable {
     });
   }
 
+  /** Settles after the statements that a client has been given so far, since it runs them in order. @param {any} client */
+  static async awaitPendingStatements(client) {
+    if (!client.readyForQuery) await OutboxTable.inTransaction('', client).#sql`SELECT 1`;
+  }
+
   /** `now()` would be the start of the transaction. @param {string} queue @param {string} job */
   async insert(queue, job) {
     await this.#sql`INSERT INTO ${TABLE} (queue, job, created) VALUES (${queue}, ${job}, statement_timestamp())`;
