@@ -39,7 +39,8 @@ run_command() {
     # In the background, so that a signal to this shell can end the command at once.
     wait $! || status=$?
     if [ "$status" -ne 0 ] && ! grep --quiet '^not ok' "$report"; then
-        echo "not ok $name: ended with status $status"
+        # The output of an interrupted command may end within a line, where the failure would not be counted.
+        printf '\n%s\n' "not ok $name: ended with status $status"
     elif ! grep --quiet '^ok\|^not ok\|^excluded' "$report"; then
         echo "not ok $name: reported nothing"
     fi
