@@ -1,6 +1,6 @@
 // An operator copes with a task that has a thousand partitions, on three nodes.
 
-import { startCluster, stopAll } from './support/servers.js';
+import { startCluster, startNode, stopAll } from './support/servers.js';
 import { PHONE, click, eventually, expect, expectNoOverflow, go, logIn, open, shows, test } from './support/test.js';
 
 const CUSTOMERS = 1000;
@@ -56,6 +56,28 @@ test('a user with some customers sees only those', async ({ page }) => {
   await logIn(page, 'few:secret');
   await open(page, `${url}#failures`);
   await shows(page, '#failures button', Array(10).fill('Redrive 1').join(' | '));
+});
+
+test('a search of the failures prefers a cause to a key, and decodes keys', async ({ page }) => {
+  await open(page, `${url}#failures`);
+  const rows = '#failures :is([data-label=queue], button)';
+  await page.fill('#failures-find', '401');
+  await shows(page, rows, 'sync/* | Redrive 10');
+  await page.fill('#failures-find', 'zürich.ch');
+  await shows(page, rows, 'sync/z%C3%BCrich%2Ech | Redrive 1');
+});
+
+test('a worker that waits for all partitions counts once', async () => {
+  const node = await startNode('--http-metrics-prefixes', 'idle/*');
+  for (const queue of ['idle/a', 'idle/b']) {
+    await node.run('ADDJOB', queue, 'x', 0);
+    await node.run('GETJOB FROM', queue);
+  }
+  const worker = node.connect();
+  worker('GETJOB FROM PATTERN idle/*').catch(() => {});
+  const workers = async (name) => (await (await fetch(`${node.url}api/queue?name=${name}`)).json()).queue.workers;
+  await eventually(() => Promise.all(['idle/a', 'idle/b', 'idle/*'].map(workers))).toEqual([1, 1, 1]);
+  expect(await (await fetch(`${node.url}metrics`)).text()).toContain('clients_waiting{queue="idle/*"} 1\n');
 });
 
 test('each cause is one row, and is redriven across all customers', async ({ page }) => {

@@ -48,8 +48,9 @@ impl Row<'_> {
 
     fn has_text(&self, needle: &Needle) -> bool {
         let (pattern, cause) = (self.group.pattern, self.group.cause);
-        let texts = [pattern, &cause.group.example].into_iter().chain(cause.names.iter().map(Vec::as_slice));
-        texts.chain(self.queues()).any(|text| needle.is_in(text))
+        let mut texts =
+            [pattern, &cause.group.example].into_iter().chain(cause.names.iter().map(Vec::as_slice));
+        texts.any(|text| needle.is_in(text)) || self.queues().any(|queue| partitions::has_text(queue, needle))
     }
 
     fn to_json(&self, failures: &Failures, caller: &Caller) -> Value {
@@ -121,10 +122,17 @@ fn fold(failures: &Rc<Failures>, request: &Request, caller: &Caller) -> Rc<Failu
         None => partitions::shared_prefixes(names.iter().copied(), partitions::MIN_FAILING, caller),
     };
     if let Some(text) = request.parameter("find").filter(|text| !text.is_empty() && queue.is_none()) {
-        // A search for a customer shows that customer's own groups.
-        let needle = Needle::new(&text);
-        let found = Vec::from_iter(names.iter().filter(|name| needle.is_in(name)));
-        prefixes.retain(|prefix| needle.is_in(prefix) || !found.iter().any(|name| name.starts_with(prefix)));
+        // A search for a customer shows that customer's own groups. A search for a cause, such as `503`, must not list
+        // it for each customer, although some key has that text.
+        let (needle, folded) = (Needle::new(&text), failures.fold(&prefixes, caller));
+        let mut causes = folded.groups(|name| folded.is_sum(name));
+        causes.retain(|group| needle.is_in(group.pattern));
+        let found = Vec::from_iter(names.iter().filter(|name| partitions::has_text(name, &needle)));
+        prefixes.retain(|prefix| {
+            needle.is_in(prefix)
+                || causes.iter().any(|group| group.scope.1.starts_with(prefix))
+                || !found.iter().any(|name| name.starts_with(prefix))
+        });
     }
     if prefixes.is_empty() { Rc::clone(failures) } else { Rc::new(failures.fold(&prefixes, caller)) }
 }

@@ -21,7 +21,10 @@ pub(super) trait Summand: Copy + Default {
 
 impl Summand for QueueMetrics<'static> {
     fn add(&mut self, other: &Self) {
+        // A worker that waits for the prefix is counted in each of its queues.
+        let waiting = self.waiting.max(other.waiting);
         QueueMetrics::add(self, other);
+        self.waiting = waiting;
     }
 
     fn counters(&self) -> Self {

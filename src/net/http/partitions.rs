@@ -3,10 +3,14 @@
 //! The server does not know which tasks are partitioned, so it *folds* many queues whose names agree up to their last
 //! slash. A view is folded only if the request has `fold`, because programs read the same routes.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode;
 
 use super::caller::Caller;
 use crate::types::QueueFigures;
+use crate::types::text_search::Needle;
 
 /// The queue list folds at least this many queues. Fewer may well be different tasks with a common `queue_prefix`.
 pub(super) const MIN_LISTED: usize = 20;
@@ -49,6 +53,11 @@ pub(super) fn pattern(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"*"].concat()
 }
 
+/// Returns whether a queue's name has the text, as it is or with the key of a partition percent-decoded.
+pub(super) fn has_text(queue: &[u8], needle: &Needle) -> bool {
+    needle.is_in(queue) || needle.is_in(&Cow::from(percent_decode(queue)))
+}
+
 /// The statistics of all queues under a prefix.
 pub(super) struct Sum {
     /// It has the name `PREFIX*`, and is paused on as many nodes as all its queues are.
@@ -66,6 +75,8 @@ impl Sum {
         let mut figures = QueueFigures { name: pattern(prefix).into(), ..QueueFigures::default() };
         rows.iter().for_each(|row| figures.add(row));
         figures.len = figures.len.saturating_sub(figures.letters);
+        // A worker that waits for the prefix is counted in each of its queues.
+        figures.blocked = rows.iter().map(|row| row.blocked).max().unwrap_or(0);
         figures.paused_in = rows.iter().map(|row| row.paused_in).min().unwrap_or(0);
         figures.paused_out = rows.iter().map(|row| row.paused_out).min().unwrap_or(0);
         let paused = rows.iter().filter(|row| row.paused_in + row.paused_out > 0).count();
