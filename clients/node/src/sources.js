@@ -12,6 +12,8 @@ const BUSY_TURN = 50;
 const IDLE_TURN = 250;
 /** A source's next turn is due after so many times as long as its last fetch has blocked, up to `BUSY_TURN`. */
 const REST = 9;
+/** How long a source counts as active after its last job. */
+const ACTIVE = 5000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 
@@ -23,7 +25,9 @@ const BATCH = 100;
  * @property {Limit[]} limits
  * @property {boolean} isPattern
  * @property {number} batch How many jobs it asks for next. It doubles with each fetch that gets all it has asked for.
+ * @property {number} places The most of its jobs that can run at once.
  * @property {number} due
+ * @property {number} activeUntil
  * @property {Turn} [open]
  *
  * @typedef {{ source: Source, count: number, wait: number, beganAt: number }} Turn A fetch, which blocks for `wait`.
@@ -41,12 +45,14 @@ class Sources {
    * @param {string[]} queues
    * @param {string[]} partitioned
    * @param {(queue: string) => number} placesOf How many more jobs of a task may run. Infinite without a `concurrency`.
+   * @param {number} slots
    */
-  constructor(queues, partitioned, placesOf) {
+  constructor(queues, partitioned, placesOf, slots) {
     const isLimited = (/** @type {string} */ queue) => placesOf(queue) < Infinity;
     /** @type {(queues: string[], isPattern: boolean) => Source} */
     const source = (queues, isPattern) => {
-      return { queues, limits: [null, ...queues.filter(isLimited)], isPattern, batch: 1, due: -Infinity };
+      const [limits, places] = [[null, ...queues.filter(isLimited)], Math.min(slots, ...queues.map(placesOf))];
+      return { queues, limits, isPattern, places, batch: 1, due: -Infinity, activeUntil: -Infinity };
     };
     const named = [queues.filter((queue) => !isLimited(queue)), ...queues.filter(isLimited).map((queue) => [queue])];
     this.#all = [
@@ -97,9 +103,22 @@ class Sources {
    */
   end({ source, beganAt }, { asked, got }, now) {
     source.open = undefined;
-    source.due = now + REST * Math.min(now - beganAt, BUSY_TURN);
     source.batch = got > 0 && got >= asked ? Math.min(2 * source.batch, BATCH) : 1;
-    if (got > 0) this.#busyUntil = now + WAIT;
+    if (got > 0) [this.#busyUntil, source.activeUntil] = [now + WAIT, now + ACTIVE];
+    source.due = now + this.#rest(source, now) * Math.min(now - beganAt, BUSY_TURN);
+  }
+
+  /**
+   * A rate allows no burst, so what a queue misses during a rest is lost.
+   * Therefore the active sources rest only as much as keeps their waiting within a tenth of the places.
+   *
+   * @param {Source} source
+   * @param {number} now
+   */
+  #rest(source, now) {
+    if (now >= source.activeUntil) return REST;
+    const rivals = this.#all.filter((each) => each !== source && each.batch <= 2 && now < each.activeUntil).length;
+    return Math.min(Math.max(((REST + 1) * (rivals + 1)) / source.places - 1, 0), REST);
   }
 }
 

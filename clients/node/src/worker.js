@@ -374,7 +374,7 @@ class Worker extends EventEmitter {
       const partitioned = this.#partitioned.filter(this.#isChosen);
       // New sources would not know what the open fetches have reserved.
       if (partitioned.length > 0 && this.#fetches.size > 0) return { begin: () => undefined };
-      const sources = partitioned.length > 0 ? new Sources(this.#served(), partitioned, (queue) => this.#capacity.placesOf(queue)) : undefined;
+      const sources = partitioned.length > 0 ? new Sources(this.#served(), partitioned, (queue) => this.#capacity.placesOf(queue), this.concurrency) : undefined;
       this.#sources = { sources, handlers: this.#handlers.size };
     }
     return this.#sources.sources;

@@ -81,28 +81,34 @@ test('a capture runs partitions, and keys count within each', async (t) => {
   assert.deepEqual(jobs.dataOf(sync.queueOf('ü/x')), ['ü/x']);
 });
 
-/** Counts the jobs and the fetches of each source in 20 simulated seconds. The `busy` ones have a backlog. */
-function simulate(slots, busy, length, concurrency = Infinity, roundTrip = 1) {
+/**
+ * Counts the jobs and the fetches of each source in 20 simulated seconds.
+ * The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second.
+ */
+function simulate(slots, busy, length, { concurrency = Infinity, roundTrip = 1, rates = {} } = {}) {
   const running = { all: 0, plain: 0, sync: 0 };
-  const sources = new Sources(['plain', 'sync'], ['sync'], (queue) =>
-    queue === 'sync' ? concurrency - running.sync : Infinity,
-  );
-  const [jobs, fetches] = [0, 0].map(() => ({ plain: 0, sync: 0, 'sync/*': 0 }));
+  const placesOf = (queue) => (queue === 'sync' ? concurrency - running.sync : Infinity);
+  const sources = new Sources(['plain', 'sync'], ['sync'], placesOf, slots);
+  const [jobs, fetches, allowedAt] = [0, 0, 0].map(() => ({ plain: 0, sync: 0, 'sync/*': 0 }));
   const events = [];
   for (let now = 0; now < 20_000;) {
     for (let turn; (turn = sources.begin(slots - running.all, now));) {
       const name = turn.source.isPattern ? 'sync/*' : turn.source.queues[0];
+      let [got, at] = busy.includes(name) ? [turn.count, now + roundTrip] : [0, now + turn.wait];
+      if (name in rates && allowedAt[name] < at) {
+        [got, at] = [1, Math.max(now + roundTrip, allowedAt[name])];
+        allowedAt[name] = at + 1000 / rates[name];
+      }
       fetches[name]++;
-      events.push({ at: now + (busy.includes(name) ? roundTrip : turn.wait), turn, name });
+      jobs[name] += got;
+      events.push({ at, turn, got });
     }
-    const { at, turn, name, isJobEnd } = events.sort((a, b) => b.at - a.at).pop();
+    const { at, turn, got, isJobEnd } = events.sort((a, b) => b.at - a.at).pop();
     now = at;
-    const got = busy.includes(name) ? turn.count : 0;
     for (const each of ['all', turn.source.queues[0]]) running[each] += isJobEnd ? -got : got;
     if (isJobEnd) continue;
     sources.end(turn, { asked: turn.count, got }, now);
-    jobs[name] += got;
-    if (got > 0) events.push({ at: now + length, turn, name, isJobEnd: true });
+    if (got > 0) events.push({ at: now + length, turn, got, isJobEnd: true });
   }
   return { jobs, fetches };
 }
@@ -114,7 +120,7 @@ test('an idle source takes little from a busy one, and is still asked', () => {
         ['plain', 'sync/*'],
         ['sync/*', 'plain'],
       ]) {
-        const { jobs, fetches } = simulate(slots, [busy], length, concurrency);
+        const { jobs, fetches } = simulate(slots, [busy], length, { concurrency });
         const places = (busy === 'sync/*' && concurrency) || slots;
         const about = JSON.stringify({ slots, concurrency, length, jobs, fetches });
         assert.ok(jobs[busy] > (0.75 * places * 20_000) / (length + 1) && fetches[idle] >= 15, about);
@@ -123,8 +129,22 @@ test('an idle source takes little from a busy one, and is still asked', () => {
   }
 });
 
+test('a source with a rate gets it beside a busy one', () => {
+  for (const rate of [0.5, 2, 20]) {
+    for (const [busy, limited] of [
+      ['plain', 'sync/*'],
+      ['sync/*', 'plain'],
+    ]) {
+      const [ten, one] = [10, 1].map((slots) => simulate(slots, [busy], 20, { rates: { [limited]: rate } }).jobs);
+      const about = JSON.stringify({ rate, ten, one });
+      assert.ok(ten[limited] > 0.9 * 20 * rate, about);
+      assert.ok(ten[busy] > (0.75 * 10 * 20_000) / 21 && one[busy] + one[limited] > (0.75 * 20_000) / 21, about);
+    }
+  }
+});
+
 test('a distant server gives an idle source no more turns', () => {
-  assert.ok(simulate(1, ['plain'], 0, Infinity, 50).jobs.plain > (0.85 * 20_000) / 50);
+  assert.ok(simulate(1, ['plain'], 0, { roundTrip: 50 }).jobs.plain > (0.85 * 20_000) / 50);
 });
 
 test('busy sources share the slots, and idle ones with enough slots send one fetch a second', () => {

@@ -100,27 +100,33 @@ class Declarations(unittest.TestCase):
         self.assertEqual(len(captured.calls(self.sync)), 4)
 
 
-def simulate(slots, busy, length, concurrency=None, round_trip=0.001):
-    """Count the jobs and the fetches of each source in 20 simulated seconds. The `busy` ones have a backlog."""
-    limits = {"sync": [Limit("sync", concurrency)] if concurrency else []}
-    sources = Sources(["plain", "sync"], ["sync"], lambda queue: limits.get(queue, []))
+def simulate(slots, busy, length, concurrency=None, round_trip=0.001, rates=None):
+    """Count the jobs and the fetches of each source in 20 simulated seconds.
+
+    The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second.
+    """
+    limits, rates = {"sync": [Limit("sync", concurrency)] if concurrency else []}, rates or {}
+    sources = Sources(["plain", "sync"], ["sync"], lambda queue: limits.get(queue, []), slots)
     taken, jobs, fetches = collections.Counter(), collections.Counter(), collections.Counter()
-    events, now = [], 0.0
+    events, now, allowed_at = [], 0.0, dict.fromkeys(rates, 0.0)
     while now < 20:
         while turn := sources.next_turn(lambda limit: (limit.size if limit else slots) - taken[limit], now):
             sources.begin(turn, now)
             taken.update(dict.fromkeys(turn.source.limits, turn.count))
             name = turn.source.queues[0] + "/*" * turn.source.is_pattern
+            got, at = (turn.count, now + round_trip) if name in busy else (0, now + turn.wait)
+            if allowed_at.get(name, math.inf) < at:
+                got, at = 1, max(now + round_trip, allowed_at[name])
+                allowed_at[name] = at + 1 / rates[name]
             fetches[name] += 1
-            heapq.heappush(events, (now + (round_trip if name in busy else turn.wait), id(turn), turn, name, now))
-        now, _, turn, name, began_at = heapq.heappop(events)
+            jobs[name] += got
+            heapq.heappush(events, (at, id(turn), turn, got, now))
+        now, _, turn, got, began_at = heapq.heappop(events)
         if began_at is not None:
-            sources.end(turn, turn.count * (name in busy), began_at, now)
-        if began_at is not None and name in busy:
-            jobs[name] += turn.count
-            heapq.heappush(events, (now + length, id(turn), turn, name, None))
-        else:
-            taken.subtract(dict.fromkeys(turn.source.limits, turn.count))
+            sources.end(turn, got, began_at, now)
+            if got:
+                heapq.heappush(events, (now + length, id(turn), turn, got, None))
+        taken.subtract(dict.fromkeys(turn.source.limits, got if began_at is None else turn.count - got))
     return jobs, fetches
 
 
@@ -134,6 +140,16 @@ class Turns(unittest.TestCase):
                         places = concurrency if concurrency and busy == "sync/*" else slots
                         self.assertGreater(jobs[busy], 0.75 * places * 20 / (length + 0.001))
                         self.assertGreaterEqual(fetches[idle], 15)
+
+    def test_a_source_with_a_rate_gets_it_beside_a_busy_one(self):
+        for rate in (0.5, 2, 20):
+            for busy, limited in (("plain", "sync/*"), ("sync/*", "plain")):
+                with self.subTest(rate=rate, busy=busy):
+                    jobs, _ = simulate(10, [busy], 0.02, rates={limited: rate})
+                    self.assertGreater(jobs[limited], 0.9 * 20 * rate)
+                    self.assertGreater(jobs[busy], 0.75 * 10 * 20 / 0.021)
+                    jobs, _ = simulate(1, [busy], 0.02, rates={limited: rate})
+                    self.assertGreater(jobs.total(), 0.75 * 20 / 0.021)
 
     def test_a_distant_server_gives_an_idle_source_no_more_turns(self):
         self.assertGreater(simulate(1, ["plain"], 0, round_trip=0.05)[0]["plain"], 0.85 * 20 / 0.05)

@@ -114,7 +114,7 @@ class Fetches:
         queues = self._functions._queues()
         if (queues, self.threads) != self._sources_made_for:
             partitioned = [queue for queue in queues if queue in self._functions._partitioned]
-            self._sources = Sources(queues, partitioned, self._limits_of) if partitioned else None
+            self._sources = Sources(queues, partitioned, self._limits_of, self.slots) if partitioned else None
             self._sources_made_for = queues, self.threads
         return self._sources
 

@@ -21,6 +21,8 @@ BUSY_TURN = 0.05
 IDLE_TURN = 0.25
 #: A source's next turn is due after so many times as long as its last fetch has blocked, up to `BUSY_TURN`.
 REST = 9
+#: Seconds for which a source counts as active after its last job.
+ACTIVE = 5.0
 
 
 class Limit(NamedTuple):
@@ -41,6 +43,7 @@ class Source:
     #: How many jobs it asks for next. It doubles with each fetch that gets all it has asked for.
     batch: int = 1
     due: float = -math.inf
+    active_until: float = -math.inf
     #: How long its open fetch blocks, if it has one.
     open_wait: float | None = None
 
@@ -63,8 +66,9 @@ class Turn:
 
 class Sources:
     def __init__(
-        self, queues: Sequence[str], partitioned: Sequence[str], limits_of: Callable[[str], Sequence[Limit]]
+        self, queues: Sequence[str], partitioned: Sequence[str], limits_of: Callable[[str], Sequence[Limit]], slots: int
     ) -> None:
+        self._slots = slots
         by_limits: dict[frozenset[Limit | None], list[str]] = {}
         for queue in queues:
             by_limits.setdefault(frozenset([None, *limits_of(queue)]), []).append(queue)
@@ -96,7 +100,18 @@ class Sources:
 
     def end(self, turn: Turn, jobs: int, began_at: float, now: float) -> None:
         source = turn.source
-        source.open_wait, source.due = None, now + REST * min(now - began_at, BUSY_TURN)
         source.batch = min(2 * source.batch, LARGEST_BATCH) if jobs >= turn.count else 1
         if jobs:
-            self._busy_until = now + WAIT
+            self._busy_until, source.active_until = now + WAIT, now + ACTIVE
+        source.open_wait, source.due = None, now + self._rest(source, now) * min(now - began_at, BUSY_TURN)
+
+    def _rest(self, source: Source, now: float) -> float:
+        """A rate allows no burst, so what a queue misses during a rest is lost.
+
+        Therefore the active sources rest only as much as keeps their waiting within a tenth of the places.
+        """
+        if now >= source.active_until:
+            return REST
+        rivals = sum(each is not source and each.batch <= 2 and now < each.active_until for each in self._all)
+        places = min([self._slots, *(limit.size for limit in source.limits if limit)])
+        return min(max((REST + 1) * (rivals + 1) / places - 1, 0), REST)
