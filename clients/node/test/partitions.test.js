@@ -44,7 +44,7 @@ test('each key has a queue of its own, and bad input is refused before anything 
     ["!'()😀", '%21%27%28%29%F0%9F%98%80'],
   ])
     assert.equal(sync.queueOf(key), `shop.sync/${name}`);
-  for (const partition of [null, true, 1.5, NaN, 2 ** 53, Buffer.from('a'), ['a']])
+  for (const partition of [undefined, null, true, 1.5, NaN, 2 ** 53, Buffer.from('a'), ['a']])
     await assert.rejects(sync.enqueue(null, { partition }), /text or an integer/);
   for (const partition of ['', 'x'.repeat(129), '.'.repeat(43)])
     await assert.rejects(sync.enqueueMany([null], { partition }), /1 to 128 bytes/);

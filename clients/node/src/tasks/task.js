@@ -182,7 +182,9 @@ class Task {
     // A schema may drop such a value, or need only what JSON keeps of it.
     if (!this.#schema) changes.flat().forEach(refuseLoss);
     const own = readOptions(this.queue, options, [...BATCH_OPTIONS, 'partition', ...others]);
-    const queue = options?.partition === undefined ? this.queue : this.queueOf(options.partition);
+    // A key that is undefined by mistake must not send the job past its customer's limits.
+    const hasPartition = this.#isPartitioned ? 'partition' in (options ?? {}) : options?.partition !== undefined;
+    const queue = hasPartition ? this.queueOf(options?.partition) : this.queue;
     const merged = mergeOptions(this.#options, own, this.#declared);
     warnOfShortTtl(this.queue, merged);
     return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
