@@ -188,7 +188,11 @@ function row(group, now, refresh) {
       ...notes.flatMap((note) => (note ? [make('div', { class: 'soft example' }, note)] : [])),
       ...laterSteps(group),
     ),
-    cell('queue', 'wrap', group.is_sum ? make('a', { href: `#queue=${coded(queue)}` }, shown(queue)) : queueLink(queue)),
+    cell(
+      'queue',
+      'wrap',
+      group.is_sum ? make('a', { href: `#queue=${coded(queue)}` }, shown(queue)) : queueLink(queue),
+    ),
     cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
     cell('first', 'number', ago(group.first, now)),
     cell('last', 'number', ago(group.last, now)),
