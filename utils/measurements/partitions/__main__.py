@@ -25,8 +25,9 @@ from typing import Any, NamedTuple
 
 from incidents import packages
 from incidents.runner import exit_on_signals
-from resp import Client
 from servers import RELEASE, ROOT, cpu, started, wait_for
+
+from resp import Client
 
 HERE = Path(__file__).parent
 #: Seconds before a window, in which the workers settle, or a coordinator is replaced.
@@ -127,9 +128,10 @@ def wait_of_new_customers(app: Application, nodes: list[Any]) -> float:
         node.ask("ADDJOB", f"sync/new{number}", '{"order": 0}', 1000)
 
     def times() -> list[float]:
+        time.sleep(0.5)
         return [each.time for each in app.starts() if each.customer.startswith("new")]
 
-    wait_for(lambda: time.sleep(0.5) or len(times()) >= len(nodes), PATIENCE)
+    wait_for(lambda: len(times()) >= len(nodes), PATIENCE)
     return max(times()) - began
 
 
