@@ -58,6 +58,18 @@ test('a user with some customers sees only those', async ({ page }) => {
   await shows(page, '#failures button', Array(10).fill('Redrive 1').join(' | '));
 });
 
+test('a sum has only the queues that the user may read', async () => {
+  await nodes[0].run('ACL SETUSER tenant on >secret ~sync/c1* +@all');
+  const get = (path) => fetch(`${url}api/${path}`, { headers: { authorization: 'Bearer tenant:secret' } });
+  for (const path of ['queue?name=sync/*', 'jobs?queue=sync/*', 'causes?fold=yes&queue=sync/*']) {
+    expect((await get(path)).status).toBe(403);
+  }
+  const { queues, totals } = await (await get('queues?fold=yes&find=sync/&limit=1000')).json();
+  expect([queues.filter(({ name }) => !name.startsWith('sync/c1')), totals.dead]).toEqual([[], 111]);
+  const { queue } = await (await get('queue?name=sync/c1*')).json();
+  expect([queue.sum.queues, queue.waiting, queue.dead]).toEqual([111, 111, 111]);
+});
+
 test('a search of the failures prefers a cause to a key, and decodes keys', async ({ page }) => {
   await open(page, `${url}#failures`);
   const rows = '#failures :is([data-label=queue], button)';
@@ -84,7 +96,8 @@ test('each cause is one row, and is redriven across all customers', async ({ pag
   await page.setViewportSize(PHONE);
   await open(page, `${url}#failures`);
   const rows = '#failures :is(td.name > a, [data-label=queue], button)';
-  const others = 'HTTPError: API answered 401 | sync/* | Redrive 10 | KeyError: order 1099 not found | mail | Redrive 1';
+  const others =
+    'HTTPError: API answered 401 | sync/* | Redrive 10 | KeyError: order 1099 not found | mail | Redrive 1';
   await shows(page, rows, `KeyError: order * not found | sync/* | Redrive 990 | ${others}`);
   await page.fill('#failures-find', 'c777');
   await shows(page, rows, 'KeyError: order 1777 not found | sync/c777 | Redrive 1');
