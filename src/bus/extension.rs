@@ -14,6 +14,7 @@
 //! | 1      | 8    | a number, little-endian              |
 //! | 9      | …    | a list of extras, which may be empty |
 
+use super::level::Level;
 use super::message::{Durability, Message, extensions, frames, long_entries, short_entries};
 use super::replica_status::ReplicaStatus;
 use crate::types::extras::{BATCH_PART, ENDED, ENDED_IN, PROGRESS, Tag};
@@ -34,6 +35,7 @@ const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
 const ZONE: Tag = Tag(1103);
 const ENDED_JOBS: Tag = Tag(1104);
+const LEVEL: Tag = Tag(1120);
 
 /// The limit on a decoded duration, about 35,000 years, so that adding it to a time cannot overflow.
 const MAX_SPAN_MS: u64 = 1 << 50;
@@ -97,7 +99,9 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
             NO_JOB,
             with(0, DIGEST, &digests.iter().flat_map(|digest| digest.to_le_bytes()).collect::<Vec<_>>()),
         ),
-        Message::About { ref zone, wall_time } => (NO_JOB, with(wall_time.0, ZONE, zone)),
+        Message::About { ref zone, wall_time, level } => {
+            (NO_JOB, row(wall_time.0, &Extras::NONE.with(ZONE, zone).with(LEVEL, &[level.0])))
+        }
         Message::AskHeard { node } | Message::Heard { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::AskJobs { round, ref jobs } => (NO_JOB, with(round, BATCH_PART, &ids(jobs))),
         Message::JobStates { round, ref unfinished, ref ended } => (
@@ -174,9 +178,11 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::BANS => Message::Bans { bans: bans(&extras)? },
         extensions::ASKPURGED => Message::AskPurged { digests: digests(&extras)? },
         extensions::PURGED => Message::Purged { digests: digests(&extras)? },
-        extensions::ABOUT => {
-            Message::About { zone: extras.get(ZONE)?.to_vec(), wall_time: UnixMillis(span.0) }
-        }
+        extensions::ABOUT => Message::About {
+            zone: extras.get(ZONE)?.to_vec(),
+            wall_time: UnixMillis(span.0),
+            level: Level(extras.get(LEVEL).and_then(<[u8]>::first).map_or(0, |level| *level)),
+        },
         extensions::ASKHEARD => Message::AskHeard { node: node()? },
         extensions::HEARD => Message::Heard { node: node()? },
         extensions::ASKJOBS => Message::AskJobs { round: number, jobs: job_ids(&extras, BATCH_PART)? },
@@ -247,7 +253,7 @@ mod tests {
             Message::AskJobs { round: 1 << 52, jobs: vec![job, other] },
             Message::JobStates { round: 0, unfinished: Vec::new(), ended: vec![other] },
             Message::JobLeft { job },
-            Message::About { zone: b"eu-1a".to_vec(), wall_time: UnixMillis(1 << 41) },
+            Message::About { zone: b"eu-1a".to_vec(), wall_time: UnixMillis(1 << 41), level: Level::OURS },
             Message::AskHeard { node: NodeId::from_bytes([7; 20]) },
             Message::Heard { node: NodeId::from_bytes([7; 20]) },
             Message::AskPurged { digests: vec![1, u64::MAX] },

@@ -75,9 +75,8 @@ pub struct Header {
 /// Only bits 8, 9, 13 and 27 are free, and they are kept for state. Bits 11 and 22 are retired: 0.2 and 0.3 used the first
 /// for claims, and 0.5 the second for another encoding of body references.
 ///
-/// The next capability that must be negotiated therefore brings a protocol level, and takes no bit. Releases are linear, so
-/// one number covers all later capabilities. Send it as a `LinkNote` before the PONG, and reset it with the link. A peer that
-/// sends none has level 0. The released bits must still be announced.
+/// Later capabilities therefore belong to a protocol level (`level.rs`), and take no bit. The released bits must still be
+/// announced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Features(u32);
 

@@ -31,6 +31,7 @@ pub(crate) mod extension;
 mod frame;
 mod header;
 mod instance;
+pub(crate) mod level;
 mod link_note;
 mod message;
 mod nodes_conf;
@@ -46,7 +47,7 @@ mod session_tests;
 #[cfg(test)]
 mod tests;
 mod transit;
-mod words;
+pub(crate) mod words;
 mod writer;
 
 #[cfg(not(test))]

@@ -201,3 +201,19 @@ pub enum Matching {
         total: u64,
     },
 }
+
+/// A node's whole demand and supply in one queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueReport {
+    pub(crate) queue: Box<[u8]>,
+    pub(crate) sought: u32,
+    pub(crate) offered: u32,
+}
+
+impl QueueReport {
+    /// Returns the MATCH messages that the report stands for.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = Matching> {
+        let seek = (self.sought > 0).then_some(Matching::Seek { jobs: self.sought, in_all: true });
+        seek.into_iter().chain((self.offered > 0).then_some(Matching::Offer { jobs: self.offered }))
+    }
+}

@@ -241,10 +241,11 @@ impl Engine {
 }
 
 fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
+    let blocked = store.queues.blocked(id, &store.jobs);
     QueueFacts {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
-        blocked: queue.line.len(),
+        blocked,
         jobs_in: queue.jobs_in(),
         jobs_out: queue.jobs_out(),
         in_flight: store.queues.in_flight(id),
@@ -252,7 +253,7 @@ fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
         oldest: store.jobs.oldest_in(queue),
         pause: store.queues.policy(id).pause,
         ended: queue.ended(),
-        holdups: queue.holdups(),
+        holdups: queue.holdups(blocked),
         comings: queue.arrivals(),
     }
 }

@@ -5,6 +5,7 @@
 use testkit::{budget, rng};
 
 mod clients;
+mod crew;
 mod net;
 mod releases;
 mod support;

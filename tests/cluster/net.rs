@@ -400,7 +400,14 @@ impl Net {
         self.nodes[to].drop_unknown_features(&mut header);
         let mut notices = Vec::new();
         for message in messages {
-            let message = message.expect("nodes send messages that can be read");
+            let mut message = message.expect("nodes send messages that can be read");
+            // No release announces or reads a protocol level.
+            let is_release = |node: &Node| node.knows.is_some() && node.engine.me() == header.sender;
+            if let Message::About { level, .. } = &mut message
+                && (self.nodes[to].knows.is_some() || self.nodes.iter().any(is_release))
+            {
+                *level = Default::default();
+            }
             *self.delivered.entry(message.name()).or_default() += 1;
             if let Message::Notice { job, notice } = message {
                 notices.push((job, notice));

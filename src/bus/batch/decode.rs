@@ -10,7 +10,9 @@ use super::super::error::BatchFault;
 use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
 };
-use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
+use super::super::words::{
+    Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
+};
 use super::{HAS_EXTRAS, JOB_MIN_LEN, flag};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{
@@ -98,6 +100,9 @@ impl<'a> Input<'a> {
             }
             kind::ASKNAMES => Message::AskNames { prefix: self.name("beginning of names")?.into() },
             kind::NAMES => self.names()?,
+            kind::REPORTS => self.queue_reports()?,
+            kind::ASKENDS => Message::AskEnds { jobs: self.job_ids() },
+            kind::OPENJOBS => Message::OpenJobs { jobs: self.job_ids() },
             kind::GOTJOBS => Message::GotJobs { jobs: self.job_ids() },
             kind::MATCH => return self.matching(),
             kind::GROUP => return Ok(self.group_message()?.map(|word| Message::Group(Box::new(word)))),
@@ -213,6 +218,19 @@ impl<'a> Input<'a> {
             names.push(self.name("queue name")?.into());
         }
         Ok(Message::Names { prefix, names })
+    }
+
+    /// Decodes REPORTS.
+    fn queue_reports(&mut self) -> Decoded<Message<'a>> {
+        let mut reports = Vec::new();
+        while !self.rest.is_empty() {
+            reports.push(QueueReport {
+                queue: self.name("queue name")?.into(),
+                sought: self.number(u64::from(u32::MAX))? as u32,
+                offered: self.number(u64::from(u32::MAX))? as u32,
+            });
+        }
+        Ok(Message::Reports { reports })
     }
 
     /// Decodes the rest of the message as a list of job IDs.

@@ -57,6 +57,9 @@
 //! | 67 ORDERDONE |                              | ID of the bulk operation, jobs: numbers               |
 //! | 68 ASKUNWRITTEN |                           | request ID, age in milliseconds: numbers; queue: name |
 //! | 69 UNWRITTEN |                              | request ID: number, 1 byte: 1 while writing, 1 byte: 1 while failing |
+//! | 80 REPORTS   |                              | for each queue its name, and the jobs sought and offered: numbers |
+//! | 81 ASKENDS   |                              | job IDs                                               |
+//! | 82 OPENJOBS  |                              | job IDs                                               |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.
 //!

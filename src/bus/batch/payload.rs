@@ -17,6 +17,8 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Cancelled { jobs }
         | Message::GotJobs { jobs }
         | Message::Commit { jobs }
+        | Message::AskEnds { jobs }
+        | Message::OpenJobs { jobs }
         | Message::TakeJobs { jobs }
         | Message::LackJobs { jobs } => to.each(jobs, Payload::id),
         Message::AskFigures { question, queue, after, count } => {
@@ -46,6 +48,9 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Kept { question, whole, jobs } => {
             to.numbers(&[*question]).flag(*whole).each(jobs, |to, (id, kept)| to.id(id).name(kept))
         }
+        Message::Reports { reports } => to.each(reports, |to, report| {
+            to.name(&report.queue).numbers(&[report.sought.into(), report.offered.into()])
+        }),
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),

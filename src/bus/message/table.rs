@@ -12,9 +12,10 @@ use super::needs::*;
 use super::to_static::ToStatic;
 use super::{Gossip, Notice, Totals};
 use crate::bus::header::Features;
+use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::replica_status::ReplicaStatus;
-use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
+use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
     PolicyRow, QueueFigures, UnixMillis,
@@ -244,7 +245,7 @@ messages! {
         /// The prefix of the names.
         prefix: Cow<'a, [u8]>,
     } = ASKNAMES(48), SKIPS, Immediate;
-    /// Answers ASKNAMES.
+    /// Answers ASKNAMES, or follows the answer when a limited queue gets a job.
     Names {
         /// The prefix from the request.
         prefix: Cow<'a, [u8]>,
@@ -353,6 +354,21 @@ messages! {
         /// Whether such records cannot be written.
         is_failing: bool,
     } = UNWRITTEN(69), SKIPS, Immediate;
+    /// Repeats SEEK and OFFER for several queues. Needs protocol level 1.
+    Reports {
+        /// One for each queue.
+        reports: Vec<QueueReport>,
+    } = REPORTS(80), SKIPS, Immediate;
+    /// Like ASKEND, for several jobs. Needs protocol level 1.
+    AskEnds {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    } = ASKENDS(81), SKIPS, Immediate;
+    /// Answers ASKENDS for the jobs that the sender holds, and that have not ended. Each ended job gets a TRACE.
+    OpenJobs {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    } = OPENJOBS(82), SKIPS, Immediate;
 
     // Rows of a carrier (`extension.rs`). They have their own numbers, up to 255. Releases expect these
     // messages in this form. Add new ones to `long_entries`.
@@ -556,12 +572,14 @@ messages! {
         /// Those of the purges that the sender has applied too.
         digests: Vec<u64>,
     } = PURGED(54), EXTENSIONS, Immediate;
-    /// The sender's zone and time.
+    /// The sender's zone, time and protocol level.
     About {
         /// Its `cluster-zone`; empty if it has none.
         zone: Vec<u8>,
         /// The time of its wall clock.
         wall_time: UnixMillis,
+        /// Its protocol level.
+        level: Level,
     } = ABOUT(55), EXTENSIONS, Immediate;
     /// Asks for HEARD.
     AskHeard {

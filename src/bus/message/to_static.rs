@@ -4,9 +4,10 @@
 use std::borrow::Cow;
 
 use super::{Gossip, Notice, Totals};
+use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::replica_status::ReplicaStatus;
-use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
+use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
     PolicyRow, QueueFigures,
@@ -40,7 +41,7 @@ macro_rules! to_static {
 
 to_static! {
     owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), Bid, Ctime, End, EndRange, EndReason, Gossip, GroupWord, HybridClock, JobId,
-        (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, Totals, crate::types::UnixMillis;
+        (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, QueueReport, Totals, crate::types::UnixMillis;
     borrowing: Extras, JobImage, JobSearch, Piece, Sibling;
 }
 

@@ -1,10 +1,11 @@
-//! ABOUT: the message in which a node tells each member its zone and the time of its wall clock.
+//! ABOUT: the message in which a node tells each member its zone, the time of its wall clock and its protocol level.
 //!
 //! It follows the first PONG on a link and each change. It is repeated at growing intervals, because the receiver may
 //! not have known the sender yet, and because clocks drift.
 
 use super::{Cluster, StepContext};
 use crate::bus::internal::Message;
+use crate::bus::level::Level;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 const INTERVAL: ExpBackoff = ExpBackoff::new(Millis(500), Millis(16_000));
@@ -19,6 +20,8 @@ pub(super) struct About {
     /// How many milliseconds its wall clock was ahead of the engine's time, in the last two messages. One message may
     /// have been delayed.
     clock_ahead: [Option<i64>; 2],
+    /// Its protocol level. It is reset with the link, since the member may come back as another version.
+    pub(super) level: Level,
     next_at: UnixMillis,
     sent: u8,
 }
@@ -51,7 +54,7 @@ impl Cluster {
             row.about.sent = row.about.sent.saturating_add(1);
         });
         let wall_time = UnixMillis(step.now.0.saturating_add_signed(self.wall_ahead));
-        let message = Message::About { zone: self.zones.own.to_vec(), wall_time };
+        let message = Message::About { zone: self.zones.own.to_vec(), wall_time, level: Level::OURS };
         self.send_if_supported(NodeSet::only(node), &message, step.out);
         self.send_bans(NodeSet::only(node), step);
     }
@@ -60,17 +63,23 @@ impl Cluster {
     pub(in crate::engine) fn about_message(
         &mut self,
         sender: NodeIndex,
-        (zone, wall_time): (Vec<u8>, UnixMillis),
+        (zone, wall_time, level): (Vec<u8>, UnixMillis, Level),
         now: UnixMillis,
     ) {
         let ahead = (wall_time.0 as i64).saturating_sub(now.0 as i64);
         let has_moved = self.table.update(sender, |row| {
+            row.about.level = level;
             row.about.clock_ahead = [Some(ahead), row.about.clock_ahead[0]];
             *std::mem::replace(&mut row.about.zone, zone.as_slice().into()) != *zone
         });
         if has_moved {
             self.review_zones();
         }
+    }
+
+    /// Returns the members that have announced at least this protocol level on their current link.
+    pub(in crate::engine) fn members_at(&self, level: Level) -> NodeSet {
+        self.members().filter(|node| self.table[node].about.level >= level)
     }
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.

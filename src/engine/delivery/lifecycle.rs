@@ -55,10 +55,16 @@ impl Delivery {
     pub(crate) fn next_delivery_work(&self, store: &Store) -> Option<UnixMillis> {
         let scans = (self.routing.has_work() || self.limits_scan.is_some()).then_some(store.now + Millis(1));
         let reviews = self.queue_reviews.first().map(|(at, _)| *at);
-        [scans, reviews, self.grouping.next_deadline(), self.patterns.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            scans,
+            reviews,
+            self.routing.repeats_at(),
+            self.grouping.next_deadline(),
+            self.patterns.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Runs one bounded round of each kind of background work.
@@ -66,6 +72,7 @@ impl Delivery {
         self.continue_coordinator_scan(local, out);
         self.continue_reminder_scan(local, out);
         self.review_due_queues(local, out);
+        self.send_due_repeats(local, out);
         self.continue_limits_scan(local, out);
         self.review_due_votes(local, out);
         self.recheck_refusals(local, out);

@@ -13,7 +13,7 @@
 //! 4. `limits/pace.rs`: keeps a slow rate across restarts and changes of coordinator.
 //!
 //! The counting is in `store/queue/limiter.rs` for the requesting node, and in `store/queue/allocator.rs` for the
-//! coordinator.
+//! coordinator. A queue that gets no permit is *parked* until a timer or a permit wakes it (`store/queue/parking.rs`).
 //!
 //! Invariants:
 //!
@@ -31,6 +31,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{Ask, Given};
+use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::{Queue, Store};
 use crate::types::{NodeId, UnixMillis};
 pub(crate) use grants::permit_unused;
@@ -44,13 +45,25 @@ impl Delivery {
     #[inline]
     pub(crate) fn apply_limits(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         if local.store.queues.queue(queue_id).is_some_and(|queue| queue.limiter().is_some()) {
-            self.grant_permits(local, queue_id, out);
-            self.ask_for_permits(local, queue_id, 0, out);
-            if !local.store.queues.queue(queue_id).is_some_and(Queue::lacks_permit) {
-                self.stop_waiting_for_permits(local, queue_id, out);
-            }
-            local.store.queues.watch_idle(queue_id, local.store.now);
+            self.review_permits(local, queue_id, out);
         }
+    }
+
+    #[inline(never)]
+    fn review_permits(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let permits = |local: &Local| local.store.queues.queue(queue_id)?.limiter().map(Limiter::permits);
+        let permits_before = permits(local);
+        self.grant_permits(local, queue_id, out);
+        if permits(local) > permits_before {
+            // The grant has marked the queue as ready. A pattern worker must see the permit before it is dropped as unused.
+            return;
+        }
+        self.ask_for_permits(local, queue_id, 0, out);
+        if !local.store.queues.queue(queue_id).is_some_and(|queue| queue.lacks_permit() && !queue.is_parked())
+        {
+            self.stop_waiting_for_permits(local, queue_id, out);
+        }
+        local.store.queues.watch_idle(queue_id, local.store.now);
     }
 
     /// Handles ASKPERMITS and PERMITS.

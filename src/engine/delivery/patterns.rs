@@ -5,29 +5,33 @@
 //! waits under its prefix. It joins the line of a queue when that queue has a job for it, on this node or another. From
 //! then on it is served like a worker that has named the queue (`getjob.rs`).
 //!
-//! This file handles the request. `patterns/prefixes.rs` tracks the prefixes in use, and `patterns/names.rs` finds the
-//! matching queues of other nodes.
+//! This file handles the request. `patterns/waking.rs` finds a blocked worker for a queue, `patterns/prefixes.rs` tracks the
+//! prefixes in use, and `patterns/names.rs` finds the matching queues of other nodes.
 //!
 //! Invariant: the workers that are listed under a prefix are all blocked.
 //!
 //! A queue is *held* if its next job waits for a permit of its limit (`limits.rs`) or for the vote of its group
-//! (`groups/`). The *sweep* is the background work that applies a changed wildcard policy to the matching queues.
+//! (`groups/`). One that has got no permit is *parked*, and workers do not see it until it wakes (`store/queue/parking.rs`).
+//! The *sweep* is the background work that applies a changed wildcard policy to the matching queues.
 
 mod names;
 pub(super) mod prefixes;
+mod waking;
 
 use super::Delivery;
 use super::getjob::claims::claim_for_pattern;
 use super::getjob::permit_waits::awaits_permit;
+use crate::bus::level::Level;
 use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::allocator::AHEAD_MILLIS;
+use crate::engine::store::queue::parking::Reason;
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::longer;
 use crate::types::{Millis, UnixMillis};
-use names::NAMES_INTERVAL;
 use prefixes::Indexing;
 
 /// How long `NOHANG` waits in a cluster. This is enough to learn the queues of other nodes, and to fetch a job from one.
@@ -47,11 +51,13 @@ const MAX_SWEEP_WAIT: Millis = Millis(1000);
 /// whose jobs wait for a permit or a vote, and queues that other nodes have named.
 const MAX_QUEUES: usize = 1000;
 pub(super) const MAX_LINES: usize = 3 * MAX_QUEUES;
-/// Replaces [`MAX_QUEUES`] for the matching queues on a node without peers. There a line only makes the worker visible
-/// in QSTAT, which is worth the cost only for a few queues.
+/// Replaces [`MAX_QUEUES`] for the matching queues on a node without peers, where a line routes no job.
 const MAX_QUEUES_ALONE: usize = 32;
-/// The maximum length to which pattern workers fill the line of a queue whose jobs need a permit or a vote.
-const MAX_WORKERS_PER_HELD_QUEUE: usize = 16;
+/// Replaces [`MAX_QUEUES`] for limited queues, which can stay without a deliverable job for hours. Other nodes name such a
+/// queue when it gets a job.
+const MAX_LIMITED_QUEUES: usize = 32;
+/// How many queues a fetch that already has jobs skips for their permits before it replies.
+const MAX_SKIPPED_QUEUES: usize = 32;
 
 /// The request of a pattern worker.
 #[derive(Debug)]
@@ -146,7 +152,9 @@ impl Delivery {
         let rows = out.rows_since(mark);
         if !rows.is_empty() {
             if local.coordinators.can_poll(&local.nodes) {
-                self.patterns.get(&wait.prefix).ask_for_names(local, &wait.prefix, out);
+                let pattern = self.patterns.get(&wait.prefix);
+                pattern.remote.note_fetch();
+                pattern.remote.ask_periodically(local, &wait.prefix, out);
             }
             return out.reply(client, Reply::Jobs { rows, with: wait.with });
         }
@@ -166,23 +174,25 @@ impl Delivery {
     /// Adds jobs to the reply, round-robin from the matching queues in the order of their oldest jobs.
     fn take_by_age(&mut self, local: &mut Local, wait: &PatternWait, out: &mut Effects) -> Pass {
         let (mut served, mut held, mut position) = (Vec::new(), Vec::new(), None);
-        let mut wanted = wait.count;
+        let (mut wanted, mut skipped) = (wait.count, 0);
         while wanted > 0
+            && skipped < MAX_SKIPPED_QUEUES
             && let Some((age, queue_id)) =
                 local.store.queues.next_by_age(&wait.prefix, position, &local.store.jobs)
         {
             position = Some((age, queue_id));
-            let (now, queue) = (local.store.now, local.store.queues.queue(queue_id));
-            let is_exhausted =
-                queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.is_exhausted(now));
-            let needs_permit = !is_exhausted && awaits_permit(local, queue_id);
-            if needs_permit && served.is_empty() && wait.deadline > now && !local.nodes.is_leaving() {
-                return Pass::NeedsPermit(queue_id);
-            }
-            if !is_exhausted && !needs_permit && self.deliver_one(local, queue_id, wanted, wait.lease, out) {
+            if awaits_permit(local, queue_id) {
+                if !served.is_empty() {
+                    skipped += 1;
+                } else if wait.deadline <= local.store.now || local.nodes.is_leaving() {
+                    held.push(queue_id);
+                } else if !local.store.queues.queue(queue_id).is_some_and(has_enough_takers) {
+                    return Pass::NeedsPermit(queue_id);
+                }
+            } else if self.deliver_one(local, queue_id, wanted, wait.lease, out) {
                 served.push(queue_id);
                 wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
-            } else {
+            } else if !park_without_permit(&mut local.store, queue_id) {
                 held.push(queue_id);
             }
         }
@@ -210,45 +220,42 @@ impl Delivery {
         queues.truncate(MAX_QUEUES);
         // In a cluster, a worker in a line counts as demand, so the queue's coordinator routes a new job here at once.
         let max_matching = if local.nodes.is_alone() { MAX_QUEUES_ALONE } else { MAX_QUEUES };
-        queues.extend(local.store.queues.few_with_prefix(&prefix, max_matching, &local.store.jobs));
-        let pattern = self.patterns.get(&prefix);
-        pattern.ask_for_names(local, &prefix, out);
-        queues.extend(pattern.remote_names.iter().map(|name| open_queue(&mut local.store, name)));
-        let ask_again_at = pattern.asked_at + NAMES_INTERVAL;
+        let suppliers = local.coordinators.peers().union(local.coordinators.old_members());
+        let all_announce = local.nodes.members_at(Level::CHEAP_WAITS).contains_all(suppliers);
+        let max_limited = if all_announce { MAX_LIMITED_QUEUES } else { MAX_QUEUES };
+        queues.extend(local.store.queues.few_with_prefix(
+            &prefix,
+            max_matching,
+            max_limited,
+            &local.store.jobs,
+        ));
+        let remote = &mut self.patterns.get(&prefix).remote;
+        remote.ask_for_idle_worker(local, &prefix, out);
+        queues.extend(remote.names().map(|name| open_queue(&mut local.store, name)));
+        queues.retain(|queue_id| !local.store.queues.queue(*queue_id).is_some_and(Queue::is_parked));
+        let ask_again_at = remote.next_request_at();
         let key = self.wait_in_lines(local, client, queues, until, wait, out);
         self.patterns.get(&prefix).waiters.insert(ticket, key);
         self.patterns.review_prefix_by(&mut local.store, &prefix, ask_again_at);
-        local.store.queues.want_prefix(&prefix, UnixMillis::NEVER);
+        local.store.queues.add_prefix_waiter(&prefix, key);
     }
+}
 
-    /// Adds the longest-waiting matching pattern worker to a queue's line, if the queue has more jobs than blocked
-    /// clients. Returns true if a worker has joined. Call this after a queue that matches a prefix has served its line.
-    #[cold]
-    pub(super) fn add_pattern_worker_to_line(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        out: &mut Effects,
-    ) -> bool {
-        let store = &mut local.store;
-        store.queues.update_prefixes(queue_id, &store.jobs);
-        let needs_worker = store.queues.queue(queue_id).is_some_and(|queue| {
-            (queue.line.len() as usize) < queue.transferable_count().min(MAX_WORKERS_PER_HELD_QUEUE)
-        });
-        if !needs_worker {
-            return false;
-        }
-        let first_under = |prefix: &[u8]| {
-            let mut waiters = self.patterns.by_prefix.get(prefix)?.waiters.iter();
-            waiters.find(|(_, key)| !self.waiters.is_in_line(**key, queue_id))
-        };
-        let first = store
-            .queues
-            .prefixes_with_job(queue_id)
-            .filter_map(first_under)
-            .min_by_key(|(ticket, _)| **ticket);
-        first.map(|(_, key)| *key).is_some_and(|key| self.join_another_line(local, key, queue_id, out))
+/// Whether other clients already wait for all the permits of a queue that could come now.
+fn has_enough_takers(queue: &Queue) -> bool {
+    let is_slow = queue.limiter().is_some_and(|limiter| limiter.interval().0 > AHEAD_MILLIS);
+    queue.line.len() as usize >= if is_slow { 1 } else { queue.transferable_count() }
+}
+
+/// Parks a queue that has just been asked for a job, if it has got no permit. Returns whether the queue is parked.
+fn park_without_permit(store: &mut Store, queue_id: QueueId) -> bool {
+    let Some(queue) = store.queues.queue_mut(queue_id).filter(|queue| queue.lacks_permit()) else {
+        return false;
+    };
+    if let Some(limiter) = queue.limiter_mut().filter(|limiter| !limiter.is_parked()) {
+        limiter.park(Reason::Unanswered, store.now);
     }
+    queue.is_parked()
 }
 
 /// Decides what a worker does that has found no job. The jobs of the `held` queues wait for a permit or a vote.

@@ -2,14 +2,17 @@
 //!
 //! A node that holds the job or its outcome replies as soon as the job ends. Any other node polls all members, and a
 //! holder that was polled notifies it of the end. Polls are repeated, quickly at first and then every second, because
-//! messages and holders can be lost. A wait for thousands of jobs polls less often. A job that no node knows is
-//! reported as unknown.
+//! messages and holders can be lost. The slow polls of all clients share their messages (`waitjob/batch.rs`), and a wait
+//! for thousands of jobs polls less often. A job that no node knows is reported as unknown.
 //!
 //! A holder keeps a *subscription* for the nodes that have polled it.
+
+mod batch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use crate::bus::internal::Message;
 use crate::engine::api::reply::JobEnd;
 use crate::engine::api::request::{WaitJob, WaitRestriction};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
@@ -19,9 +22,12 @@ use crate::engine::runtime::WaitsFor;
 use crate::engine::store::{Claim, Cost, Reservation, Store};
 use crate::types::extras::{ENDED, ENDED_IN, KEPT};
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use batch::PollBatch;
 
 /// The delay between two polls for jobs that this node does not hold.
 const POLL_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(50), Millis(1000));
+/// A client's first polls are sent at once, because they follow each other sooner than a batch is sent.
+const UNBATCHED_POLLS: u8 = 5;
 /// After this many unanswered polls, which take 0.75 seconds, the job counts as unknown.
 const MAX_UNANSWERED: u8 = 4;
 /// How many jobs one step polls for.
@@ -115,6 +121,7 @@ pub(crate) struct EndWaits {
     by_client: BTreeMap<ClientId, Wait>,
     results: Results,
     polls: BTreeSet<(UnixMillis, ClientId)>,
+    batch: PollBatch,
     /// The local jobs for which other nodes have polled: the nodes to notify of the end, and when the subscription
     /// expires.
     subscriptions: BTreeMap<JobId, (NodeSet, UnixMillis)>,
@@ -126,7 +133,7 @@ impl EndWaits {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         let (poll, expiry) =
             (self.polls.first().map(|(at, _)| *at), self.expiries.first().map(|(at, _)| *at));
-        poll.into_iter().chain(expiry).min()
+        poll.into_iter().chain(expiry).chain(self.batch.send_at()).min()
     }
 }
 
@@ -220,7 +227,7 @@ impl EndWaits {
                     *answers = Answers { unanswered, is_held: false, ..*answers };
                     if !answers.is_hidden {
                         wait.asked += 1;
-                        outcome::ask_for_end(local, *id, out);
+                        self.batch.ask(local, *id, wait.polls, out);
                     }
                 }
             }
@@ -251,14 +258,36 @@ impl EndWaits {
     pub(crate) fn ask_end(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
         outcome::ask_end(local, sender, id, out);
         if matches!(end_of(&local.store, id), JobEnd::Open) {
-            let (nodes, until) = (self.unsubscribe(&mut local.store, id), local.store.now + SUBSCRIPTION_TTL);
-            self.subscriptions.insert(id, (nodes.union(NodeSet::only(sender)), until));
-            self.expiries.insert((until, id));
-            // A watched job leaves an outcome when it ends. No local client stands behind this watch.
-            local.store.outcomes.watch(id, ClientId::NOBODY);
-            local.store.memory.extend(&mut self.for_subscriptions, JOB_BYTES);
-            local.store.agenda.work_by(until);
+            self.subscribe(&mut local.store, sender, id);
         }
+    }
+
+    /// Handles ASKENDS, and answers for all unfinished jobs in one message.
+    pub(crate) fn ask_ends(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        jobs: Vec<JobId>,
+        out: &mut Effects,
+    ) {
+        let (open, others): (Vec<_>, Vec<_>) =
+            jobs.into_iter().partition(|id| matches!(end_of(&local.store, *id), JobEnd::Open));
+        others.into_iter().for_each(|id| outcome::ask_end(local, sender, id, out));
+        open.iter().for_each(|id| self.subscribe(&mut local.store, sender, *id));
+        if !open.is_empty() {
+            local.nodes.send_if_supported(NodeSet::only(sender), &Message::OpenJobs { jobs: open }, out);
+        }
+    }
+
+    /// Adds `node` to the subscription to an unfinished job, and renews it.
+    fn subscribe(&mut self, store: &mut Store, node: NodeIndex, id: JobId) {
+        let (nodes, until) = (self.unsubscribe(store, id), store.now + SUBSCRIPTION_TTL);
+        self.subscriptions.insert(id, (nodes.union(NodeSet::only(node)), until));
+        self.expiries.insert((until, id));
+        // A watched job leaves an outcome when it ends. No local client stands behind this watch.
+        store.outcomes.watch(id, ClientId::NOBODY);
+        store.memory.extend(&mut self.for_subscriptions, JOB_BYTES);
+        store.agenda.work_by(until);
     }
 
     /// Removes the subscription to a job, and returns the nodes that had subscribed.
@@ -359,6 +388,7 @@ impl EndWaits {
             };
             self.unsubscribe(&mut local.store, id);
         }
+        self.batch.send_if_due(local, out);
         let mut polled = 0;
         while polled < JOBS_PER_STEP
             && let Some(&(_, client)) = self.polls.first().filter(|(at, _)| *at <= local.store.now)

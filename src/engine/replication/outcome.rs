@@ -70,9 +70,9 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
     local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
 }
 
-/// Asks all other nodes how a job ended, or whether they know it at all.
-pub(crate) fn ask_for_end(local: &mut Local, id: JobId, out: &mut Effects) {
-    let nodes = local.nodes.members().intersection(local.nodes.members_with(OUTCOME_FEATURES));
+/// Asks `nodes` how a job ended, or whether they know it at all.
+pub(crate) fn ask_for_end(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
+    let nodes = nodes.intersection(local.nodes.members_with(OUTCOME_FEATURES));
     local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
 }
 

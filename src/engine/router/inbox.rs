@@ -97,6 +97,10 @@ impl Engine {
                 outcome::outcome_message(&mut local.store, job, left, &extras)
             }
             Message::AskEnd { job } => features.end_waits.ask_end(local, sender, job, out),
+            Message::AskEnds { jobs } => features.end_waits.ask_ends(local, sender, jobs, out),
+            Message::OpenJobs { jobs } => {
+                jobs.into_iter().for_each(|job| features.end_waits.job_is_open(&mut local.store, job))
+            }
             Message::AskKey { key, question, job, adds } => {
                 searches.ask_key(local, replicator, sender, (key, question), (job, adds), out);
             }
@@ -112,6 +116,7 @@ impl Engine {
             Message::AskNames { .. }
             | Message::Names { .. }
             | Message::Group { .. }
+            | Message::Reports { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             Message::State { .. }
             | Message::Bids { .. }
@@ -288,7 +293,7 @@ impl Engine {
                 features.waiting_jobs.on_message(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
-            Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, &queue, out),
+            Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, sender, &queue, out),
             Message::PermitUnused { queue } => {
                 limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
             }
@@ -314,7 +319,9 @@ impl Engine {
     fn membership_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         self.in_cluster(out, |nodes, step| match message {
             Message::Silent { nodes: silent } => nodes.silent_message(sender, &silent, step),
-            Message::About { zone, wall_time } => nodes.about_message(sender, (zone, wall_time), step.now),
+            Message::About { zone, wall_time, level } => {
+                nodes.about_message(sender, (zone, wall_time, level), step.now)
+            }
             Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
             Message::Heard { node } => nodes.heard_message(sender, node),
             Message::AskForgotten { node } => nodes.ask_forgotten_message(sender, node, step.now, step.out),
@@ -353,7 +360,10 @@ impl Engine {
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, features, .. } = self;
         match message {
-            Message::NeedJobs { .. } | Message::Match { .. } | Message::PollMany { .. }
+            Message::NeedJobs { .. }
+            | Message::Match { .. }
+            | Message::PollMany { .. }
+            | Message::Reports { .. }
                 if features.joining.holds_jobs() =>
             {
                 features.joining.defer(local.nodes.id(sender), &message)
@@ -366,6 +376,7 @@ impl Engine {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)
             }
             Message::Match { queue, word } => delivery.match_message(local, sender, &queue, word, out),
+            Message::Reports { reports } => delivery.reports_message(local, sender, &reports, out),
             Message::PollMany { queue, jobs } => delivery.poll_many_message(local, sender, &queue, jobs, out),
             _ => unreachable!("the caller has handled the others"),
         }

@@ -22,6 +22,7 @@ pub(crate) mod groups;
 pub(crate) mod lanes;
 pub(crate) mod limiter;
 pub(crate) mod line;
+pub(crate) mod parking;
 pub(crate) mod pulls;
 mod purging;
 pub(crate) mod rules;
@@ -305,24 +306,25 @@ impl Queue {
     }
 
     /// Names what keeps the waiting jobs from workers. Returns `none` if nothing does, or if no worker wants them.
-    pub(crate) fn held_by(&self) -> &'static str {
+    /// `blocked` clients wait for the queue.
+    pub(crate) fn held_by(&self, blocked: u32) -> &'static str {
         match self.len() {
             0 => "none",
             _ if self.policy.pause.output => "pause",
             // The next job is purged and about to be removed. That stops deliveries, but is no group or limit.
             _ if self.purged_next().is_some() => "none",
             _ if self.transferable_count() == 0 => "groups",
-            _ if self.holdups().over_limits > 0 => "limits",
+            _ if self.holdups(blocked).over_limits > 0 => "limits",
             _ => "none",
         }
     }
 
-    /// Counts the waiting jobs that groups and limits hold back.
-    pub(crate) fn holdups(&self) -> Holdups {
+    /// Counts the waiting jobs that groups and limits hold back. `blocked` clients wait for the queue.
+    pub(crate) fn holdups(&self, blocked: u32) -> Holdups {
         self.discipline.as_ref().map_or(Holdups::default(), |discipline| Holdups {
             groups: discipline.groups.count() as u64,
             behind_groups: discipline.behind_groups() as u64,
-            over_limits: if self.lacks_permit() && !self.line.is_empty() {
+            over_limits: if self.lacks_permit() && (blocked > 0 || self.is_parked()) {
                 self.transferable_count() as u64
             } else {
                 0
@@ -386,6 +388,11 @@ impl Queue {
     /// Whether a job is waiting only for a rate or in-flight permit.
     pub(crate) fn lacks_permit(&self) -> bool {
         self.limiter().is_some() && !self.has_next() && self.has_next_for(Taker::Node)
+    }
+
+    /// Whether workers skip the queue until its limits allow a delivery (`parking.rs`).
+    pub(crate) fn is_parked(&self) -> bool {
+        self.limiter().is_some_and(Limiter::is_parked)
     }
 
     /// The queue's rate and in-flight limiter, if it has such limits.

@@ -7,6 +7,7 @@ mod delivery_order;
 mod fairness;
 mod federation;
 mod groups;
+mod held_queues;
 mod limit_order;
 mod limits;
 mod matching;

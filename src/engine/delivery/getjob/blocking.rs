@@ -211,7 +211,7 @@ impl Delivery {
                 };
             }
             if waiter.queues.len() > 1 && !local.nodes.is_alone() {
-                note_worker_served(local, &waiter.queues);
+                expect_worker_back(local, &waiter.queues);
             }
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
         }
@@ -285,11 +285,18 @@ impl Delivery {
         {
             limiter.note_silence(local.store.now);
         }
+        if waiter.queues.len() > 1 && waiter.polls.is_none() && !local.nodes.is_alone() {
+            // The worker will probably be back. Withdrawing its demand meanwhile would cost two messages for each limited
+            // queue whose jobs are parked on another node.
+            let is_limited =
+                |id: &QueueId| local.store.queues.queue(*id).is_some_and(|queue| queue.limiter().is_some());
+            expect_worker_back(local, &Vec::from_iter(waiter.queues.iter().copied().filter(is_limited)));
+        }
         self.end_wait(local, slot, out);
     }
 
     /// Ends the wait of the client in `slot` without a job, and continues its request.
-    pub(super) fn end_wait(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
+    pub(in crate::engine::delivery) fn end_wait(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
         let waiter = self.unblock(local, slot);
         self.continue_request(local, waiter, out);
     }
@@ -332,12 +339,12 @@ impl Delivery {
     }
 }
 
-/// Tells each of a worker's queues that the worker has left with a job, and so will be back.
-fn note_worker_served(local: &mut Local, queues: &[QueueId]) {
+/// Tells each of a worker's queues that the worker will be back, for example because it has left with a job.
+fn expect_worker_back(local: &mut Local, queues: &[QueueId]) {
     let now = local.store.now;
     for queue_id in queues {
         if let Some(queue) = local.store.queues.queue_mut(*queue_id) {
-            queue.traffic_mut(now).demand.worker_served(now);
+            queue.traffic_mut(now).demand.expect_worker_back(now);
         }
     }
 }

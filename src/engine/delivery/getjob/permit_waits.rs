@@ -99,24 +99,25 @@ impl Delivery {
 }
 
 /// Returns the first of `queues` that has a job, if that job lacks only a permit from another node. Skips the queues whose
-/// rate is known to allow no permit yet.
+/// limits are known to allow no permit yet.
 #[inline(never)]
 pub(super) fn first_awaiting_permit(local: &Local, queues: &[QueueId]) -> Option<QueueId> {
     let mut queues =
         queues.iter().filter_map(|queue_id| Some((*queue_id, local.store.queues.queue(*queue_id)?)));
-    let is_rate_used_up =
-        |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.rests_until(local.store.now).is_some());
+    let is_exhausted =
+        |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.is_exhausted(local.store.now));
     // Stop at the first queue that could deliver. If its job is deliverable already, there is nothing to wait for.
     let (queue_id, _) =
-        queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit() && !is_rate_used_up(queue))?;
+        queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit() && !is_exhausted(queue))?;
     awaits_permit(local, queue_id).then_some(queue_id)
 }
 
-/// Whether the next job of a queue lacks only a permit, and the coordinator is another node that is expected to answer.
+/// Whether the next job of a queue lacks only a permit, and the coordinator is another node that may grant one at once.
 pub(in crate::engine::delivery) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
     let Some(queue) = local.store.queues.queue(queue_id).filter(|queue| queue.lacks_permit()) else {
         return false;
     };
-    queue.limiter().is_some_and(|limiter| limiter.expects_answers(local.store.now))
-        && local.coordinator(queue_id).is_some_and(|node| node != local.nodes.me())
+    queue.limiter().is_some_and(|limiter| {
+        limiter.expects_answers(local.store.now) && !limiter.is_exhausted(local.store.now)
+    }) && local.coordinator(queue_id).is_some_and(|node| node != local.nodes.me())
 }

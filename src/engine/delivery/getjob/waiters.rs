@@ -95,6 +95,18 @@ impl Waiters {
             .is_some_and(|waiter| waiter.queues.binary_search(&queue_id).is_ok())
     }
 
+    /// Returns the pattern workers that wait for the permit of one queue, each with its prefix.
+    pub(in crate::engine::delivery) fn patterns_awaiting_permits(
+        &self,
+    ) -> impl Iterator<Item = (WaiterKey, &[u8])> {
+        self.permit_waits.iter().filter_map(|PermitWait { key, .. }| {
+            match self.slots[key.slot as usize].waiter.as_ref()?.continuation.as_deref()? {
+                Continuation::Pattern(wait) => Some((*key, &*wait.prefix)),
+                Continuation::Named { .. } => None,
+            }
+        })
+    }
+
     pub(super) fn insert(&mut self, waiter: Waiter) -> WaiterKey {
         debug_assert!(waiter.queues.is_sorted_by(|a, b| a < b), "{:?}", waiter.queues);
         let slot = self.free_slots.pop().unwrap_or_else(|| {

@@ -6,21 +6,23 @@ use super::{grants, pace};
 use crate::bus::Matching;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
+use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{Ask, Given};
 use crate::engine::store::queue::limiter::ASK_AGAIN;
+use crate::engine::store::queue::parking::Reason;
 use crate::engine::store::{Phase, Queue, Store};
 use crate::types::ownership::Stage;
-use crate::types::{Millis, NodeId, NodeSet, extras};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, extras};
 
 /// How often a node checks whether the leases that it has transferred to other nodes are still running.
 const LEASE_CHECK_INTERVAL: Millis = Millis(10);
 
 impl Delivery {
     /// Requests permits for the queue's blocked clients and for `extra_clients` more, and drops any permits beyond that.
-    /// Sends nothing if the coordinator already knows this node's usage and demand.
+    /// Sends nothing if the coordinator already knows this node's usage and demand. Parks or wakes the queue.
     #[cold]
     pub(in crate::engine::delivery) fn ask_for_permits(
         &mut self,
@@ -33,9 +35,9 @@ impl Delivery {
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        // A permit is useful only if there is both a job and a client for it.
-        let wanted = (queue.transferable_count() as u32).min(queue.line.len() + extra_clients);
+        let (jobs, clients) = (queue.transferable_count() as u32, queue.line.len() + extra_clients);
         let Some(limiter) = queue.limiter_mut() else { return };
+        let was_parked = limiter.is_parked();
         // A transferred lease counts here until its new owner has had time to report it.
         let transferred = limiter.transferred_leases(now, |id| {
             let job = local.store.jobs.by_id(id);
@@ -43,8 +45,8 @@ impl Delivery {
                 && !local.store.tombstones.removed.contains(id, now)
         });
         // After this node has used a permit, it requests no other before the rate can allow one.
-        let rate_allows_at = limiter.rests_until(now).filter(|_| wanted > 0);
-        let usable = if rate_allows_at.is_some() { 0 } else { wanted };
+        let rate_allows_at = limiter.review_rest(jobs, now);
+        let usable = if rate_allows_at.is_some() { 0 } else { limiter.wanted(jobs, clients) };
         let request = limiter.next_ask(coordinator, usable, in_flight + transferred, now);
         let has_unused = limiter.take_unused();
         // A request to this node itself cannot be lost, so it is not repeated.
@@ -61,6 +63,15 @@ impl Delivery {
         }
         if has_unused {
             report_unused_permit(local, coordinator, queue_id, out);
+        }
+        let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
+            return;
+        };
+        if coordinator == me && limiter.allocator.has_demand_from(me) {
+            limiter.park(Reason::Refused, now);
+        }
+        if limiter.is_parked() != was_parked {
+            local.store.agenda.ready.push(queue_id);
         }
     }
 
@@ -89,10 +100,23 @@ impl Delivery {
     }
 
     /// Handles the coordinator's message that it can grant no more permits at the moment.
-    pub(crate) fn permits_exhausted(&mut self, local: &mut Local, queue: &[u8], out: &mut Effects) {
+    pub(crate) fn permits_exhausted(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        queue: &[u8],
+        out: &mut Effects,
+    ) {
         let Some(queue_id) = local.store.queues.find(queue) else { return };
+        // A node that stands in for a member of higher rank drops the request if it hears that member again.
+        let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
+        let ranks_first = local.nodes.coordinator_of(RendezvousKey::of_queue(queue), all) == Some(sender);
         if let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
-            limiter.note_exhausted(local.store.now);
+            if ranks_first {
+                limiter.confirm_request(local.nodes.id(sender));
+            }
+            limiter.park(Reason::Refused, local.store.now);
+            local.store.agenda.ready.push(queue_id);
         }
         self.stop_waiting_for_permits(local, queue_id, out);
     }

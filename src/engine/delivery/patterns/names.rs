@@ -1,47 +1,132 @@
 //! Finds the queues on other nodes that match the prefix of a `GETJOB … FROM PATTERN` (`patterns.rs`).
 //!
 //! While workers use a prefix, their node sends ASKNAMES to the other nodes once a second. Each answers with up to two
-//! pages (NAMES) of its matching queues that have jobs. The first page lists the queues with the oldest jobs. The second
-//! rotates through the other queues, which would otherwise starve while rate limits keep the same queues on the first.
+//! pages (NAMES) of its matching queues that have jobs and are not parked. The first page lists the queues with the oldest
+//! jobs. The second rotates through the other queues, which would otherwise starve while rate limits keep the same queues
+//! on the first.
 //!
-//! Routing fetches jobs for a queue that has workers in its line.
+//! A node with workers of its own sends short pages, or busy nodes would pull the same jobs back and forth. A node whose
+//! workers have used up the names and are idle asks again at once, so the number of names follows the demand.
+//!
+//! Routing fetches jobs for a queue that has workers in its line. Workers join the lines of few limited queues, so a node
+//! also *announces* a limited queue when it gets a job: it sends the name to those that have asked lately.
+
+use std::collections::BTreeSet;
 
 use super::prefixes::{Indexing, Pattern};
-use super::{MAX_QUEUES, open_queue};
+use super::{MAX_LIMITED_QUEUES, MAX_QUEUES, open_queue};
 use crate::bus::Features;
 use crate::bus::internal::Message;
+use crate::bus::level::Level;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Store;
 use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::queue::pulls;
 use crate::engine::store::queue_table::prefixes::Position;
-use crate::types::{Millis, NodeIndex};
+use crate::types::{Millis, NodeIndex, UnixMillis};
 
-/// The minimum time between two ASKNAMES for a prefix. The names in the answers are kept until the next request.
-pub(super) const NAMES_INTERVAL: Millis = Millis(1000);
+/// The time between two ASKNAMES for a prefix, unless the answers are used up sooner.
+const NAMES_INTERVAL: Millis = Millis(1000);
+/// For how long after its ASKNAMES a node is sent announcements.
+const ANNOUNCEMENT_PERIOD: Millis = Millis(2500);
+/// The size of a page from a node that has workers for the prefix.
+const SHORT_PAGE: usize = 32;
 /// The maximum number of times that workers join a line because of one NAMES message.
 const JOINS_PER_MESSAGE: usize = 2048;
 
-impl Pattern {
+/// What other nodes have named since this node's last ASKNAMES for a prefix.
+#[derive(Debug, Default)]
+pub(super) struct RemoteQueues {
+    asked_at: UnixMillis,
+    /// The queues whose lines the workers join, and how many of them have a limit.
+    names: BTreeSet<Box<[u8]>>,
+    limited: usize,
+    /// How many queues were named that had no job here, and how many fetches have ended since the request.
+    named: usize,
+    fetches: usize,
+}
+
+/// Another node that has sent ASKNAMES.
+#[derive(Debug, Default)]
+pub(super) struct Requester {
+    asked_at: UnixMillis,
+    /// The position after which its next rotating page starts.
+    cursor: Option<Position>,
+    /// How many more queues may be announced to it. One page is allowed for each request.
+    announcements_left: usize,
+}
+
+impl RemoteQueues {
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.names.iter().map(|name| &**name)
+    }
+
+    pub(super) fn next_request_at(&self) -> UnixMillis {
+        self.asked_at + NAMES_INTERVAL
+    }
+
+    pub(super) fn note_fetch(&mut self) {
+        self.fetches += 1;
+    }
+
+    /// Whether the other nodes probably have more queues, and the workers have dealt with most of those that were named.
+    pub(super) fn is_used_up(&self) -> bool {
+        self.named >= SHORT_PAGE && 2 * self.fetches >= self.named
+    }
+
     /// Sends ASKNAMES to the other nodes, unless the last request is too recent.
-    pub(super) fn ask_for_names(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
-        if self.asked_at + NAMES_INTERVAL <= local.store.now {
-            self.asked_at = local.store.now;
-            self.remote_names.clear();
-            let supporting = local.nodes.members_with(Features::KEYS);
-            local.nodes.send_all(supporting, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
+    pub(super) fn ask_periodically(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
+        if self.next_request_at() <= local.store.now {
+            self.ask(local, prefix, out);
         }
     }
 
+    /// Like [`RemoteQueues::ask_periodically`], but asks early if the last answers are used up.
+    pub(super) fn ask_for_idle_worker(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
+        if self.is_used_up() {
+            self.ask(local, prefix, out)
+        } else {
+            self.ask_periodically(local, prefix, out)
+        }
+    }
+
+    fn ask(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
+        *self = RemoteQueues { asked_at: local.store.now, ..RemoteQueues::default() };
+        let supporting = local.nodes.members_with(Features::KEYS);
+        local.nodes.send_all(supporting, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
+    }
+
+    /// Records a named queue. Returns false if workers are in too many such lines to join this one.
+    fn insert(&mut self, store: &Store, name: &[u8]) -> bool {
+        self.named += usize::from(store.queues.find_queue(name).is_none_or(|(_, queue)| queue.is_empty()));
+        if self.names.contains(name) {
+            return true;
+        }
+        let is_limited = store.queues.is_limited(name);
+        let fits = self.names.len() < MAX_QUEUES && !(is_limited && self.limited >= MAX_LIMITED_QUEUES);
+        if fits {
+            self.names.insert(name.into());
+            self.limited += usize::from(is_limited);
+        }
+        fits
+    }
+}
+
+impl Pattern {
     /// Answers ASKNAMES with the page of the oldest queues and, if there are more queues, with the next rotating page.
     pub(super) fn send_names(&mut self, local: &mut Local, to: NodeIndex, prefix: &[u8], out: &mut Effects) {
         debug_assert!(self.is_indexed, "an incomplete index would omit queues");
-        let node = local.nodes.id(to);
-        let cursor = self.page_cursors.remove(&node);
-        if let Some(first_page_end) = send_page(local, to, prefix, None, out) {
-            let next_cursor = send_page(local, to, prefix, cursor.max(Some(first_page_end)), out);
-            self.page_cursors.extend(next_cursor.map(|cursor| (node, cursor)));
-        }
+        let now = local.store.now;
+        let has_workers = local.store.queues.is_prefix_wanted(prefix, now - pulls::PERIOD);
+        let asks_early = local.nodes.members_at(Level::CHEAP_WAITS).contains(to);
+        let size = if has_workers && asks_early { SHORT_PAGE } else { MAX_QUEUES };
+        let requester = self.requesters.entry(local.nodes.id(to)).or_default();
+        let cursor = send_page(local, to, prefix, None, size, out)
+            .and_then(|end| send_page(local, to, prefix, requester.cursor.max(Some(end)), size, out));
+        *requester = Requester { asked_at: now, cursor, announcements_left: size };
     }
 }
 
@@ -62,6 +147,24 @@ impl Delivery {
         }
     }
 
+    /// Announces a limited queue that has got a job or has woken, and for which no local worker waits.
+    pub(super) fn announce_queue(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let Local { store, nodes, .. } = local;
+        for prefix in store.queues.prefixes_with_job(queue_id) {
+            let Some(pattern) = self.patterns.by_prefix.get_mut(prefix) else { continue };
+            for (node, requester) in &mut pattern.requesters {
+                if requester.announcements_left > 0
+                    && store.now < requester.asked_at + ANNOUNCEMENT_PERIOD
+                    && let Some(node) = nodes.find_member(node)
+                {
+                    requester.announcements_left -= 1;
+                    let (prefix, names) = (prefix.to_vec().into(), vec![store.queues.name(queue_id).into()]);
+                    nodes.send(node, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
+                }
+            }
+        }
+    }
+
     /// Handles NAMES: another node has jobs in these queues. Spreads the blocked workers over the queues' lines, which
     /// makes routing fetch the jobs. If no worker is blocked, pulls the jobs instead (`routing/pulling.rs`).
     pub(crate) fn names_message(
@@ -75,11 +178,14 @@ impl Delivery {
         let Some(pattern) = self.patterns.by_prefix.get_mut(prefix) else { return };
         names.retain(|name| name.starts_with(prefix));
         names.truncate(MAX_QUEUES);
-        let capacity = MAX_QUEUES.saturating_sub(pattern.remote_names.len());
-        let overflow = names.split_off(capacity.min(names.len()));
-        pattern.remote_names.extend(names.iter().cloned());
+        // A queue that lacks a permit here needs no further job.
+        names.retain(|name| {
+            !local.store.queues.find_queue(name).is_some_and(|(_, queue)| queue.lacks_permit())
+        });
+        let (names, overflow): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| pattern.remote.insert(&local.store, name));
         let workers: Vec<WaiterKey> = pattern.waiters.values().take(JOINS_PER_MESSAGE).copied().collect();
-        // A worker leaves all lines when it gets a job, and then rejoins only those in `remote_names`. So the queues that
+        // A worker leaves all lines when it gets a job, and then rejoins only those in `RemoteQueues`. So the queues that
         // do not fit there are pulled.
         self.pull_from(local, sender, &overflow, out);
         if workers.is_empty() {
@@ -98,17 +204,18 @@ impl Delivery {
     }
 }
 
-/// Sends one NAMES message with the queues that follow `position` in the order of their oldest jobs. Returns the position
-/// of the last one if more follow.
+/// Sends one NAMES message with up to `size` queues that follow `position` in the order of their oldest jobs. Returns the
+/// position of the last one if more follow.
 fn send_page(
     local: &mut Local,
     to: NodeIndex,
     prefix: &[u8],
     mut position: Option<Position>,
+    size: usize,
     out: &mut Effects,
 ) -> Option<Position> {
     let mut names = Vec::<Box<[u8]>>::new();
-    while names.len() < MAX_QUEUES
+    while names.len() < size
         && let Some((age, queue_id)) = local.store.queues.next_by_age(prefix, position, &local.store.jobs)
     {
         position = Some((age, queue_id));

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::PatternWait;
-use super::names::NAMES_INTERVAL;
+use super::names::{RemoteQueues, Requester};
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
 use crate::engine::store::queue::line::WaiterKey;
-use crate::engine::store::queue_table::prefixes::Position;
 use crate::engine::store::{Claim, Cost, Reservation, Store};
 use crate::types::{Millis, NodeId, UnixMillis};
 
@@ -32,12 +31,9 @@ pub(super) struct Pattern {
     pub(super) is_indexed: bool,
     /// The nodes whose ASKNAMES is answered when the index is complete.
     pub(super) pending_requesters: BTreeSet<NodeId>,
-    /// The queues with jobs that other nodes have named since `asked_at`.
-    pub(super) remote_names: BTreeSet<Box<[u8]>>,
-    /// For each node that has sent ASKNAMES, the position after which its next rotating page starts (`names.rs`).
-    pub(super) page_cursors: BTreeMap<NodeId, Position>,
-    /// When this node last sent ASKNAMES.
-    pub(super) asked_at: UnixMillis,
+    /// The nodes whose ASKNAMES was answered.
+    pub(super) requesters: BTreeMap<NodeId, Requester>,
+    pub(super) remote: RemoteQueues,
     used_at: UnixMillis,
     /// The time of the prefix's entry in [`Patterns::timers`].
     due: Option<UnixMillis>,
@@ -123,11 +119,16 @@ impl Patterns {
     #[cold]
     pub(in crate::engine::delivery) fn leave(&mut self, store: &mut Store, wait: &PatternWait) {
         let Some(pattern) = self.by_prefix.get_mut(&wait.prefix) else { return };
-        pattern.waiters.remove(&wait.ticket);
+        if let Some(key) = pattern.waiters.remove(&wait.ticket) {
+            store.queues.remove_prefix_waiter(&wait.prefix, key);
+        }
         pattern.used_at = store.now;
+        pattern.remote.note_fetch();
         if pattern.waiters.is_empty() {
             // The last worker has left, so the prefix was wanted until now. `idle-delete` goes by that time.
             store.queues.want_prefix(&wait.prefix, store.now);
+        } else if pattern.remote.is_used_up() {
+            self.review_prefix_by(store, &wait.prefix, store.now);
         }
     }
 
@@ -153,8 +154,8 @@ impl Patterns {
             }
             let expires_at = pattern.used_at + INDEX_LIFETIME;
             if !pattern.waiters.is_empty() {
-                pattern.ask_for_names(local, &prefix, out);
-                let ask_again_at = pattern.asked_at + NAMES_INTERVAL;
+                pattern.remote.ask_for_idle_worker(local, &prefix, out);
+                let ask_again_at = pattern.remote.next_request_at();
                 self.review_prefix_by(&mut local.store, &prefix, ask_again_at);
             } else if expires_at > now {
                 self.review_prefix_by(&mut local.store, &prefix, expires_at);

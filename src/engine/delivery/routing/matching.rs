@@ -21,6 +21,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::demand::{DemandUpdate, QueueLoad};
+use crate::engine::store::queue::limiter::Limiter;
 use crate::types::{NodeId, NodeIndex};
 
 impl Delivery {
@@ -45,11 +46,16 @@ impl Delivery {
         if queue.policy().pause.output {
             load = QueueLoad { jobs: 0, waiting: 0, extra: 0 };
         }
+        let keeps_jobs = queue.limiter().is_some_and(Limiter::keeps_jobs);
         let demand = &mut queue.traffic_mut(now).demand;
         demand.fetch_time = self.routing.fetch_time;
         if let Some(call) = demand.next_deferred_call(load) {
             // `on_call` marks the queue as ready, so this function runs again for the next call or the report.
             return self.on_call(local, queue_id, call, out);
+        }
+        if keeps_jobs {
+            // Neither these jobs nor further ones could be delivered. The reports go on when the queue wakes.
+            return;
         }
         let repetition = if demand.is_repeat_due(now) { demand.repeat() } else { 0 };
         let review_at = loop {
@@ -100,7 +106,11 @@ impl Delivery {
             demand.note_report(report, now);
         }
         for recipient in coordinator.into_iter().chain(fallback) {
-            self.send_match(local, recipient, queue_id, message, out);
+            let is_repeated =
+                repetition > 0 && !matches!(report, DemandUpdate::Withdraw(_) | DemandUpdate::Offer(0));
+            if !(is_repeated && self.routing.repeats.defer(local, recipient, queue_id)) {
+                self.send_match(local, recipient, queue_id, message, out);
+            }
         }
     }
 

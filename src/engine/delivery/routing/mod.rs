@@ -9,7 +9,8 @@
 //! 2. `transfer.rs`: sends and counts the jobs.
 //! 3. `polls.rs`: serves `GETJOB NOHANG`.
 //! 4. `pulling.rs`: serves workers that never block, because they always find a local job.
-//! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed.
+//! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed. `repeats.rs` batches those of limited
+//!    queues.
 //! 6. `bypass.rs`: does without a coordinator that stalls.
 //! 7. `legacy.rs`: the protocol of nodes that are too old to support coordinators.
 //!
@@ -27,13 +28,15 @@ pub(super) mod legacy;
 mod matching;
 pub(super) mod polls;
 mod pulling;
+mod repeats;
 mod reviews;
 mod rules;
 mod transfer;
 
 use crate::bus::Matching;
 use crate::engine::runtime::QueueId;
-use crate::types::{Millis, NodeIndex, NodeSet};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use repeats::Repeats;
 
 /// The routing state that all queues share. Each queue has its own state in its `Traffic`.
 #[derive(Debug, Default)]
@@ -45,6 +48,7 @@ pub(crate) struct Routing {
     /// The next slot of the queue table in the scan that reports to new coordinators, if that scan is running.
     coordinator_scan: Option<usize>,
     reminder_scan: Option<ReminderScan>,
+    repeats: Repeats,
 }
 
 /// A message between this node and the coordinator of a queue, where the coordinator is this node.
@@ -78,6 +82,12 @@ impl Routing {
     pub(super) fn forget_queues(&mut self) {
         self.messages_to_self.clear();
         self.coordinator_scan = None;
+        self.repeats = Repeats::default();
+    }
+
+    /// Returns when the next batch of repeated reports is due.
+    pub(super) fn repeats_at(&self) -> Option<UnixMillis> {
+        self.repeats.send_at
     }
 
     /// Whether a scan is running.

@@ -84,6 +84,25 @@ impl Delivery {
         }
     }
 
+    /// Pulls from the node that has last sent jobs of a queue, if a worker has taken one since.
+    pub(in crate::engine::delivery) fn pull_from_provider(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        out: &mut Effects,
+    ) {
+        let traffic = local.store.queues.queue(queue_id).and_then(|queue| queue.traffic.as_ref());
+        let Some(traffic) = traffic.filter(|traffic| traffic.pulls.was_useful()) else { return };
+        if let Some(&(node, _)) = traffic.providers.iter().max_by_key(|(_, at)| *at) {
+            self.pull_among(
+                local,
+                NodeSet::only(node).intersection(local.coordinators.peers()),
+                queue_id,
+                out,
+            );
+        }
+    }
+
     /// Answers another node's pull with jobs, if the queue has no workers here.
     pub(super) fn serve_pull(
         &mut self,

@@ -219,11 +219,11 @@ fn page_of_statistics(store: &Store, after: u64, count: usize) -> (Vec<QueueFigu
 
 /// Returns this node's statistics for one queue.
 pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
-    let pause = store.queues.policy(id).pause;
+    let (pause, blocked) = (store.queues.policy(id).pause, store.queues.blocked(id, &store.jobs));
     QueueFigures {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
-        blocked: u64::from(queue.line.len()),
+        blocked: blocked.into(),
         jobs_in: queue.jobs_in(),
         jobs_out: queue.jobs_out(),
         in_flight: u64::from(store.queues.in_flight(id)),
@@ -233,7 +233,7 @@ pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueF
         delayed: u64::from(store.statistics.delayed.of(id)),
         retrying: u64::from(store.statistics.retrying.of(id)),
         ended: queue.ended(),
-        holdups: queue.holdups(),
+        holdups: queue.holdups(blocked),
         ..QueueFigures::default()
     }
 }

@@ -68,12 +68,13 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
     let import_from = traffic.map_or(NodeSet::EMPTY, |traffic| traffic.provider_set(local.store.now));
     // Keep only members, because a node that was forgotten may no longer be in the node table.
     let import_from = local.node_ids(import_from.intersection(local.nodes.members()));
+    let blocked = local.store.queues.blocked(id, &local.store.jobs);
     Reply::Queue(Box::new(QueueDetails {
         name: name.into(),
         len: queue.len() as u64,
         age: local.store.now.since(queue.created()),
         idle: local.store.now.since(queue.last_access()),
-        blocked: u64::from(queue.line.len()),
+        blocked: blocked.into(),
         import_from,
         import_rate,
         jobs_in: queue.jobs_in(),
@@ -84,7 +85,7 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
         ended: queue.ended(),
         comings: queue.arrivals(),
         moved: queue.moved(),
-        held_by: queue.held_by(),
-        groups: queue.holdups().groups,
+        held_by: queue.held_by(blocked),
+        groups: queue.holdups(blocked).groups,
     }))
 }

@@ -103,6 +103,10 @@ impl Store {
     fn follow_policy(&mut self, id: QueueId) {
         self.take_policy(id);
         self.queues.watch_idle(id, self.now);
+        if self.queues.queue(id).is_some_and(|queue| queue.limiter().is_some()) {
+            // The queue may have a request for permits, even without a worker.
+            self.agenda.ready.push(id);
+        }
         self.signal(id);
     }
 

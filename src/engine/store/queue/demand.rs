@@ -118,7 +118,7 @@ pub(crate) struct Demand {
     left_at: Option<UnixMillis>,
     /// How many jobs the expected clients take beyond one each.
     expected_extra: u32,
-    /// When a client that waited for several queues last got a job.
+    /// When a client that waited for several queues last left and was expected back.
     served_at: UnixMillis,
     /// How often the last message was repeated without success.
     repeats: u8,
@@ -197,8 +197,8 @@ impl Demand {
         self.imported_at == now
     }
 
-    /// Records that a client which waited for several queues has got a job from one of them.
-    pub(crate) fn worker_served(&mut self, now: UnixMillis) {
+    /// Records that a client which waited for several queues is leaving, and will probably be back.
+    pub(crate) fn expect_worker_back(&mut self, now: UnixMillis) {
         self.served_at = now;
     }
 
@@ -398,6 +398,11 @@ impl Demand {
     /// Whether this node has asked a coordinator other than `node` for jobs that have not come yet.
     pub(crate) fn seeks_at_other_than(&self, node: NodeId) -> bool {
         self.asked > 0 && self.reported_to != Some(node)
+    }
+
+    /// Returns how many jobs other nodes believe that this node seeks, and how many that it offers.
+    pub(crate) fn reported(&self) -> (u32, u32) {
+        (self.asked, self.offered)
     }
 
     /// Whether other nodes believe that this node seeks or offers jobs.

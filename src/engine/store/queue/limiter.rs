@@ -5,6 +5,7 @@
 //! which begins whenever the coordinator changes or may have lost its state.
 
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
+use super::parking::{Parking, Reason};
 use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::timeouts::{ROUND_TRIP, longer};
@@ -60,6 +61,8 @@ pub(crate) struct Limiter {
     last_request_at: UnixMillis,
     /// How often that request was repeated.
     repeats: u8,
+    /// Whether the coordinator is known to remember that request.
+    is_confirmed: bool,
     /// How many more times the leases are reported even if nothing changes. Such reports are not acknowledged.
     reports_left: u8,
     /// How many permits this node has received in the current round.
@@ -68,8 +71,7 @@ pub(crate) struct Limiter {
     silent_until: UnixMillis,
     /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
-    /// Until this time a worker with other queues skips this one, because the coordinator had no permit.
-    exhausted_until: UnixMillis,
+    parking: Parking,
     /// Whether a permit that counts against the rate was dropped unused, and the coordinator has not been notified yet.
     has_unused: bool,
     /// The leases that have gone to other nodes. Each counts here until its new owner has had time to report it.
@@ -77,17 +79,27 @@ pub(crate) struct Limiter {
     pub(crate) allocator: Allocator,
     /// The rate that the allocator's state is based on.
     rate: Option<Rate>,
-    limits_in_flight: bool,
+    in_flight: Option<u32>,
 }
 
 impl Limiter {
     /// Applies new limits. A new rate takes effect without waiting for the next permit of the old rate.
     pub(crate) fn follow(&mut self, limits: Limits) {
-        self.limits_in_flight = limits.limits_in_flight();
+        self.is_confirmed = false;
+        if limits != (Limits { rate: self.rate, in_flight: self.in_flight }) {
+            // An unmet request is repeated at once, so that the workers that now wait for a permit get an answer.
+            (self.parking, self.last_request_at) = Default::default();
+        }
+        self.in_flight = limits.in_flight;
         if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
             self.allocator.forget_pace();
-            (self.rests_until, self.exhausted_until) = Default::default();
+            self.rests_until = UnixMillis(0);
         }
+    }
+
+    /// How many permits are granted and not used yet.
+    pub(crate) fn permits(&self) -> u32 {
+        self.permits
     }
 
     /// Whether a worker may get a job.
@@ -113,13 +125,48 @@ impl Limiter {
 
     /// Whether a permit is currently unlikely to be granted.
     pub(crate) fn is_exhausted(&self, now: UnixMillis) -> bool {
-        self.permits == 0 && self.rests_until.max(self.exhausted_until) > now
+        self.is_parked() || self.rests_until(now).is_some()
     }
 
-    /// Records that the coordinator had no permit. Workers then skip the queue for a quarter of the time between two
-    /// permits, but for 10 to 250 ms.
-    pub(crate) fn note_exhausted(&mut self, now: UnixMillis) {
-        self.exhausted_until = now + Millis((self.interval().0 / 4).clamp(10, 250));
+    /// Whether the queue is parked (`parking.rs`).
+    pub(crate) fn is_parked(&self) -> bool {
+        self.parking.is_parked()
+    }
+
+    /// Whether a permit has just come for a standing request.
+    pub(crate) fn is_woken(&self) -> bool {
+        self.parking.is_woken()
+    }
+
+    /// Whether the queue's jobs are not offered, because no other node could deliver them now.
+    pub(crate) fn keeps_jobs(&self) -> bool {
+        self.parking.keeps_jobs()
+    }
+
+    /// Parks the queue with a standing request, unless it has a permit or rests.
+    pub(crate) fn park(&mut self, reason: Reason, now: UnixMillis) {
+        if self.permits == 0 && self.rests_until(now).is_none() {
+            let total = self.last_request.received.saturating_add(self.last_request.wanted.into());
+            self.parking.await_permit(reason, total.saturating_sub(self.received) as u32);
+        }
+    }
+
+    /// Parks a queue with `jobs` jobs if it rests, and wakes it afterwards. Returns when the rest ends. The queue must be
+    /// reviewed then.
+    pub(crate) fn review_rest(&mut self, jobs: u32, now: UnixMillis) -> Option<UnixMillis> {
+        let until = self.rests_until(now).filter(|_| jobs > 0);
+        self.parking.set_resting(until.is_some());
+        until
+    }
+
+    /// Returns how many permits to request for `jobs` jobs and `clients` clients.
+    pub(crate) fn wanted(&mut self, jobs: u32, clients: u32) -> u32 {
+        self.parking.wanted(jobs, clients)
+    }
+
+    /// Records that `node` remembers this node's requests. They are seldom repeated if it is the coordinator.
+    pub(crate) fn confirm_request(&mut self, node: NodeId) {
+        self.is_confirmed |= self.coordinator == Some(node);
     }
 
     /// Takes the flag that the coordinator must be notified of an unused permit.
@@ -148,16 +195,18 @@ impl Limiter {
         now: UnixMillis,
     ) -> Option<Ask> {
         let is_new_coordinator = self.coordinator != Some(coordinator);
-        // Drop the permits that no worker can use. At a slow rate, the coordinator is notified so that it refunds
-        // one.
-        self.has_unused = self.permits > usable && !is_new_coordinator && self.interval().0 > AHEAD_MILLIS;
+        // Drop the permits that no worker can use. The coordinator is notified so that it refunds one, if the rate is slow
+        // or the permit has only woken the queue.
+        let is_refunded =
+            self.parking.take_woken() && self.rate.is_some() || self.interval().0 > AHEAD_MILLIS;
+        self.has_unused = self.permits > usable && !is_new_coordinator && is_refunded;
         self.permits = self.permits.min(usable);
         let used = in_flight.saturating_add(self.permits);
         if is_new_coordinator {
             let round = now.0.max(self.last_request.round.saturating_add(1));
             (self.coordinator, self.received, self.last_request) =
                 (Some(coordinator), 0, Ask { round, ..Ask::default() });
-            self.reports_left = if in_flight > 0 && self.limits_in_flight { REPORTS } else { 0 };
+            self.reports_left = if in_flight > 0 && self.in_flight.is_some() { REPORTS } else { 0 };
         }
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
@@ -179,13 +228,17 @@ impl Limiter {
         } else {
             self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
         }
-        (self.last_request, self.last_request_at) = (ask, now);
+        if self.in_flight.is_some() && used < self.last_request.used {
+            self.parking.forget_refusal();
+        }
+        (self.last_request, self.last_request_at, self.is_confirmed) = (ask, now, false);
         Some(ask)
     }
 
     /// When the last message is repeated. The coordinator remembers it, so repetitions only repair losses.
     pub(crate) fn repeat_at(&self, wants_permits: bool) -> Option<UnixMillis> {
-        let request = wants_permits.then(|| REPEATS.delay(self.repeats.saturating_sub(PROMPT_REPEATS)));
+        let backoff = if self.is_confirmed { CONFIRMED_REPEATS } else { REPEATS };
+        let request = wants_permits.then(|| backoff.delay(self.repeats.saturating_sub(PROMPT_REPEATS)));
         (self.reports_left > 0)
             .then_some(REPORT_INTERVAL)
             .or(request)
@@ -195,9 +248,9 @@ impl Limiter {
     /// Restarts the repetitions, because the last message may have been lost or the coordinator may have closed this
     /// node's account.
     pub(crate) fn reset_backoff(&mut self) {
-        self.repeats = 0;
+        (self.repeats, self.is_confirmed) = (0, false);
         self.reports_left =
-            self.reports_left.max((self.limits_in_flight && self.last_request.used > 0).into());
+            self.reports_left.max((self.in_flight.is_some() && self.last_request.used > 0).into());
     }
 
     /// Takes the new permits of a grant, unless it was already received. A grant of another round shows that the
@@ -209,6 +262,7 @@ impl Limiter {
             let new_permits = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
             self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
+            self.parking.wake();
         }
     }
 
@@ -232,8 +286,9 @@ impl Limiter {
         self.silent_until <= now
     }
 
-    /// Records that the coordinator has left a request unanswered.
+    /// Records that the coordinator has left a request unanswered, and parks the queue.
     pub(crate) fn note_silence(&mut self, now: UnixMillis) {
+        self.park(Reason::Unanswered, now);
         self.silent_until = now + ASK_AGAIN;
     }
 
@@ -258,6 +313,9 @@ pub(crate) const ASK_AGAIN: Millis = Millis(1000);
 /// The repetition delay starts to grow after this many repetitions.
 const PROMPT_REPEATS: u8 = 2;
 const REPEATS: ExpBackoff = ExpBackoff::new(ASK_AGAIN, Millis(16_000));
+/// Replaces [`REPEATS`] for a request that the coordinator has confirmed. It forgets one only when links or members change,
+/// and then all requests are repeated anyway.
+const CONFIRMED_REPEATS: ExpBackoff = ExpBackoff::new(Millis(120_000), Millis(960_000));
 
 #[cfg(test)]
 mod tests {

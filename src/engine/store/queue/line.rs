@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 /// A generational handle of a waiting client. A stale key matches no client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WaiterKey {
     pub(crate) slot: u32,
     pub(crate) serial: u32,

@@ -66,6 +66,11 @@ impl Pulls {
         self.unanswered = 0;
     }
 
+    /// Whether a job has arrived since the last pull, and a worker has taken one.
+    pub(crate) fn was_useful(&self) -> bool {
+        self.unanswered == 0 && self.taken > 0
+    }
+
     /// Whether a worker of this node has taken a job lately.
     pub(crate) fn has_workers(&self, now: UnixMillis) -> bool {
         now.since(self.taken_at) < PERIOD

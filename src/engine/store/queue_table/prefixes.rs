@@ -2,7 +2,7 @@
 //! job.
 //!
 //! The *members* of an index are its queues. A queue's *age* is the creation time of its oldest job, so a lower value
-//! is older.
+//! is older. A parked queue (`queue/parking.rs`) counts as having no job.
 //!
 //! An index exists only while its prefix is in use, and is built in bounded batches. Its queues are *watched*: each job
 //! that they get schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It
@@ -17,10 +17,14 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::derived::{derived_suffix, is_derived, is_derived_queue_hidden_from};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::Queue;
+use crate::engine::store::queue::limiter::Limits;
+use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Ctime, UnixMillis};
 
 /// The age of a queue without a deliverable job.
 const NO_JOB: Ctime = Ctime(u64::MAX);
+/// Replaces that while the queue is parked.
+const PARKED: Ctime = Ctime(u64::MAX - 1);
 /// The cost of indexing one queue, measured in visits of slots that do not match.
 const SLOTS_PER_MEMBER: usize = 16;
 /// What a prefix and each of its queues count against the memory limit.
@@ -39,6 +43,8 @@ struct Index {
     unseen: Option<usize>,
     /// Until when workers of this node are known to have wanted jobs.
     wanted_until: UnixMillis,
+    /// The workers that are blocked under the prefix. They wait for all members, but are in the lines of only some.
+    waiters: BTreeSet<WaiterKey>,
 }
 
 impl Index {
@@ -50,7 +56,7 @@ impl Index {
         };
         if before != age {
             before.into_iter().for_each(|before| _ = self.by_age.remove(&(before, id)));
-            self.by_age.extend(age.filter(|age| *age != NO_JOB).map(|age| (age, id)));
+            self.by_age.extend(age.filter(|age| *age < PARKED).map(|age| (age, id)));
         }
         isize::from(age.is_some()) - isize::from(before.is_some())
     }
@@ -162,24 +168,86 @@ impl QueueTable {
         }
     }
 
-    /// Returns all queues that a prefix matches, or none if there are more than `most`.
-    pub(crate) fn few_with_prefix(&self, prefix: &[u8], most: usize, jobs: &JobTable) -> Vec<QueueId> {
+    /// Returns all queues that a prefix matches, or none if there are more than `most`. Leaves out the limited ones if more
+    /// than `most_limited` have a limit.
+    pub(crate) fn few_with_prefix(
+        &self,
+        prefix: &[u8],
+        most: usize,
+        most_limited: usize,
+        jobs: &JobTable,
+    ) -> Vec<QueueId> {
         let index = self.prefixes.indexes.get(prefix).filter(|index| index.members.len() <= most);
-        let is_shown = |id: &QueueId| {
-            self.queue(*id).is_some_and(|queue| !is_hidden_from(prefix, self.name(*id), queue, jobs))
+        let (mut plain, mut limited) = (Vec::new(), Vec::new());
+        for &id in index.into_iter().flat_map(|index| index.members.keys()) {
+            match self.queue(id).filter(|queue| !is_hidden_from(prefix, self.name(id), queue, jobs)) {
+                Some(queue) if queue.limiter().is_some() => limited.push(id),
+                Some(_) => plain.push(id),
+                None => {}
+            }
+        }
+        if limited.len() <= most_limited {
+            plain.append(&mut limited);
+        }
+        plain
+    }
+
+    /// Whether the queue of this name has a `rate` or an `in-flight` limit. It need not exist.
+    pub(crate) fn is_limited(&self, name: &[u8]) -> bool {
+        match self.find_queue(name) {
+            Some((_, queue)) => queue.limiter().is_some(),
+            None => Limits::of(&self.policies.policy_of(name)) != Limits::default(),
+        }
+    }
+
+    /// Records that a worker has blocked under `prefix`.
+    pub(crate) fn add_prefix_waiter(&mut self, prefix: &[u8], key: WaiterKey) {
+        if let Some(index) = self.prefixes.indexes.get_mut(prefix) {
+            index.waiters.insert(key);
+            index.wanted_until = UnixMillis::NEVER;
+        }
+    }
+
+    pub(crate) fn remove_prefix_waiter(&mut self, prefix: &[u8], key: WaiterKey) {
+        self.prefixes.indexes.get_mut(prefix).into_iter().for_each(|index| _ = index.waiters.remove(&key));
+    }
+
+    /// Returns how many clients wait for a queue: those in its line, and the others whose pattern matches it.
+    pub(crate) fn blocked(&self, id: QueueId, jobs: &JobTable) -> u32 {
+        let (name, Some(queue)) = (self.name(id), self.queue(id)) else { return 0 };
+        let outside_line = |(_, index): (_, &Index)| {
+            index.waiters.len() - queue.line.entries().filter(|key| index.waiters.contains(key)).count()
         };
-        index.into_iter().flat_map(|index| index.members.keys().copied()).filter(is_shown).collect()
+        let shown = self.prefixes.of(name).filter(|(prefix, _)| !is_hidden_from(prefix, name, queue, jobs));
+        queue.line.len() + shown.map(outside_line).sum::<usize>() as u32
     }
 
     /// The prefixes under which a queue had a job at its last update.
     pub(crate) fn prefixes_with_job(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
-        let has_job = move |index: &Index| index.members.get(&id).is_some_and(|age| *age != NO_JOB);
+        let has_job = move |index: &Index| index.members.get(&id).is_some_and(|age| *age < PARKED);
         self.prefixes.of(self.name(id)).filter(move |(_, index)| has_job(index)).map(|(prefix, _)| prefix)
+    }
+
+    /// Whether a queue was parked at its last update.
+    pub(crate) fn was_parked(&self, id: QueueId) -> bool {
+        self.prefixes.of(self.name(id)).any(|(_, index)| index.members.get(&id) == Some(&PARKED))
+    }
+
+    /// Whether a prefix that local workers have wanted since `since` matches this queue and more than `count` in all.
+    pub(crate) fn is_wanted_among(&self, id: QueueId, count: usize, since: UnixMillis) -> bool {
+        self.prefixes
+            .of(self.name(id))
+            .any(|(_, index)| index.wanted_until >= since && index.members.len() > count)
     }
 
     /// Records that local workers want jobs under `prefix` until `until`.
     pub(crate) fn want_prefix(&mut self, prefix: &[u8], until: UnixMillis) {
         self.prefixes.indexes.get_mut(prefix).into_iter().for_each(|index| index.wanted_until = until);
+    }
+
+    /// Whether a local worker has wanted jobs under `prefix` since `since`.
+    pub(crate) fn is_prefix_wanted(&self, prefix: &[u8], since: UnixMillis) -> bool {
+        self.prefixes.indexes.get(prefix).is_some_and(|index| index.wanted_until >= since)
     }
 
     /// Whether a worker has wanted jobs of this queue through a pattern since `since`.
@@ -196,7 +264,7 @@ impl QueueTable {
             let name = self.name(id);
             for (prefix, index) in self.prefixes.of(name).filter(|(_, index)| index.unseen.is_none()) {
                 let is_found = index.members.get(&id).is_some_and(|age| {
-                    *age <= age_for(prefix, name, queue, jobs)
+                    (*age).min(PARKED) <= age_for(prefix, name, queue, jobs)
                         || queue.is_purging()
                         || derived_suffix(name).is_some()
                 });
@@ -209,8 +277,12 @@ impl QueueTable {
     }
 }
 
-/// Returns the creation time of a queue's oldest job, or `NO_JOB` if workers of this prefix can get no job from it.
+/// Returns the creation time of a queue's oldest job, or `NO_JOB` or `PARKED` if workers of this prefix can get no job
+/// from it.
 fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime {
+    if queue.is_parked() {
+        return PARKED;
+    }
     let is_open = queue.transferable_count() > 0 && !is_hidden_from(prefix, name, queue, jobs);
     is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| jobs[job].ctime)
 }

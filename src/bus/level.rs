@@ -1,0 +1,14 @@
+//! The protocol level, which negotiates the capabilities that have no feature bit.
+
+/// One number for all capabilities after 0.10, since releases are linear. A node announces its level in ABOUT. One that
+/// announces none has level 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Level(pub(crate) u8);
+
+impl Level {
+    /// Handles REPORTS and ASKENDS, sends NAMES unasked for limited queues, and repeats ASKNAMES early when it has used up
+    /// the answers.
+    pub(crate) const CHEAP_WAITS: Level = Level(1);
+    /// The level of this version.
+    pub(crate) const OURS: Level = Level::CHEAP_WAITS;
+}
