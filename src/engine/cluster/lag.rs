@@ -12,7 +12,7 @@
 use super::health::{Connection, Process};
 use super::links::TICK;
 use super::stalls::Stalls;
-use super::{Cluster, StepContext};
+use super::{Cluster, Event, StepContext};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -411,6 +411,10 @@ impl Cluster {
         step: &mut StepContext<'_>,
     ) {
         let nodes = self.members().filter(|node| ids.contains(&self.id(node)));
+        if ids.is_empty() && self.table[sender].lag.report.silent.is_empty() {
+            // An empty report withdraws another. This node has not got that one, so it was named there.
+            self.events.push(Event::WasSilent);
+        }
         self.table.update(sender, |row| row.lag.report = SilenceReport { silent: nodes, at: step.now });
         self.ping_soon(nodes);
         self.review_lag(step);

@@ -82,6 +82,8 @@ pub(in crate::engine) enum Event {
     Forgotten(NodeIndex),
     /// The other members have removed this node.
     Removed,
+    /// A member had found this node silent, and hears it again.
+    WasSilent,
 }
 
 /// The context of one engine step, as the membership code needs it: the time, the settings, the random number

@@ -87,9 +87,9 @@ impl Delivery {
         }
     }
 
-    /// Restarts the limits scan after a peer has received the queue policies. As a coordinator, that peer has ignored
-    /// this node's reports of leases for as long as it did not know their limit.
-    pub(crate) fn repeat_lease_reports(&mut self, store: &mut Store) {
+    /// Restarts the limits scan, because a coordinator may lack this node's requests and reports of leases. It ignores them
+    /// while it does not know their limit, and drops them when it has lost this node.
+    pub(crate) fn repeat_permit_requests(&mut self, store: &mut Store) {
         self.limits_scan = Some(0);
         store.agenda.work_by(store.now);
     }

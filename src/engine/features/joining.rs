@@ -25,7 +25,7 @@ use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::replica_wait;
-use crate::engine::runtime::WaitsFor;
+use crate::engine::runtime::{Event, WaitsFor};
 use crate::engine::store::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -123,6 +123,7 @@ impl Joining {
             && !local.nodes.is_alone()
         {
             self.begin(local, self.wait.as_ref().is_some_and(|wait| wait.is_new_member));
+            local.store.emit(Event::WasSilent);
         }
     }
 

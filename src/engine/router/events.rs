@@ -97,7 +97,7 @@ impl Engine {
                 delivery.job_arrived(&mut local.store, queue, created, from)
             }
             Event::TooManyTombstones => features.deletions.collect(local, out),
-            Event::PeerHasPolicies => delivery.repeat_lease_reports(&mut local.store),
+            Event::PeerHasPolicies | Event::WasSilent => delivery.repeat_permit_requests(&mut local.store),
             Event::TransferredJobEnded(job) => delivery.seek_again(local, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }

@@ -13,7 +13,7 @@ use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::cluster::{self, Cluster, Heartbeat, StepContext};
 use crate::engine::internal::Engine;
 use crate::engine::replication::replica_receiver::has_capacity_for_replicas;
-use crate::engine::runtime::Lifecycle;
+use crate::engine::runtime::{Event, Lifecycle};
 use crate::types::{NodeId, UnixMillis};
 
 impl Engine {
@@ -41,6 +41,10 @@ impl Engine {
                 cluster::Event::Failed(node) => Lifecycle::NodeFailed(node),
                 cluster::Event::Forgotten(node) => Lifecycle::NodeForgotten(node),
                 cluster::Event::Removed => Lifecycle::Removed,
+                cluster::Event::WasSilent => {
+                    self.local.store.emit(Event::WasSilent);
+                    continue;
+                }
             };
             self.broadcast(&event, out);
         }

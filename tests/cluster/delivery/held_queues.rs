@@ -1,6 +1,7 @@
 //! Queues that wait for their limits cost nothing, and deliver as soon as the limits allow.
 
 use disque::engine::ClientId;
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::budget::sized;
@@ -162,6 +163,38 @@ fn parked_queues_wake_after_their_coordinator_has_changed_or_restarted() {
         let ids = Vec::from_iter(crew.deliveries.iter().map(|job| &*job.id));
         net.send(0, &format!("ACKJOB {}", ids.join(" ")));
         assert!(crew.run_until(&mut net, Millis(8000), |crew| crew.deliveries.len() == 24).is_some());
+    });
+}
+
+/// A coordinator closes the account of a node that it has lost, and with it the standing requests.
+#[test]
+fn standing_requests_outlast_an_absence_of_either_node() {
+    let faults = pairs(&["stall", "freeze", "cut off", "mute"], &[2200, 2600, 3500, 20_000]);
+    each(pairs(&Vec::from_iter(faults), &[0, 2]), |((fault, millis), absent)| {
+        let mut net = cluster(3, "rate 2/m");
+        // The first jobs go to another node, so that node 0 is refused its permits.
+        fill(&mut net, 12, 1, &[1]);
+        assert!((0..12).all(|queue| net.take(1, &format!("api.{queue}")).is_some()));
+        fill(&mut net, 12, 1, &[0]);
+        let mut crew = Crew::at(&[0], "GETJOB FROM PATTERN api.*");
+        crew.run(&mut net, Millis(1000));
+        assert!(crew.deliveries.is_empty());
+        match fault {
+            "stall" => net.stall(absent),
+            "freeze" => net.freeze(absent),
+            "cut off" => net.cut_off(absent),
+            _ => (0..3).for_each(|other| net.cut(absent, other)),
+        }
+        net.run(Millis(millis));
+        net.heal();
+        net.thaw(absent);
+        // A server reports each stall to its engine. A short one without that report stands for delayed messages.
+        if fault == "freeze" || (fault, millis) == ("stall", 20_000) {
+            net.control(absent, Control::Stalled(Millis(millis)));
+        }
+        net.run(Millis(34_000 - millis));
+        crew.run_until(&mut net, Millis(1000), |crew| crew.deliveries.len() == 12);
+        assert_eq!(crew.deliveries.len(), 12);
     });
 }
 

@@ -314,7 +314,7 @@ pub(crate) const ASK_AGAIN: Millis = Millis(1000);
 const PROMPT_REPEATS: u8 = 2;
 const REPEATS: ExpBackoff = ExpBackoff::new(ASK_AGAIN, Millis(16_000));
 /// Replaces [`REPEATS`] for a request that the coordinator has confirmed. It forgets one only when links or members change,
-/// and then all requests are repeated anyway.
+/// or when this node has been silent. All requests are then repeated anyway.
 const CONFIRMED_REPEATS: ExpBackoff = ExpBackoff::new(Millis(120_000), Millis(960_000));
 
 #[cfg(test)]
