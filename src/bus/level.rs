@@ -9,6 +9,8 @@ impl Level {
     /// Handles REPORTS and ASKENDS, sends NAMES unasked for limited queues, and repeats ASKNAMES early when it has used up
     /// the answers.
     pub(crate) const CHEAP_WAITS: Level = Level(1);
+    /// Sends its offers to all nodes during a partial partition.
+    pub(crate) const OFFERS_TO_ALL: Level = Level(1);
     /// The level of this version.
-    pub(crate) const OURS: Level = Level::CHEAP_WAITS;
+    pub(crate) const OURS: Level = Level(1);
 }

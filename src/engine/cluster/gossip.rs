@@ -39,7 +39,7 @@ pub(crate) enum Heartbeat {
 /// more.
 const MIN_GOSSIP: u64 = 3;
 /// The maximum number of unreachable nodes that a heartbeat mentions in addition.
-const MAX_SUSPECTS: usize = 10;
+pub(super) const MAX_SUSPECTS: usize = 10;
 /// The maximum number of gossip entries that are read from one frame. No cluster has more nodes.
 const MAX_GOSSIP_ENTRIES: usize = 256;
 
@@ -444,7 +444,9 @@ impl Cluster {
         let is_accepted = self.table[source].answers() && knows_bans(&self.table[source], step.now);
         let may_be_removed = !is_accepted && !self.former_members().is_empty();
         let origin = if may_be_removed { Origin::Rejoin } else { Origin::Gossip };
-        for about in gossip.iter().take(MAX_GOSSIP_ENTRIES) {
+        let gossip = &gossip[..gossip.len().min(MAX_GOSSIP_ENTRIES)];
+        self.note_gossiped_losses(source, gossip);
+        for about in gossip {
             let address = about.ip.and_then(|ip| Address::new(ip, about.port, about.bus_port));
             let is_lost = about.flags.has(NodeFlags::NOADDR);
             if about.node == self.me() {

@@ -11,6 +11,7 @@
 
 use super::health::{Connection, Process};
 use super::links::TICK;
+use super::partial_partitions::PartialPartition;
 use super::stalls::Stalls;
 use super::{Cluster, Event, StepContext};
 use crate::bus::Features;
@@ -75,10 +76,17 @@ pub(super) struct PeerLag {
     last_message_at: UnixMillis,
     /// The member's latest report.
     report: SilenceReport,
+    /// The members that were suspected or failed in its latest heartbeat.
+    pub(super) gossiped_losses: NodeSet,
     pub(super) stalls: Stalls,
 }
 
 impl PeerLag {
+    /// Returns the members that this one says it cannot reach.
+    pub(super) fn lost_members(&self) -> NodeSet {
+        self.report.silent.union(self.gossiped_losses)
+    }
+
     fn shortest_round_trip(&self) -> Millis {
         self.shortest_round_trip.unwrap_or_default().0
     }
@@ -110,6 +118,7 @@ pub(super) struct Lag {
     pub(super) silent: NodeSet,
     pub(super) down: NodeSet,
     last_down_at: Option<UnixMillis>,
+    pub(super) partial_partition: PartialPartition,
     /// Whether all members have [`Features::SILENCE`], and so replace a silent or unstable coordinator. Otherwise this
     /// node keeps such a coordinator until the node timeout, like the older members, so that all choose the same one.
     pub(super) all_support_silence: bool,
@@ -143,6 +152,7 @@ impl Default for Lag {
             silent: NodeSet::EMPTY,
             down: NodeSet::EMPTY,
             last_down_at: None,
+            partial_partition: PartialPartition::default(),
             all_support_silence: false,
             recent_senders: NodeSet::EMPTY,
             unanswered_ends: None,
@@ -453,6 +463,7 @@ impl Cluster {
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
         self.find_down_members(timeout, now);
         self.report_silence(now, step.out);
+        self.review_partial_partition(now);
         self.review_probation(now);
         // A member may have been removed.
         if self

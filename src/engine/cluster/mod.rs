@@ -29,6 +29,7 @@ mod lag;
 mod links;
 mod node_table;
 mod non_members;
+mod partial_partitions;
 mod partners;
 pub(super) mod placement;
 mod presence;

@@ -48,6 +48,7 @@ pub(crate) struct Coordinators {
     legacy: NodeSet,
     /// Oldest first. An entry is dropped at the first change that comes a node timeout or more after it.
     former_sides: Vec<FormerSide>,
+    is_partially_partitioned: bool,
 }
 
 impl Coordinators {
@@ -107,6 +108,12 @@ impl Coordinators {
         self.eligible.peers.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
     }
 
+    /// Whether nodes that reach each other may have different coordinators, or one that does not reach them both.
+    #[inline]
+    pub(crate) fn is_partially_partitioned(&self) -> bool {
+        self.is_partially_partitioned
+    }
+
     /// Returns the members that are too old to support coordinators.
     pub(crate) fn old_members(&self) -> NodeSet {
         self.legacy
@@ -145,6 +152,10 @@ impl Local {
                 self.record_former_side(former_side, was_unstable);
             }
             self.store.emit(Event::Lifecycle(Lifecycle::CoordinatorsChanged));
+        }
+        if self.coordinators.is_partially_partitioned != self.nodes.is_partially_partitioned() {
+            self.coordinators.is_partially_partitioned = self.nodes.is_partially_partitioned();
+            self.store.emit(Event::PartialPartitionChanged);
         }
         // A forgotten node has no share of any limit, and its row will be freed.
         for side in &mut self.coordinators.former_sides {

@@ -98,6 +98,7 @@ impl Engine {
             }
             Event::TooManyTombstones => features.deletions.collect(local, out),
             Event::PeerHasPolicies | Event::WasSilent => delivery.repeat_permit_requests(&mut local.store),
+            Event::PartialPartitionChanged => delivery.review_all_reports(&mut local.store),
             Event::TransferredJobEnded(job) => delivery.seek_again(local, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }

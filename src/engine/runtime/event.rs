@@ -55,6 +55,8 @@ pub(crate) enum Event {
     WasSilent,
     /// A node that waits at its startup barrier has been sent all policies.
     PeerHasPolicies,
+    /// A partial partition has been noticed, or has ended.
+    PartialPartitionChanged,
     /// The policy map has so many tombstones that some should be dropped early.
     TooManyTombstones,
     /// A holder may not have created its replicas when a job with this creation time fanned out.

@@ -1,5 +1,6 @@
 //! Slow, full and frozen nodes, and broken links.
 
+mod broken_links;
 mod degraded_nodes;
 mod full_clusters;
 mod interruptions;

@@ -1,12 +1,17 @@
-//! Keeps a queue's jobs moving while its coordinator stalls, long before another node would replace it.
+//! Keeps a queue's jobs moving while its coordinator stalls, long before another node would replace it, and during a
+//! partial partition.
 //!
 //! A node whose report or poll has had no effect for a moment pings the coordinator. While that ping is late, the node
 //! *bypasses* the coordinator: it sends its offers to all other nodes too, and matches its own workers with the offers in its
 //! own directory. Any node answers a CALL from any other, so this needs no further message.
 //!
+//! During a partial partition (`cluster/partial_partitions.rs`), two nodes that reach each other may have no coordinator in
+//! common. Both notice that, and bypass the coordinators of all queues until it ends.
+//!
 //! The coordinator stays the same, because limits depend on it. It still gets all reports, since other nodes may hear it.
 
 use crate::bus::Matching;
+use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
@@ -14,7 +19,10 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::demand::Demand;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::timeouts::MIN_STALL;
-use crate::types::{NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How often a node with demand calls on all its peers during a partial partition, in case it has missed an offer.
+const ASSUMPTION_INTERVAL: Millis = Millis(1000);
 
 impl Delivery {
     /// Pings a queue's coordinator if an answer is late, and begins or ends the bypass. Returns when to check again, unless
@@ -29,8 +37,9 @@ impl Delivery {
         let now = local.store.now;
         let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
         let is_stalled = coordinator.is_some_and(|node| is_stalled(local, node));
-        if is_stalled != demand_of(local, queue_id).bypasses_coordinator {
-            self.switch_bypass(local, queue_id, is_stalled, out);
+        let bypasses = is_stalled || local.coordinators.is_partially_partitioned();
+        if bypasses != demand_of(local, queue_id).bypasses_coordinator {
+            self.switch_bypass(local, queue_id, bypasses, out);
         }
         let due = demand_of(local, queue_id).answer_due.take_if(|due| is_stalled || *due <= now)?;
         let node =
@@ -46,11 +55,11 @@ impl Delivery {
         let demand = demand_of(local, queue_id);
         demand.bypasses_coordinator = is_on;
         demand.directory.seek(me, 0, true, now);
+        // The reports are sent again, since their recipients change.
+        demand.reset_reports();
         if !is_on {
             return;
         }
-        // The reports are sent again, now to their further recipients too.
-        demand.reset_reports();
         assume_offers(local, queue_id);
         let demand = demand_of(local, queue_id);
         let polls = Vec::from_iter(demand.polls.iter().copied().filter(|key| self.waiters.is_live(*key)));
@@ -70,11 +79,19 @@ impl Delivery {
         if let Some(polls) = self.waiters.polls_mut(key).filter(|_| overlooks_jobs(local)) {
             polls.incomplete.push(queue_id);
         }
-        assume_offers(local, queue_id);
+        // A poll ends when the directory is empty. If each of many overlapping polls refilled it, none would end.
+        let (is_lasting, now) = (local.coordinators.is_partially_partitioned(), local.store.now);
+        let demand = demand_of(local, queue_id);
+        if !is_lasting
+            || is_assumption_due(demand, now)
+            || demand.polls.len() == 1 && !demand.directory.has_offers(now)
+        {
+            assume_offers(local, queue_id);
+        }
         self.call_for_poll(local, local.nodes.me(), queue_id, jobs, out);
     }
 
-    /// Sends a report to the nodes that act on it in place of a stalled coordinator.
+    /// Sends a report to the nodes that act on it in place of the coordinator.
     #[cold]
     pub(super) fn report_around_coordinator(
         &mut self,
@@ -85,8 +102,14 @@ impl Delivery {
     ) {
         let is_offer = matches!(report, Matching::Offer { .. });
         let recipients = if is_offer { responsive_peers(local) } else { NodeSet::only(NodeIndex::MYSELF) };
+        if matches!(report, Matching::Seek { .. }) && local.coordinators.is_partially_partitioned() {
+            seek_unoffered_jobs(local, queue_id);
+        }
+        let coordinator = local.coordinator(queue_id);
         for node in recipients.iter() {
-            self.send_match(local, local.nodes.id(node), queue_id, report, out);
+            if Some(local.nodes.id(node)) != coordinator {
+                self.send_match(local, local.nodes.id(node), queue_id, report, out);
+            }
         }
     }
 
@@ -109,9 +132,28 @@ pub(super) fn overlooks_jobs(local: &Local) -> bool {
     !local.nodes.with_late_ping(awaited, local.store.now).is_empty()
 }
 
+/// Has the next SEEK call on all peers if that is due. An older peer offers its jobs only to coordinators, so beside one the
+/// SEEK is repeated without a growing delay.
+fn seek_unoffered_jobs(local: &mut Local, queue_id: QueueId) {
+    let all_offer = local.nodes.members_at(Level::OFFERS_TO_ALL).contains_all(local.coordinators.peers());
+    let now = local.store.now;
+    let demand = demand_of(local, queue_id);
+    if !all_offer {
+        demand.reset_backoff();
+    }
+    if is_assumption_due(demand, now) {
+        assume_offers(local, queue_id);
+    }
+}
+
+fn is_assumption_due(demand: &Demand, now: UnixMillis) -> bool {
+    now.since(demand.offers_assumed_at) >= ASSUMPTION_INTERVAL
+}
+
 /// Lists all responsive peers as suppliers in this node's directory, since only the coordinator knows which have jobs. The
 /// others answer the first CALL with MISSING, which removes them.
 fn assume_offers(local: &mut Local, queue_id: QueueId) {
+    demand_of(local, queue_id).offers_assumed_at = local.store.now;
     for node in responsive_peers(local).iter() {
         let (id, now) = (local.nodes.id(node), local.store.now);
         demand_of(local, queue_id).directory.offer(id, u32::MAX, now);

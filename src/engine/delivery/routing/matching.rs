@@ -32,8 +32,9 @@ impl Delivery {
         }
         let now = local.store.now;
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let doubts_coordinator =
-            queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.doubts_coordinator(now));
+        let is_partially_partitioned = local.coordinators.is_partially_partitioned();
+        let doubts_coordinator = is_partially_partitioned
+            || queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.doubts_coordinator(now));
         if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_requesters()) {
             self.notify_requesters(local, queue_id, out);
         }
@@ -53,7 +54,7 @@ impl Delivery {
             // `on_call` marks the queue as ready, so this function runs again for the next call or the report.
             return self.on_call(local, queue_id, call, out);
         }
-        if keeps_jobs {
+        if keeps_jobs && !is_partially_partitioned {
             // Neither these jobs nor further ones could be delivered. The reports go on when the queue wakes.
             return;
         }
@@ -98,7 +99,7 @@ impl Delivery {
         let demand = &mut queue.traffic_mut(now).demand;
         demand.reported_to = coordinator;
         if demand.bypasses_coordinator {
-            // The bypass reaches every node with an offer, and this one with the other reports.
+            // The bypass reaches every other node with an offer, and this one with the other reports.
             fallback = fallback
                 .filter(|node| (*node == local.nodes.me()) == matches!(report, DemandUpdate::Offer(_)));
             self.report_around_coordinator(local, queue_id, message, out);

@@ -11,7 +11,7 @@
 //! 4. `pulling.rs`: serves workers that never block, because they always find a local job.
 //! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed. `repeats.rs` batches those of limited
 //!    queues.
-//! 6. `bypass.rs`: does without a coordinator that stalls.
+//! 6. `bypass.rs`: does without a coordinator that stalls, and without any during a partial partition.
 //! 7. `legacy.rs`: the protocol of nodes that are too old to support coordinators.
 //!
 //! `rules.rs` has their decisions on how many jobs to request and to send, as pure functions.

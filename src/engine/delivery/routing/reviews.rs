@@ -2,7 +2,7 @@
 //!
 //! * Each queue can have one *review* timer, which routing and limits share.
 //! * The *coordinator scan* visits all queues after the set of possible coordinators has changed.
-//! * The *reminder scan* visits all queues after members have become reachable.
+//! * The *reminder scan* visits all queues after members have become reachable, and when a partial partition begins or ends.
 //!
 //! `Traffic` is the routing state of one queue, and `balance` sends the reports.
 
@@ -117,7 +117,8 @@ impl Delivery {
     }
 
     /// Repeats the report of the queue in `slot` now, if its next repetition is far off. A returned member may have
-    /// ignored the report, or the coordinator may have matched the report with that member to no effect.
+    /// ignored the report, or the coordinator may have matched the report with that member to no effect. Also begins or
+    /// ends the queue's bypass.
     fn remind_coordinator(&mut self, local: &mut Local, slot: usize, out: &mut Effects) {
         let Some((queue_id, _)) = local.store.queues.slot(slot) else { return };
         let Some(traffic) = local.store.queues.queue_mut(queue_id).and_then(|queue| queue.traffic.as_mut())
@@ -126,8 +127,16 @@ impl Delivery {
         };
         if traffic.demand.repeats_late(local.store.now) {
             traffic.demand.reset_reports();
-            self.balance(local, queue_id, out);
+        } else if traffic.demand.bypasses_coordinator == local.coordinators.is_partially_partitioned() {
+            return;
         }
+        self.balance(local, queue_id, out);
+    }
+
+    /// Restarts the reminder scan.
+    pub(crate) fn review_all_reports(&mut self, store: &mut Store) {
+        self.routing.schedule_reminders(NodeSet::EMPTY);
+        store.agenda.work_by(store.now);
     }
 
     /// Reports a queue's demand again after a transferred job had already ended on arrival. The coordinator has counted

@@ -127,6 +127,8 @@ pub(crate) struct Demand {
     /// When the coordinator is checked, unless a report or a poll has had an effect by then (`delivery/routing/bypass.rs`).
     pub(crate) answer_due: Option<UnixMillis>,
     pub(crate) bypasses_coordinator: bool,
+    /// When the bypass last listed all peers as suppliers.
+    pub(crate) offers_assumed_at: UnixMillis,
     /// Whether the last imported job had waited for this node's request, so that more are likely to wait.
     imports_backlog: bool,
     /// The rates at which local workers take jobs, and at which jobs are added here.
@@ -159,6 +161,7 @@ impl Demand {
             reported_to: None,
             answer_due: None,
             bypasses_coordinator: false,
+            offers_assumed_at: UnixMillis(0),
             imports_backlog: false,
             taken: RateMeter::new(now),
             added: RateMeter::new(now),
@@ -365,6 +368,11 @@ impl Demand {
         (self.asked, self.offered) = (0, 0);
         self.repeats = self.repeats.saturating_add(1);
         usize::from(self.repeats)
+    }
+
+    /// Has the next repetition follow after the shortest delay.
+    pub(crate) fn reset_backoff(&mut self) {
+        self.repeats = 0;
     }
 
     /// Resets what was reported, because another node has become the coordinator.
