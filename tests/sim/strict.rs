@@ -19,6 +19,7 @@ use crate::simulator::strict::{Outcome, Scenario, Selection, generate, model, ru
 const SEEDS: u32 = 100;
 const ROUTINE_SEEDS: u32 = 50;
 const SPILL_SEEDS: u32 = 25;
+const BROKEN_LINK_SEEDS: u32 = 100;
 
 /// Runs a scenario. If it breaks a rule, the error explains the first violation, and how to repeat the run.
 fn check(scenario: &Scenario, arguments: &str) -> Result<History, String> {
@@ -111,6 +112,26 @@ fn guarantees_hold_under_routine_operations() {
 #[test]
 fn guarantees_hold_with_every_body_spilled() {
     assert_seeds_pass(SPILL_SEEDS, &Selection { spill: true, ..Selection::default() }, "--spill ");
+}
+
+#[test]
+fn workers_get_the_jobs_within_their_reach_during_partial_partitions() {
+    let selection = Selection { broken_links: true, ..Selection::default() };
+    assert_seeds_pass(BROKEN_LINK_SEEDS, &selection, "--broken-links ");
+}
+
+#[test]
+fn the_model_notices_a_poller_that_misses_a_job_within_its_reach() {
+    for (node, expected) in [(2, &["reachable-job-not-delivered"][..]), (1, &[])] {
+        let script = format!(
+            "cluster nodes=3\n3000 n0 ADDJOB q $body 1000 REPLICATE 1\n4000 n0 !one-way 12000 n1\n9000 n{node} x20 GETJOB NOHANG FROM other"
+        );
+        let mut history =
+            check(&Scenario::parse(&script).expect("the script parses"), "").expect("no rule is broken");
+        let words = history.calls.iter_mut().flat_map(|call| &mut call.words);
+        words.filter(|word| *word == "other").for_each(|word| *word = "q".to_owned());
+        assert_eq!(Vec::from_iter(model::check(&history).0.iter().map(|violation| violation.kind)), expected);
+    }
 }
 
 /// Each script is the minimal case of a defect that was fixed, in the engine or in the model. All of them run, whichever fail.

@@ -20,6 +20,7 @@ usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and count 
   --routine          routine operations only, no faults
   --aimed            few features, and requests at the edges of faults; by default only for odd seeds
   --spill            every body moves to a segment; reads are slow, and can fail
+  --broken-links     every run is a long partial partition, with plain jobs and each form of GETJOB
   --only A,B         exactly these features, operations and faults in every run
   --with A,B         these in every run, beside the random ones
   --without A,B      never these
@@ -93,6 +94,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Task, Options), Stri
         match arg.as_str() {
             "--strict" => {}
             "--spill" => options.selection.spill = true,
+            "--broken-links" => options.selection.broken_links = true,
             "--aimed" => options.selection.aimed = true,
             "--routine" => options.selection.routine = true,
             "--only" => options.selection.only = Some(feature_list(&value()?)?),

@@ -31,6 +31,8 @@ pub struct Selection {
     pub aimed: bool,
     /// Every node has an AOF, and moves every body to a segment.
     pub spill: bool,
+    /// Every run is a long partial partition with plain jobs (`broken_links.rs`). Only `most_nodes` applies then.
+    pub broken_links: bool,
     /// If given, every run has exactly these features, operations and faults.
     pub only: Option<Vec<String>>,
     /// Features that every run has.
@@ -85,6 +87,9 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
         skew: rng.pick(&[0, 0, 10_000]),
         steps: Vec::new(),
     };
+    if selection.broken_links {
+        return Scenario { steps: super::broken_links::steps(&mut rng, scenario.nodes), ..scenario };
+    }
     let enabled = draw_features(&mut rng, selection, &scenario);
     let mut generator = Generator {
         duration: rng.between(8000, 30_000),

@@ -3,7 +3,7 @@
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `catalog.rs`, `generator.rs` | draw a scenario from a seed |
+//! | `catalog.rs`, `generator.rs`, `broken_links.rs` | draw a scenario from a seed |
 //! | `scenario.rs` | a scenario and its text form |
 //! | `driver.rs`, `operator.rs`, `cluster.rs` | run it |
 //! | `history.rs`, `census.rs`, `disruption.rs`, `wait.rs` | record what happens |
@@ -12,6 +12,7 @@
 //! | `tier.rs` | classify it |
 //! | `planted.rs` | test the model with falsified records |
 
+mod broken_links;
 pub mod catalog;
 mod census;
 pub mod cluster;

@@ -6,7 +6,7 @@ pub enum Symptom {
     LostJob,
     /// A panic, a failed audit, or endless work.
     Panic,
-    /// A job, a request or an operation makes no progress although the cluster is healthy.
+    /// A job, a request or an operation makes no progress although the nodes that it needs are healthy.
     Stall,
     /// A job is delivered after all nodes should know of its end.
     ReturnAfterEnd,
@@ -37,6 +37,7 @@ impl Symptom {
             | "job-returns-late"
             | "due-job-not-queued"
             | "worker-stays-idle"
+            | "reachable-job-not-delivered"
             | "no-reply"
             | "schedule-adds-nothing"
             | "drain-does-not-finish"

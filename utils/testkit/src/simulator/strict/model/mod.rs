@@ -25,6 +25,7 @@ mod losses;
 mod origins;
 mod policy;
 mod progress;
+mod reachability;
 mod replicas;
 mod returns;
 mod tasks;

@@ -71,6 +71,7 @@ impl<'a> Model<'a> {
                 call.option("PATTERN").map_or(call.has(&job.queue), |pattern| names(pattern, &job.queue))
             };
             let fetches: Vec<&Call> = fetches.iter().copied().filter(wants).collect();
+            self.check_reachable_job(job, &fetches);
             let workers = idle_workers(&fetches);
             for waits in queued_times(job, self.history.end) {
                 workers.iter().for_each(|worker| self.check_idle_worker(job, waits, worker));
@@ -256,7 +257,7 @@ impl<'a> Model<'a> {
     }
 
     /// Whether the job's queue has neither a limit nor a pause.
-    fn is_unlimited(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
+    pub(super) fn is_unlimited(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
         let policy = |field| self.policies.values(&job.queue, field, from, to);
         !policy("rate").may_be_on()
             && !policy("in-flight").may_be_on()
