@@ -94,6 +94,23 @@ def test_block_for_on_an_empty_transport_does_not_hold_up_a_later_one(symfony, n
 
 
 @short
+def test_block_for_does_not_hold_up_a_later_transport_after_a_message_of_its_own(symfony, node):
+    symfony.dispatch(["urgent"])
+    [[_, _, urgent]] = node.ask("GETJOB", "FROM", "emails")
+    symfony.dispatch(["first"], "waits: true")
+    symfony.dispatch(["second"])
+    with Proxy(node.port) as proxy:
+        proxy.before("TIMEOUT", 1000, None)
+        symfony.environment["FAILED_DSN"] = f"{url_of(proxy)}/urgent?block_for=1"
+        worker = symfony.start("bin/console", "messenger:consume", "failed", "async", "--limit=3")
+        symfony.wait_for(1)
+        waits = proxy.count
+        node.ask("ADDJOB", "urgent", urgent, 0)
+        symfony.open_gate()
+        assert (worker.wait(PATIENCE), symfony.names(), proxy.count) == (0, ["first", "urgent", "second"], waits)
+
+
+@short
 def test_the_default_queue_lease_and_delivery_limit(symfony, node):
     symfony.environment["MESSENGER_TRANSPORT_DSN"] = url_of(node)
     stamp = r"Symfony\Component\Messenger\Stamp\TransportMessageIdStamp::class"

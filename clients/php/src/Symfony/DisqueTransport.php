@@ -42,7 +42,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     /** In seconds. A signal does not interrupt a fetch, so a long `block_for` takes several. */
     private const LONGEST_FETCH = 1;
 
-    /** @var WeakMap<object, int|null>|null by worker, the transport of its last message, until that is empty */
+    /** @var WeakMap<object, array<int, true>>|null by worker, the transports whose last fetch found a message */
     private static ?WeakMap $busy = null;
 
     protected readonly Jobs $jobs;
@@ -115,14 +115,13 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     {
         self::$busy ??= new WeakMap();
         $worker = CallStack::find(Worker::class) ?? $this;
-        $isOtherBusy = (self::$busy[$worker] ?? spl_object_id($this)) !== spl_object_id($this);
-        $end = new Deadline($isOtherBusy ? 0 : $this->blockFor);
+        $own = [spl_object_id($this) => true];
+        $others = array_diff_key(self::$busy[$worker] ?? [], $own);
+        $end = new Deadline($others ? 0 : $this->blockFor);
         do {
             $delivery = $this->jobs->fetch([$this->queue], min(self::LONGEST_FETCH, $end->secondsLeft()));
         } while (!$delivery && !$end->hasPassed() && !self::isStopping());
-        if ($delivery || !$isOtherBusy) {
-            self::$busy[$worker] = $delivery ? spl_object_id($this) : null;
-        }
+        self::$busy[$worker] = $delivery ? $others + $own : $others;
         return $delivery;
     }
 
