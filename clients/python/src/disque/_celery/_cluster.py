@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import logging
 import math
+import time
 from contextlib import suppress
+
+from kombu.utils import functional
 
 from .._nodes import Address, Topology
 from ..client import Disque
@@ -20,6 +23,7 @@ _topologies: dict[tuple[Address, ...], Topology] = {}
 
 def open_client(seeds: list[Address], timeout: float | None = None, connect_timeout: float | None = None) -> Disque:
     """The timeouts are redis-py's `socket_timeout` and `socket_connect_timeout`."""
+    _yield_between_retries()
     topology = _topologies.setdefault(tuple(seeds), Topology(seeds))
     timeout, connect_timeout = float(timeout or 0), float(connect_timeout or 0)
     if timeout < 0 or connect_timeout < 0:
@@ -29,6 +33,15 @@ def open_client(seeds: list[Address], timeout: float | None = None, connect_time
     )
     client._core.pool.search_timeout = timeout or math.inf
     return client
+
+
+def _yield_between_retries() -> None:
+    """Celery imports Kombu before gevent has patched `time.sleep`, so Kombu's pause between retries stops all greenlets.
+
+    Among them are the probes that end an outage, without which each retry fails at once, for ever.
+    """
+    if getattr(time.sleep, "__module__", "").startswith("gevent."):
+        functional.sleep = time.sleep
 
 
 def replication_timeout(client: Disque) -> float:
