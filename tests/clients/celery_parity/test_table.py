@@ -112,8 +112,13 @@ def test_consumers_can_be_added_and_cancelled(site, pool):
     assert site.app.control.add_consumer("extra", reply=True, limit=1, timeout=PATIENCE)
     assert site.send("note", "a", queue="extra").get(PATIENCE) == "a"
     assert site.app.control.cancel_consumer("extra", reply=True, limit=1, timeout=PATIENCE)
-    [queues] = site.app.control.inspect(limit=1, timeout=PATIENCE).active_queues().values()
-    assert [queue["name"] for queue in queues] == ["celery"]
+
+    def active_queues():
+        [queues] = site.app.control.inspect(limit=1, timeout=PATIENCE).active_queues().values()
+        return [queue["name"] for queue in queues]
+
+    # The worker replies first, and cancels the consumer in a later iteration of its loop.
+    wait_until(lambda: active_queues() == ["celery"], "the consumer is cancelled")
 
 
 def test_priority_orders_the_tasks_of_one_queue(site, pool):
