@@ -10,6 +10,8 @@ class Proxy:
         self.listener, self.target = socket.create_server(listen), (host, port)
         self.address = "{}:{}".format(*self.listener.getsockname())
         self.word, self.count, self.connections = None, 0, 0
+        #: Bytes to replace in the traffic, and their replacement.
+        self.replacement = b"", b""
         threading.Thread(target=self.accept, daemon=True).start()
 
     def __enter__(self):
@@ -41,6 +43,6 @@ class Proxy:
                     self.count -= 1
                     if self.count == 0:
                         self.fault()
-                destination.sendall(data)
+                destination.sendall(data.replace(*self.replacement))
         with contextlib.suppress(OSError):
             destination.shutdown(socket.SHUT_RDWR)
