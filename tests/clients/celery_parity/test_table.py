@@ -130,6 +130,8 @@ def test_priority_orders_the_tasks_of_one_queue(site, pool):
 
 
 def test_priority_across_queues(site):
+    # From another node, either queue's tasks could arrive first.
+    site.configure(broker_url=site.worker_url)
     for number in range(3):
         site.send("note", f"low{number}", queue="a", priority=9)
         site.send("note", f"urgent{number}", queue="b", priority=0)
