@@ -36,7 +36,7 @@ def open_client(seeds: list[Address], timeout: float | None = None, connect_time
 
 
 def _yield_between_retries() -> None:
-    """Celery imports Kombu before gevent has patched `time.sleep`, so Kombu's pause between retries stops all greenlets.
+    """Celery imports Kombu before gevent has patched `time.sleep`, so its pause between retries stops all greenlets.
 
     Among them are the probes that end an outage, without which each retry fails at once, for ever.
     """
