@@ -190,7 +190,8 @@ pub fn run_to_end(dir: &Path, args: &[&str], stdin: &[u8]) -> Outcome {
 pub fn finish(mut command: Command, stdin: &[u8]) -> Outcome {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the program can be started");
-    child.stdin.take().expect("it is piped").write_all(stdin).expect("little fits into a pipe");
+    // The program may end without reading its input.
+    _ = child.stdin.take().expect("it is piped").write_all(stdin);
     let until = Instant::now() + PATIENCE;
     while child.try_wait().expect("the child is ours").is_none() {
         if Instant::now() > until {
