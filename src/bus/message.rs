@@ -4,6 +4,7 @@
 //! membership.
 
 mod bodies;
+mod carried_rows;
 mod generate;
 pub(super) mod kind;
 mod needs;
