@@ -6,7 +6,8 @@ any interval. The times are taken in the task, so a worker that waits for a proc
 
 With --faults, it then replaces the workers, kills a node, lifts the limit, and checks that every job has run.
 
-The window is rounded up to whole periods of the rate. For 10,000 customers, try --customers 10000 --per-minute 3.
+The window is rounded up to whole periods of the rate. For 10,000 customers, try --customers 10000 --per-minute 1.
+Their jobs then fall due together, and new customers wait until the workers have caught up.
 Needs Linux, a release build, and what `utils/measure incidents` needs to install the packages.
 """
 
@@ -103,18 +104,22 @@ def measure_window(app: Application, supervisor: int, nodes: list[Any], options:
         messages = sum(int(client.info()["cluster_stats_messages_sent"]) for client in clients)
         return [time.time(), cpu_of_tree(supervisor), cpu(nodes), messages]
 
+    # Customers that begin together stay in step, so a window must have whole periods. A lost node makes those longer.
+    rate = options.per_minute / 60
+    period = 3 / len(nodes) / rate
+    seconds = math.ceil(options.seconds / period) * period
     time.sleep(SETTLE)
     before = totals()
-    time.sleep(options.seconds)
+    time.sleep(seconds)
     elapsed, workers, servers, messages = (after - earlier for earlier, after in zip(before, totals(), strict=True))
-    starts = [each for each in app.starts() if 0 <= each.time - before[0] < options.seconds]
-    jobs, rate = len({(each.customer, each.order) for each in starts}), options.per_minute / 60
+    starts = [each for each in app.starts() if 0 <= each.time - before[0] < seconds]
+    jobs = len({(each.customer, each.order) for each in starts})
     if not jobs:
         return "no job has run"
     # The number of an attempt also grows when a waiting job is taken over from a lost node.
     deliveries = sum(each.attempt for each in starts) if len(nodes) == 3 else len(starts)
     return (
-        f"{jobs / (options.customers * rate * options.seconds):.0%} of the rate, excess {excess(starts, rate):.2f}, "
+        f"{jobs / (options.customers * rate * seconds):.0%} of the rate, excess {excess(starts, rate):.2f}, "
         f"{len({each.customer for each in starts})} customers served; workers {workers / elapsed:.1%} of a core, "
         f"nodes {servers / elapsed:.1%}; per job: {deliveries / jobs:.2f} deliveries, "
         f"workers {1e6 * workers / jobs:.0f} µs, nodes {1e6 * servers / jobs:.0f} µs, {messages / jobs:.1f} messages"
@@ -153,12 +158,15 @@ def measure(language: str, installed: packages.Packages, options: argparse.Names
         print(f"{language}, {label}: {text}", flush=True)
 
     # The backlog outlasts all windows, and half a minute of starts and stops.
-    jobs = math.ceil(((3 if options.faults else 1) * (options.seconds + SETTLE) + 30) * options.per_minute / 60) + 1
+    rate = options.per_minute / 60
+    jobs = math.ceil((3 if options.faults else 1) * (math.ceil(options.seconds * rate) + SETTLE * rate) + 30 * rate) + 1
     with contextlib.ExitStack() as stack:
         nodes = stack.enter_context(started(*[options.programs] * 3))
         app = Application(installed, Path(stack.enter_context(tempfile.TemporaryDirectory())), nodes)
         nodes[0].ask("QCONF", "SET", "sync/*", "rate", f"{options.per_minute}/m")
         app.produce(options.customers, jobs)
+        used = max(int(Client(node.port).info()["used_memory"]) for node in nodes)
+        report("memory", f"{used / options.customers:.0f} bytes of used_memory for each customer with {jobs} jobs")
         old = stack.enter_context(app.workers(language, options.processes))
         wait_for(app.starts, PATIENCE)
         report("steady", measure_window(app, old.pid, nodes, options))
@@ -187,7 +195,6 @@ def main() -> None:
     options = parser.parse_args()
     if not all(number > 0 for number in (options.customers, options.per_minute, options.seconds, options.processes)):
         parser.error("the numbers must be positive")
-    options.seconds = math.ceil(options.seconds * options.per_minute / 60) * 60 / options.per_minute
     exit_on_signals()
     installed = packages.install(Path(ROOT, "clients"))
     for language in options.language or ["python", "node"]:
