@@ -1,0 +1,69 @@
+package disque
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+const defaultPort = "7711"
+
+// An address is what the argument of Open says.
+type address struct {
+	seeds          []string
+	user, password string
+	usesTLS        bool
+}
+
+var urlStart = regexp.MustCompile(`(?:^|[,;])\s*(?:disque|redis)(s?)://`)
+
+// parseAddress reads one URL or several. net/url cannot, because a URL may name several hosts and have an unescaped
+// password. Errors quote nothing, because any part of a malformed address may be a password.
+func parseAddress(text string) (parsed address, err error) {
+	for _, scheme := range urlStart.FindAllStringSubmatch(text, -1) {
+		parsed.usesTLS = parsed.usesTLS || scheme[1] == "s"
+	}
+	for index, hosts := range urlStart.Split(text, -1) {
+		if index == 0 && hosts == "" && text != "" {
+			continue
+		}
+		if at := strings.LastIndex(hosts, "@"); at >= 0 {
+			user, password, hasUser := strings.Cut(hosts[:at], ":")
+			if !hasUser {
+				user, password = "", user
+			}
+			if strings.HasPrefix(password, "//") && user != "" && index == 0 {
+				return parsed, errors.New("disque: an address must begin with disque://, disques:// or a host")
+			}
+			parsed.user, parsed.password, hosts = unescape(user), unescape(password), hosts[at+1:]
+		}
+		for host := range strings.SplitSeq(strings.TrimSuffix(hosts, "/"), ",") {
+			seed, ok := withPort(strings.TrimSpace(host))
+			if !ok {
+				return parsed, errors.New("disque: an address must have the form disque://USER:PASSWORD@HOST:PORT,HOST:PORT")
+			}
+			parsed.seeds = append(parsed.seeds, seed)
+		}
+	}
+	return parsed, nil
+}
+
+func withPort(text string) (string, bool) {
+	host, port, err := net.SplitHostPort(text)
+	if err != nil {
+		host, port, err = net.SplitHostPort(text + ":" + defaultPort)
+	}
+	number, _ := strconv.ParseUint(port, 10, 32)
+	isValid := err == nil && host != "" && !strings.ContainsAny(host, "/? ") && number > 0 && number < 1<<16
+	return net.JoinHostPort(host, port), isValid
+}
+
+// unescape decodes percent signs, unless they are not valid escapes.
+func unescape(text string) string {
+	decoded, _ := url.PathUnescape(text)
+	return cmp.Or(decoded, text)
+}

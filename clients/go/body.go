@@ -1,0 +1,136 @@
+package disque
+
+// This file has the format of bodies and results that all languages share. docs/internals/workers.md specifies it.
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	// typedMark follows the data of a job without a generated key, so that workers can tell it from a plain job.
+	typedMark = "  "
+	// unsetKey lists the fields of a Python model that have a value although they were never set.
+	unsetKey = "$disque.unset"
+	// noResult begins what is stored instead of a result that cannot be. The reason follows.
+	noResult        = "$disque.no-result "
+	onlyIfSucceeded = " only-if-succeeded"
+	maxResultBytes  = 64 << 10
+)
+
+var reservedShape = regexp.MustCompile(`^\{"\$(after|body|barrier)"`)
+
+var errCallback = errors.New("the job is a callback, which only the packages for Python, Node.js and Rust can run")
+
+func encodeJSON(value any) (string, error) {
+	var encoded strings.Builder
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return strings.TrimSuffix(encoded.String(), "\n"), err
+}
+
+// encodeBody wraps data that has a reserved shape, so that it arrives as data.
+func encodeBody(data, mark string) string {
+	if reservedShape.MatchString(data) {
+		return `{"$after":[],"$body":` + data + mark + "}"
+	}
+	return data + mark
+}
+
+// openBody returns the JSON of a job's data, or reports that the job is a barrier, which runs no function.
+func openBody(body []byte) (data []byte, isBarrier bool, err error) {
+	if !bytes.Contains(body, []byte(`"$after"`)) && !bytes.Contains(body, []byte(`"$barrier"`)) {
+		return body, false, nil
+	}
+	var object map[string]json.RawMessage
+	var members [][2]string
+	switch {
+	case json.Unmarshal(bytes.TrimSuffix(body, []byte(onlyIfSucceeded)), &object) != nil:
+	case len(object) == 1 && string(object["$barrier"]) == "true":
+		return nil, true, nil
+	case len(object) != 2 || object["$body"] == nil || json.Unmarshal(object["$after"], &members) != nil:
+	case len(members) > 0:
+		return nil, false, errCallback
+	default:
+		return object["$body"], false, nil
+	}
+	return body, false, nil
+}
+
+// decodeData decodes a job's data or result, without the markers of unset fields.
+func decodeData(data []byte, target any) error {
+	if bytes.Contains(data, []byte(unsetKey)) {
+		var tree any
+		if err := decodeJSON(data, &tree); err != nil {
+			return err
+		}
+		dropUnset(tree)
+		encoded, err := encodeJSON(tree)
+		if err != nil {
+			return err
+		}
+		data = []byte(encoded)
+	}
+	return decodeJSON(data, target)
+}
+
+// decodeJSON keeps the numbers in an `any` exact, as json.Number.
+func decodeJSON(data []byte, target any) error {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	if err := decoder.Decode(target); err == io.EOF {
+		return errors.New("it is empty, and no JSON")
+	} else if err != nil {
+		return err
+	}
+	if len(bytes.TrimSpace(data[decoder.InputOffset():])) > 0 {
+		return errors.New("text follows the JSON value")
+	}
+	return nil
+}
+
+func dropUnset(tree any) {
+	switch tree := tree.(type) {
+	case []any:
+		for _, element := range tree {
+			dropUnset(element)
+		}
+	case map[string]any:
+		isNoField := func(name any) bool { _, isField := tree[text(name)]; return !isField }
+		if names := list(tree[unsetKey]); len(names) > 0 && !slices.ContainsFunc(names, isNoField) {
+			delete(tree, unsetKey)
+		}
+		for _, value := range tree {
+			dropUnset(value)
+		}
+	}
+}
+
+// encodeResult returns what is stored for a returned value. With an error, that is the marker of a missing result.
+func encodeResult(result any) ([]byte, error) {
+	if _, isNothing := result.(struct{}); isNothing {
+		return []byte("null"), nil
+	}
+	encoded, err := encodeJSON(result)
+	if err == nil {
+		err = checkResultSize(len(encoded))
+	}
+	if err != nil {
+		encoded = noResult + truncate(err.Error(), maxLineBytes)
+	}
+	return []byte(encoded), err
+}
+
+func checkResultSize(size int) error {
+	if size > maxResultBytes {
+		return fmt.Errorf("it has %d bytes, and the limit is %d", size, maxResultBytes)
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+package disque
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"time"
+)
+
+// stuckAfter is the time after the end of its context from which a running job counts as stuck.
+const stuckAfter = time.Second
+
+// A delivery is a job in a worker, from its fetch until it is acknowledged or returned.
+type delivery struct {
+	*session
+	queue *queue
+	job   *Job
+
+	tokenMutex sync.Mutex
+	token      int64
+	hasFailed  bool
+}
+
+// takeOver continues with a second delivery of the job, which then need not run beside the first. It reports false if
+// the first has failed, so that the second is a regular retry.
+func (d *delivery) takeOver(again *Job) bool {
+	d.tokenMutex.Lock()
+	defer d.tokenMutex.Unlock()
+	if !d.hasFailed {
+		d.token = again.Token
+	}
+	return !d.hasFailed
+}
+
+func (d *delivery) currentToken() int64 {
+	d.tokenMutex.Lock()
+	defer d.tokenMutex.Unlock()
+	return d.token
+}
+
+func (d *delivery) run() {
+	if d.fetching.Err() != nil {
+		d.nack(d.reporting, "", "NOCOUNT")
+		return
+	}
+	ctx, abort := context.WithCancelCause(context.WithValue(d.jobs, jobKey{}, d.job))
+	defer abort(nil)
+	stopRenewing := d.keepLease(abort)
+	hasAttemptLeft := d.hasAttemptLeft()
+	if limit := d.timeLimit(); limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, ErrTimeLimit)
+		defer cancel()
+	}
+	stopWatching := d.watchForStuck(ctx)
+
+	var result []byte
+	var failed *failure
+	hasReturned := false
+	// This is deferred so that it also follows runtime.Goexit, and a panic outside the job's function.
+	defer func() {
+		if !hasReturned {
+			failed = failureOf(panicOf(recover()), context.Cause(ctx))
+		}
+		stopWatching()
+		stopRenewing()
+		d.report(result, failed)
+	}()
+	if !hasAttemptLeft {
+		failed = failureOf(GiveUp(errors.New(leaseExpired)), nil)
+	} else if err := d.perform(ctx, d.middleware, &result); err != nil {
+		failed = failureOf(err, context.Cause(ctx))
+	}
+	hasReturned = true
+}
+
+func (d *delivery) timeLimit() time.Duration {
+	if limit := d.queue.settings.timeLimit; limit >= 0 {
+		return limit
+	}
+	return d.settings.timeLimit
+}
+
+// perform runs the job's function inside these middlewares.
+func (d *delivery) perform(ctx context.Context, middleware []Middleware, result *[]byte) (err error) {
+	if len(middleware) > 0 {
+		return middleware[0](ctx, d.job, func(ctx context.Context) error { return d.perform(ctx, middleware[1:], result) })
+	}
+	defer func() {
+		if value := recover(); value != nil {
+			err = panicOf(value)
+		}
+	}()
+	*result, err = d.queue.perform(ctx, d.job)
+	return err
+}
+
+// panicOf describes a recovered value with the present stack. The value is nil after runtime.Goexit.
+func panicOf(value any) error {
+	if value == nil {
+		return fmt.Errorf("runtime.Goexit was called\n%s", debug.Stack())
+	}
+	return fmt.Errorf("panic: %v\n%s", value, debug.Stack())
+}
+
+// watchForStuck logs and counts the job if it runs on after ctx has ended, until the returned function is called.
+func (d *delivery) watchForStuck(ctx context.Context) (stop func()) {
+	returned := make(chan struct{})
+	forget := context.AfterFunc(ctx, func() {
+		select {
+		case <-returned:
+		case <-time.After(stuckAfter):
+			d.logger.Error("job ignores the end of its context, and keeps its slot and its lease",
+				"id", d.job.ID, "queue", d.job.Queue, "cause", context.Cause(ctx))
+			d.countStuck(1)
+			<-returned
+			d.countStuck(-1)
+		}
+	})
+	return func() {
+		forget()
+		close(returned)
+	}
+}

@@ -1,0 +1,212 @@
+package disque
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// waitTimeout is the TIMEOUT of WAITJOB. A cluster needs most of a second to find that no node knows a job.
+	waitTimeout = 2 * time.Second
+	// maxHistory is the number of failed attempts that the server remembers of a job.
+	maxHistory = 5
+)
+
+// A State says where a job is in its life.
+type State string
+
+// The states of a job.
+const (
+	Prepared  State = "prepared"  // It awaits the commit of another language's producer.
+	Delayed   State = "delayed"   // It is not due yet, or is snoozed.
+	Waiting   State = "waiting"   // It waits for a worker.
+	Running   State = "running"   // A worker has it.
+	Retrying  State = "retrying"  // It is in its backoff.
+	Succeeded State = "succeeded" // It was acknowledged.
+	Failed    State = "failed"    // It was dead-lettered or purged.
+	Cancelled State = "cancelled" // It was cancelled or replaced.
+	Expired   State = "expired"   // Its TTL has ended.
+	Unknown   State = "unknown"   // No node knows it, as when it has ended longer ago than its Keep.
+)
+
+// A Status is what the cluster knows about a job.
+type Status struct {
+	State State
+	// Attempt counts the attempts that have begun. It is 0 once a job has ended, unless the job has a dead letter.
+	Attempt int
+	// Progress is the text of [Job.Progress] in the running attempt.
+	Progress string
+	// Error is the text of the last failure.
+	Error string
+}
+
+// A Handle refers to one job of a task. After a redrive of the job's dead letter, it refers to the new job.
+type Handle[Result any] struct {
+	client  *Client
+	id      string
+	timeout time.Duration
+}
+
+// ID returns the job's ID, which is safe in a URL. [Task.Find] turns it into a handle again.
+func (h *Handle[Result]) ID() string { return h.id }
+
+// Status returns the job's present state. That of a text that is no job ID is [Unknown].
+func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
+	latest, err := h.latest(ctx, h.id)
+	if err != nil {
+		return Status{}, err
+	}
+	return latest.status(), nil
+}
+
+// Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or failed.
+// The context of a running job ends with [ErrCancelled].
+func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err error) {
+	if !jobID.MatchString(h.id) {
+		return false, nil
+	}
+	err = h.client.produce(ctx, h.timeout, func(ctx context.Context) error {
+		count, err := h.client.ask(ctx, "CANCEL", h.id)
+		if isCancelled = count == int64(1); isCancelled || err != nil {
+			return err
+		}
+		// A node without a replica passes the command on, and counts nothing.
+		latest, err := h.client.follow(ctx, h.id)
+		if err != nil || latest.job == nil || hasEnded(latest.job) {
+			isCancelled = err == nil && latest.status().State == Cancelled
+			return err
+		}
+		_, err = h.client.ask(ctx, "CANCEL", latest.id)
+		isCancelled = err == nil
+		return err
+	})
+	return isCancelled, err
+}
+
+// Result waits until the job has ended or ctx ends, also through an outage, and returns what its function has returned.
+// If there is no result, the error is a [*FailedError], or wraps [ErrNoResult] or [ErrResultExpired].
+func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) {
+	if !jobID.MatchString(h.id) {
+		return result, fmt.Errorf("%w: %q is no job ID", ErrResultExpired, h.id)
+	}
+	for id := h.id; ; {
+		outcome, err := h.awaitEnd(ctx, id)
+		if err != nil {
+			return result, err
+		}
+		switch reason, stored := text(item(outcome, 2)), item(outcome, 3); {
+		case reason == "distributed":
+			// The queues of a topic have their own copies, each with its own result.
+			return result, nil
+		case reason == "acknowledged" && stored == nil:
+			return result, h.explainMissingResult(ctx, id)
+		case reason == "acknowledged":
+			if err := decodeData([]byte(text(stored)), &result); err != nil {
+				return result, fmt.Errorf("disque: the result of job %s: %w", h.id, err)
+			}
+			return result, nil
+		case reason != "" && reason != "dead":
+			return result, &FailedError{ID: h.id, State: finalState(reason)}
+		}
+		latest, err := h.latest(ctx, id)
+		switch status := latest.status(); {
+		case err != nil && !isTemporary(err):
+			return result, err
+		case err != nil || latest.id == id && latest.job != nil && status.State != Failed:
+			sleep(ctx, longestPause)
+		case latest.id != id && status.State != Failed:
+			id = latest.id
+		case status.State == Failed || item(outcome, 2) == "dead":
+			return result, &FailedError{h.id, Failed, status.Error}
+		default:
+			return result, fmt.Errorf("%w: %s", ErrResultExpired, h.id)
+		}
+	}
+}
+
+// awaitEnd returns the row of WAITJOB once the job has ended, or is unknown.
+func (h *Handle[Result]) awaitEnd(ctx context.Context, id string) (row any, err error) {
+	client := h.client
+	route := route{via: client.master.WithTimeout(waitTimeout + silenceLimit)}
+	for row == nil || item(row, 1) == "open" {
+		err := client.retry(ctx, func() error {
+			rows, err := client.sendIn(ctx, client.waits, route, "WAITJOB", "TIMEOUT", waitTimeout.Milliseconds(), id)
+			row = item(rows, 0)
+			return err
+		}, isTemporary)
+		if err != nil && ctx.Err() != nil {
+			return nil, fmt.Errorf("disque: waiting for job %s: %w", h.id, ctx.Err())
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return row, nil
+}
+
+func (h *Handle[Result]) explainMissingResult(ctx context.Context, id string) error {
+	latest, _ := h.latest(ctx, id)
+	if reason, isMarker := strings.CutPrefix(latest.job.text("result"), noResult); isMarker {
+		return fmt.Errorf("%w: %s", ErrNoResult, reason)
+	}
+	return fmt.Errorf("%w, or was evicted at maxmemory", ErrNoResult)
+}
+
+func (h *Handle[Result]) latest(ctx context.Context, id string) (latest record, err error) {
+	if !jobID.MatchString(id) {
+		return record{id: id}, nil
+	}
+	err = h.client.produce(ctx, h.timeout, func(ctx context.Context) (err error) {
+		latest, err = h.client.follow(ctx, id)
+		return err
+	})
+	return latest, err
+}
+
+func (r record) status() Status {
+	history := list(r.job["history"])
+	switch {
+	case r.letter != nil:
+		attempts, _ := strconv.Atoi(fieldsOf(r.letter["dead-letter"]).text("deliveries"))
+		if history = list(r.letter["history"]); fieldsOf(item(history, len(history)-1)).text("cause") == "timeout" {
+			return Status{State: Failed, Attempt: attempts, Error: leaseExpired}
+		}
+		return Status{State: Failed, Attempt: attempts, Error: r.letter.text("last-error")}
+	case r.job.has("ended"):
+		return Status{State: finalState(r.job.text("ended"))}
+	case r.job == nil || hasEnded(r.job):
+		return Status{State: Unknown}
+	}
+	status := Status{Waiting, len(history), r.job.text("progress"), r.job.text("last-error")}
+	// The numbers in a history include snoozes, so they are used only once it may have dropped entries.
+	if len(history) >= maxHistory {
+		status.Attempt = int(fieldsOf(history[len(history)-1]).number("attempt"))
+	}
+	switch isActive := r.job.text("state") == "active"; {
+	case r.job.number("in-flight") == 1:
+		status.State = Running
+		status.Attempt++
+	case r.job.has("prepared"):
+		status.State = Prepared
+	case isActive && len(history) > 0:
+		status.State = Retrying
+	case isActive && (r.job.has("after") || r.job.number("delay") > 0 || r.job.number("additional-deliveries") > 0):
+		status.State = Delayed
+	}
+	return status
+}
+
+// finalState translates the reason for which a job has ended.
+func finalState(reason string) State {
+	switch reason {
+	case "acknowledged", "distributed":
+		return Succeeded
+	case "cancelled", "replaced":
+		return Cancelled
+	case "expired":
+		return Expired
+	}
+	return Failed
+}

@@ -1,0 +1,58 @@
+package disque
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+const maxProgressBytes = 1024
+
+// A Job describes one attempt to the function that runs it.
+type Job struct {
+	// ID is the same in every attempt, so it can serve to make a function idempotent.
+	ID    string
+	Queue string
+	// Body is the job's payload. For a task, that is the JSON of its data.
+	Body []byte
+	// Attempt is 1 plus the number of failed attempts.
+	Attempt int
+	// Token is a fencing token, which is higher in each later delivery of the job.
+	Token      int64
+	Attributes map[string]string
+
+	isGrouped bool
+	progress  atomic.Pointer[string]
+}
+
+type jobKey struct{}
+
+// JobFrom returns the job that a function runs, from its context. For any other context it returns an empty job, so a
+// test can call the function directly.
+func JobFrom(ctx context.Context) *Job {
+	if job, ok := ctx.Value(jobKey{}).(*Job); ok {
+		return job
+	}
+	return &Job{}
+}
+
+// Progress sets a text of up to 1,024 bytes, which [Handle.Status] and the dashboard show until the attempt ends.
+// It does not wait: the worker sends the latest text within half a second.
+func (j *Job) Progress(text string) { j.progress.Store(new(truncate(text, maxProgressBytes))) }
+
+// jobOf reads a row of GETJOB.
+func jobOf(row []any) *Job {
+	named := fieldsOf(row[3:])
+	job := &Job{
+		Queue: text(row[0]), ID: text(row[1]), Body: []byte(text(row[2])),
+		Attempt: int(named.number("attempt")), Token: named.number("token"),
+	}
+	// Outside groups the token is the number of the delivery. In a group it counts microseconds.
+	job.isGrouped = job.Token > 1+named.number("nacks")+named.number("additional-deliveries")
+	for pairs := list(named["attributes"]); len(pairs) >= 2; pairs = pairs[2:] {
+		if job.Attributes == nil {
+			job.Attributes = map[string]string{}
+		}
+		job.Attributes[text(pairs[0])] = text(pairs[1])
+	}
+	return job
+}

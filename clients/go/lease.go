@@ -1,0 +1,116 @@
+package disque
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+const (
+	// renewalStep is the time before the first renewal, so that short jobs cost none. Progress waits as long at most.
+	renewalStep = 400 * time.Millisecond
+	// renewalInterval is the longest time between renewals, which also notice a cancellation.
+	renewalInterval = 2 * time.Second
+	// longRun is the run time after which the worker warns that a job has no time limit.
+	longRun = 5 * time.Minute
+)
+
+// A lease renews a running job.
+type lease struct {
+	*delivery
+	abort context.CancelCauseFunc
+	// length is assumed until a node has confirmed it.
+	length time.Duration
+	// namesLength makes renewals state the length, instead of taking that of the job.
+	namesLength bool
+}
+
+// keepLease renews the job's lease until the returned function is called. That waits for a renewal under way, which
+// would take the job out of its queue again if it came after a NACK.
+func (d *delivery) keepLease(abort context.CancelCauseFunc) (stop func()) {
+	// A stuck job keeps its lease after Run has returned, so only the client's end stops the renewals too.
+	ctx, cancel := context.WithCancel(d.client.dialer.open)
+	done := make(chan struct{})
+	timer := time.AfterFunc(renewalStep, func() {
+		defer close(done)
+		(&lease{delivery: d, abort: abort, length: defaultLease}).keep(ctx)
+	})
+	return func() {
+		cancel()
+		if !timer.Stop() {
+			<-done
+		}
+	}
+}
+
+func (l *lease) keep(ctx context.Context) {
+	// Renewals go on after a loss, because they may still prevent a second run.
+	expiry := time.AfterFunc(l.length, func() {
+		if !runsAtMostOnce(l.job.ID) {
+			l.abort(ErrLeaseLost)
+		}
+	})
+	defer expiry.Stop()
+	var due time.Time
+	var sent *string
+	for began, isFailing := time.Now(), false; ; {
+		if progress, now := l.job.progress.Load(), time.Now(); progress != sent || !now.Before(due) {
+			token := l.currentToken()
+			err := l.renew(ctx, token, progress)
+			if err == nil {
+				expiry.Reset(l.length - time.Since(now))
+			}
+			if err != nil && ctx.Err() == nil && token == l.currentToken() {
+				l.react(err, isFailing)
+			}
+			if isFailing = err != nil; !isTemporary(err) {
+				due, sent = now.Add(min(renewalInterval, l.length/3)), progress
+			}
+		}
+		if time.Since(began) > longRun && l.timeLimit() == 0 {
+			l.client.warnOnce(l.logger, "a job has run for five minutes, and keeps its slot if it hangs: set a TimeLimit", l.job.Queue)
+		}
+		if !sleep(ctx, min(renewalStep, l.length/3)) {
+			return
+		}
+	}
+}
+
+func (l *lease) renew(ctx context.Context, token int64, progress *string) error {
+	words := []any{l.job.ID, "TOKEN", token}
+	if l.namesLength {
+		words = append(words, "FOR", milliseconds(l.length))
+	}
+	if progress != nil {
+		words = append(words, "PROGRESS", *progress)
+	}
+	reply, err := l.client.sendIn(ctx, l.client.renewals, route{l.client.master, true}, "WORKING", words...)
+	if l.namesLength || runsAtMostOnce(l.job.ID) {
+		return err
+	}
+	if seconds, ok := reply.(int64); ok {
+		l.length = time.Duration(max(seconds, 1)) * time.Second
+	}
+	// A job from another producer has the server's default, which the task's lease replaces.
+	if preferred := l.queue.settings.lease; l.length == serverLease && preferred != nil && *preferred > 0 && !l.hasOwnOptions() {
+		l.length, l.namesLength = *preferred, true
+	}
+	// After half of the job's TTL, the server renews a lease only for a stated time.
+	if l.namesLength = l.namesLength || hasCode(err, "TOOLATE"); l.namesLength {
+		return l.renew(ctx, token, progress)
+	}
+	return err
+}
+
+// react ends the job's context if a renewal shows that the job is no longer this worker's, and logs other failures.
+func (l *lease) react(err error, isLogged bool) {
+	switch {
+	case hasCode(err, "CANCELLED"):
+		l.abort(ErrCancelled)
+	case hasCode(err, "ACKED", "NOJOB", "STALE") && !isTemporary(err):
+		l.abort(ErrLeaseLost)
+	case hasCode(err, "TOOLATE") && runsAtMostOnce(l.job.ID), errors.Is(err, ErrClosed):
+	case !isLogged:
+		l.logger.Warn("cannot renew the lease", "id", l.job.ID, "queue", l.job.Queue, "error", err)
+	}
+}

@@ -1,0 +1,130 @@
+package disque
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+const (
+	policyLifetime = 10 * time.Second
+	// serverLease is the longest lease that the server gives by default.
+	serverLease = 5 * time.Minute
+	// ownOptions is the attribute that tells a worker not to apply its task's options to a job.
+	ownOptions = "disque-options"
+)
+
+// A policy has those fields of a queue's policy that are set.
+type policy struct {
+	fields
+	readAt time.Time
+}
+
+func (c *Client) policy(ctx context.Context, queue string) (policy, error) {
+	if cached, ok := c.policies.Load(queue); ok && time.Since(cached.(policy).readAt) < policyLifetime {
+		return cached.(policy), nil
+	}
+	// A user who may not read policies gets the defaults of tasks.
+	rows, err := c.ask(ctx, "QCONF", "GET", queue)
+	if err != nil && !hasCode(err, "NOPERM") {
+		return policy{}, unsent(ctx, err)
+	}
+	read := policy{fields{}, time.Now()}
+	for _, row := range list(rows) {
+		if item(row, 2) != "default" && item(row, 1) != "default" {
+			read.fields[text(item(row, 0))] = item(row, 1)
+		}
+	}
+	c.policies.Store(queue, read)
+	return read, nil
+}
+
+// unsent turns the lost reply to a preliminary command into an error that says that the call has had no effect.
+func unsent(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(err, ErrClosed):
+		return ErrClosed
+	case errors.Is(err, ErrReplyLost):
+		return errors.Join(ErrUnreachable, ctx.Err())
+	}
+	return err
+}
+
+// duration returns the option if it is given, or else the policy's field if that is set, or else the fallback.
+func (p policy) duration(option *time.Duration, field string, fallback time.Duration) time.Duration {
+	switch {
+	case option != nil:
+		return *option
+	case p.has(field):
+		return parseDuration(p.text(field))
+	}
+	return fallback
+}
+
+// withDefaults fills in the options that neither the application nor the queue's policy has set.
+func (s settings) withDefaults(policy policy) settings {
+	if s.maxAttempts == nil && !policy.has("max-deliveries") {
+		s.maxAttempts = new(defaultAttempts)
+	}
+	if s.keep == nil && !policy.has("keep") {
+		s.keep = new(defaultKeep)
+	}
+	ttl := policy.duration(s.ttl, "ttl", defaultTTL)
+	if s.lease == nil && !policy.has("retry") {
+		// With a short TTL, the job would expire before a lease of a minute has ended.
+		s.lease = new(min(defaultLease, max(time.Second, ttl/10)))
+	}
+	// The server counts a TTL from the command.
+	if s.ttl == nil && !policy.has("ttl") || s.ttl != nil && ttl <= s.delay {
+		s.ttl = new(s.delay + ttl)
+	}
+	// The server runs a job at most once only if it has one replica.
+	if s.lease != nil && *s.lease == 0 && s.replicas == 0 {
+		s.replicas = 1
+	}
+	return s
+}
+
+// looksLikeDefault reports whether a worker would take a job's option for a producer's default, and would replace it
+// with that of its task.
+func looksLikeDefault[T comparable](ofJob, ofTask *T, usual T) bool {
+	return ofJob != nil && *ofJob == usual && (ofTask == nil || *ofTask != usual)
+}
+
+// words returns the options of ADDJOB and ADDJOBS.
+func (s settings) words() (words []any) {
+	add := func(isSet bool, option ...any) {
+		if isSet {
+			words = append(words, option...)
+		}
+	}
+	addDuration := func(name string, duration *time.Duration) {
+		if duration != nil {
+			words = append(words, name, milliseconds(*duration))
+		}
+	}
+	addDuration("RETRY", s.lease)
+	addDuration("TTL", s.ttl)
+	addDuration("KEEP", s.keep)
+	if s.maxAttempts != nil {
+		words = append(words, "MAXDELIVERIES", *s.maxAttempts)
+	}
+	if s.backoff != nil {
+		words = append(words, "BACKOFF", milliseconds(s.backoff[0])+".."+milliseconds(s.backoff[1]))
+	}
+	if !s.at.IsZero() {
+		words = append(words, "AT", s.at.UTC().Format("2006-01-02T15:04:05.000Z"))
+	}
+	add(s.delay > 0, "DELAY", milliseconds(s.delay))
+	add(s.priority != 0, "PRIORITY", s.priority)
+	add(s.replicas > 0, "REPLICATE", s.replicas)
+	add(s.group != "", "GROUP", s.group)
+	add(s.key != "", "DEDUP", s.key)
+	add(s.window > 0, "WINDOW", milliseconds(s.window))
+	add(s.replaces, "REPLACE")
+	add(s.isSynced, "SYNC")
+	for pair := s.attributes; len(pair) > 0; pair = pair[2:] {
+		words = append(words, "ATTR", pair[0], pair[1])
+	}
+	return words
+}

@@ -1,0 +1,154 @@
+package disque
+
+import (
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"time"
+)
+
+// report acknowledges the job, or returns it with its failure.
+func (d *delivery) report(result []byte, failed *failure) {
+	ctx := d.reporting
+	// A stuck job may end after Run has returned.
+	if ctx.Err() != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(d.client.dialer.open, windDown)
+		defer cancel()
+	}
+	if failed == nil {
+		d.acknowledge(ctx, result)
+		return
+	}
+	d.tokenMutex.Lock()
+	d.hasFailed = true
+	d.tokenMutex.Unlock()
+	d.nack(ctx, failed.reason, d.judge(ctx, failed)...)
+}
+
+func (d *delivery) acknowledge(ctx context.Context, result []byte) {
+	var words []any
+	if result != nil {
+		words = []any{"RESULT", result}
+	}
+	_, _, err := d.persist(ctx, "ACKJOB", append([]any{"TOKEN", d.currentToken()}, words...))
+	// A group needs the refusal of an outdated token to keep its order. Any other job is done once one attempt has
+	// succeeded, or else a job that always outlasts its lease would run forever.
+	if hasCode(err, "STALE") && !d.job.isGrouped {
+		_, _, err = d.persist(ctx, "ACKJOB", words)
+	}
+	if err != nil && !hasCode(err, "CANCELLED") {
+		d.logger.Error("cannot acknowledge the job, so it may run again", "id", d.job.ID, "queue", d.job.Queue, "error", err)
+	}
+}
+
+// judge logs a failure, and returns the options of its NACK.
+func (d *delivery) judge(ctx context.Context, failed *failure) []any {
+	// A task that cannot run again is dead-lettered however it fails, because a caller may wait for its end.
+	isFinal := failed.giveUp != nil || d.queue.isTask && runsAtMostOnce(d.job.ID)
+	switch {
+	case failed.cause == ErrCancelled:
+		return nil
+	case isFinal:
+	case failed.snooze != nil && failed.snooze.Delay < time.Millisecond:
+		return []any{"NOCOUNT", "DELAY", milliseconds(time.Second)}
+	case failed.snooze != nil:
+		return []any{"NOCOUNT", "DELAY", milliseconds(failed.snooze.Delay)}
+	case failed.cause == ErrShutdown || failed.cause == ErrLeaseLost:
+		d.logger.Warn("job was interrupted", "id", d.job.ID, "queue", d.job.Queue, "cause", failed.cause, "error", failed.reason)
+		return []any{"NOCOUNT"}
+	}
+	d.logger.Error("job has failed", "id", d.job.ID, "queue", d.job.Queue, "attempt", d.job.Attempt, "error", failed.reason)
+	if isFinal {
+		return []any{"DEAD"}
+	}
+	switch attempts, backoff := d.limits(ctx); {
+	case attempts > 0 && d.job.Attempt >= attempts:
+		return []any{"DEAD"}
+	case failed.tryAgain != nil:
+		return []any{"DELAY", milliseconds(max(0, failed.tryAgain.Delay))}
+	case backoff != nil:
+		delay := min(float64(backoff[0])*math.Pow(2, float64(min(d.job.Attempt-1, 64))), float64(backoff[1]))
+		return []any{"DELAY", milliseconds(time.Duration(delay * (0.9 + 0.2*rand.Float64())))}
+	}
+	return nil
+}
+
+func (d *delivery) nack(ctx context.Context, reason string, options ...any) {
+	words := append([]any{"TOKEN", d.currentToken(), "WITHSTATE"}, options...)
+	if reason != "" {
+		words = append(words, "REASON", reason)
+	}
+	state, wasRepeated, err := d.persist(ctx, "NACK", words)
+	if state == "dead" || state == "already-dead" && wasRepeated {
+		line, _, _ := strings.Cut(reason, "\n")
+		d.logger.Error("job is dead-lettered", "id", d.job.ID, "queue", d.job.Queue, "error", line)
+	}
+	if err != nil && (isTemporary(err) || !hasCode(err, "STALE", "CANCELLED")) {
+		d.logger.Error("cannot return the job, so it waits for its lease to end", "id", d.job.ID, "queue", d.job.Queue, "error", err)
+	}
+}
+
+// persist sends a command for the job through an outage, because the job would otherwise run again, or late.
+func (d *delivery) persist(ctx context.Context, command string, options []any) (reply any, wasRepeated bool, err error) {
+	client, words := d.client, append([]any{d.job.ID}, options...)
+	err = client.retry(ctx, func() (err error) {
+		reply, err = client.sendIn(ctx, client.reports, route{client.master, true}, command, words...)
+		wasRepeated = wasRepeated || errors.Is(err, ErrReplyLost) || hasText(err, "did not answer")
+		return err
+	}, isTemporary)
+	return reply, wasRepeated, err
+}
+
+// limits returns the task's attempts and backoff where the server would not apply them, as for a job from another
+// producer. They are 0 and nil otherwise, or if this user may not inspect the job.
+func (d *delivery) limits(ctx context.Context) (attempts int, backoff *[2]time.Duration) {
+	if !d.queue.isTask || d.hasOwnOptions() {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
+	defer cancel()
+	reply, _, _ := d.persist(ctx, "SHOW", nil)
+	job := fieldsOf(reply)
+	// A dead letter is never dead-lettered again.
+	if job == nil || job.has("dead-letter") {
+		return 0, nil
+	}
+	if !job.has("backoff") {
+		backoff = d.queue.settings.backoff
+	}
+	attempts, isDeclared := d.declaredAttempts()
+	switch {
+	case job.has("max-deliveries") && (!isDeclared || job.number("max-deliveries") != defaultAttempts):
+		return 0, backoff
+	case !isDeclared:
+		if policy, err := d.client.policy(ctx, d.job.Queue); err != nil || policy.has("max-deliveries") {
+			return 0, backoff
+		}
+	}
+	return attempts, backoff
+}
+
+func (d *delivery) declaredAttempts() (attempts int, isDeclared bool) {
+	switch task := d.queue.settings; {
+	case task.lease != nil && *task.lease == 0:
+		return 1, true
+	case task.maxAttempts != nil:
+		return *task.maxAttempts, true
+	}
+	return defaultAttempts, false
+}
+
+// hasAttemptLeft reports false for a job from another producer whose last attempt has ended with its worker.
+func (d *delivery) hasAttemptLeft() bool {
+	if declared, _ := d.declaredAttempts(); declared == 0 || d.job.Attempt <= declared {
+		return true
+	}
+	attempts, _ := d.limits(d.reporting)
+	return attempts == 0 || d.job.Attempt <= attempts
+}
+
+// hasOwnOptions reports whether the job's producer has chosen its options, even if they look like defaults.
+func (d *delivery) hasOwnOptions() bool { return d.job.Attributes[ownOptions] == "own" }
