@@ -2,6 +2,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -14,6 +15,8 @@ import (
 )
 
 var (
+	// End this when the program is asked to stop.
+	running = context.Background()
 	// No node has confirmed the command, which may or may not have run.
 	errUnavailable = errors.New("no node is available")
 	// Another node may accept the command after these errors.
@@ -37,16 +40,18 @@ func newConnection() connection {
 	return connect(nodes, os.Getenv("DISQUE_USER"), os.Getenv("DISQUE_PASSWORD"), encryption)
 }
 
-// call sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
+// call sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping.
 func (send connection) call(command ...any) (reply any, err error) {
-	for start := time.Now(); time.Since(start) < 30*time.Second; time.Sleep(200 * time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		reply, err = send(command...)
 		if err == nil || isRefusal(err) && !temporary.MatchString(err.Error()) {
 			return reply, err
 		}
 		log.Printf("repeating: %v", err)
+		if waited := time.Since(start); waited > 30*time.Second || waited > 2*time.Second && running.Err() != nil {
+			return nil, fmt.Errorf("%w: %v", errUnavailable, err)
+		}
 	}
-	return nil, fmt.Errorf("%w: %v", errUnavailable, err)
 }
 
 func setting(name, fallback string) string {

@@ -25,10 +25,13 @@ func connect(nodes []string, user, password string, encryption *tls.Config) conn
 		SentinelUsername: user,
 		SentinelPassword: password,
 		TLSConfig:        encryption,
-		DialTimeout:      time.Second,
-		ReadTimeout:      4 * time.Second,
-		MaxRetries:       -1, // call repeats commands.
-	})
+		// DialTimeout includes the search for the master, which waits three times for a frozen sentinel.
+		DialTimeout: 5 * time.Second,
+		ReadTimeout: time.Second,
+		// call repeats commands.
+		MaxRetries:    -1,
+		DialerRetries: 1,
+	}).WithTimeout(4 * time.Second)
 	return func(command ...any) (any, error) {
 		reply, err := client.Do(context.Background(), command...).Result()
 		if errors.Is(err, redis.Nil) {

@@ -1,4 +1,5 @@
 // A worker on go-redis or redigo, with a heartbeat for jobs of any length. Replace perform with your own code.
+// The package in clients/go adds typed tasks, concurrency and time limits.
 package main
 
 import (
@@ -60,7 +61,8 @@ func main() {
 	if err != nil || lease < 1 {
 		log.Fatal("DISQUE_LEASE must be a positive number of seconds")
 	}
-	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	var stop context.CancelFunc
+	running, stop = signal.NotifyContext(running, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	disque := newConnection()
 	for running.Err() == nil {

@@ -14,22 +14,26 @@ const ca = DISQUE_CA ? readFileSync(DISQUE_CA) : undefined;
 const nodes = DISQUE_NODES.split(',').map((node) => ({ host: node.split(':')[0], port: Number(node.split(':')[1]) }));
 const client = connect({ nodes, username, password, ca });
 
+/** Abort this when the program is asked to stop. */
+export const stopping = new AbortController();
+
 /** No node has confirmed the command, which may or may not have run. */
 export class Unavailable extends Error {}
 
 /**
- * Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
+ * Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping.
  * @param {...(string | number)} command
  */
 export async function call(...command) {
-  const deadline = performance.now() + 30_000;
+  const start = performance.now();
   for (;;) {
     try {
       return await client.send(command.map(String));
     } catch (error) {
       if (isRefusal(error) && !TEMPORARY.test(/** @type {Error} */ (error).message)) throw error;
       console.warn(`repeating: ${error}`);
-      if (performance.now() > deadline) throw new Unavailable('no node is available', { cause: error });
+      const patience = stopping.signal.aborted ? 2000 : 30_000;
+      if (performance.now() - start > patience) throw new Unavailable('no node is available', { cause: error });
       await sleep(200);
     }
   }

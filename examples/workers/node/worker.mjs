@@ -1,6 +1,6 @@
 // A worker on ioredis or node-redis. Replace `perform` with your own code.
 import { setTimeout as sleep } from 'node:timers/promises';
-import { call, close, Unavailable } from './connection.mjs';
+import { call, close, stopping, Unavailable } from './connection.mjs';
 
 const LEASE = process.env.DISQUE_LEASE ?? 60;
 
@@ -16,10 +16,9 @@ async function perform(id, body) {
   if (to.endsWith('@down.example')) throw new Error('the mail server is down');
 }
 
-let stopping = false;
-for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => (stopping = true));
+for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => stopping.abort());
 
-while (!stopping) {
+while (!stopping.signal.aborted) {
   try {
     const jobs = await call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
     if (!Array.isArray(jobs)) continue;

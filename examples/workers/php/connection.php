@@ -17,16 +17,17 @@ class Connection
     private const TEMPORARY = '/^(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number|ERR unknown command .SENTINEL)/';
     private Closure $send;
 
-    public function __construct()
+    /** $isStopping returns whether the program has been asked to stop. */
+    public function __construct(private ?Closure $isStopping = null)
     {
         $nodes = array_map(fn ($node) => parse_url("//$node"), explode(',', getenv('DISQUE_NODES') ?: '127.0.0.1:7711'));
         $this->send = connect($nodes, getenv('DISQUE_USER') ?: 'default', getenv('DISQUE_PASSWORD'), getenv('DISQUE_CA'));
     }
 
-    /** Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds. */
+    /** Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping. */
     public function call(string|int ...$command): mixed
     {
-        $deadline = hrtime(true) + 30e9;
+        $start = hrtime(true);
         while (true) {
             try {
                 return ($this->send)($command);
@@ -35,7 +36,7 @@ class Connection
                     throw $error;
                 }
                 error_log("repeating: {$error->getMessage()}");
-                if (hrtime(true) > $deadline) {
+                if (hrtime(true) - $start > ($this->isStopping?->__invoke() ? 2e9 : 30e9)) {
                     throw new Unavailable($error->getMessage());
                 }
                 usleep(200_000);

@@ -15,11 +15,15 @@ function perform(string $id, string $body): void
     }
 }
 
-// The signals stay blocked and are checked between jobs, because a signal handler would interrupt a job's sleep().
+// The signals stay blocked and are polled, because a signal handler would interrupt a job's sleep().
 pcntl_sigprocmask(SIG_BLOCK, [SIGTERM, SIGINT]);
+$isStopping = function (): bool {
+    static $hasSignal = false;
+    return $hasSignal = $hasSignal || pcntl_sigtimedwait([SIGTERM, SIGINT], $info, 0, 1) > 0;
+};
 
-$disque = new Connection();
-while (pcntl_sigtimedwait([SIGTERM, SIGINT], $info, 0, 1) <= 0) {
+$disque = new Connection($isStopping);
+while (!$isStopping()) {
     try {
         $jobs = $disque->call('GETJOB', 'TIMEOUT', 1000, 'LEASE', getenv('DISQUE_LEASE') ?: 60, 'WITHTOKEN', 'FROM', 'emails');
     } catch (Unavailable) {

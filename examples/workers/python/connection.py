@@ -3,6 +3,7 @@
 import logging
 import os
 import re
+import threading
 import time
 from typing import Any
 
@@ -20,6 +21,8 @@ if authority := os.getenv("DISQUE_CA"):
     options |= {"ssl": True, "ssl_ca_certs": authority}
 sentinel = redis.Sentinel([(host, int(port)) for host, port in NODES], sentinel_kwargs=options | {"socket_timeout": 1})
 client: Any = sentinel.master_for("disque", socket_timeout=4, **options)
+# Set this when the program is asked to stop.
+stopping = threading.Event()
 
 
 class Unavailable(Exception):
@@ -27,8 +30,8 @@ class Unavailable(Exception):
 
 
 def call(*command: str | int) -> Any:
-    """Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds."""
-    deadline = time.monotonic() + 30
+    """Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping."""
+    start = time.monotonic()
     while True:
         try:
             return client.execute_command(*command)
@@ -36,6 +39,6 @@ def call(*command: str | int) -> Any:
             if isinstance(error, redis.ResponseError) and not TEMPORARY.match(str(error)):
                 raise
             logging.warning("repeating: %s", error)
-            if time.monotonic() > deadline:
+            if time.monotonic() - start > (2 if stopping.is_set() else 30):
                 raise Unavailable(error) from error
             time.sleep(0.2)

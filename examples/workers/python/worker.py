@@ -5,11 +5,10 @@ import json
 import logging
 import os
 import signal
-import threading
 import time
 
 import redis
-from connection import Unavailable, call
+from connection import Unavailable, call, stopping
 
 LEASE = os.getenv("DISQUE_LEASE", "60")
 
@@ -23,7 +22,6 @@ def perform(job: str, body: str) -> None:
         raise RuntimeError("the mail server is down")
 
 
-stopping = threading.Event()
 for number in (signal.SIGTERM, signal.SIGINT):
     signal.signal(number, lambda *_: stopping.set())
 

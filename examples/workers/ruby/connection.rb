@@ -10,6 +10,9 @@ class Connection
   # Another node may accept the command after these errors.
   TEMPORARY = /\A(LEAVING|LOADING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not answer|ERR max number)/
 
+  # Set this when the program is asked to stop.
+  attr_accessor :stopping
+
   def initialize
     nodes = ENV.fetch('DISQUE_NODES', '127.0.0.1:7711').split(',').map { |node| node.split(':') }
     options = { username: ENV['DISQUE_USER'], password: ENV['DISQUE_PASSWORD'], connect_timeout: 1, reconnect_attempts: 0 }
@@ -17,15 +20,15 @@ class Connection
     @client = Library.connect(nodes.map { |host, port| { host: host, port: Integer(port) } }, options)
   end
 
-  # Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
+  # Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping.
   def call(*command)
-    deadline ||= Process.clock_gettime(Process::CLOCK_MONOTONIC) + 30
+    start ||= Process.clock_gettime(Process::CLOCK_MONOTONIC)
     @client.call(*command)
   rescue Library::Error, SystemCallError, IOError, SocketError, OpenSSL::SSL::SSLError => e
     raise if e.is_a?(Library::Refusal) && !TEMPORARY.match?(e.message)
 
     warn "repeating: #{e.message}"
-    raise Unavailable, e.message if Process.clock_gettime(Process::CLOCK_MONOTONIC) > deadline
+    raise Unavailable, e.message if Process.clock_gettime(Process::CLOCK_MONOTONIC) - start > (stopping ? 2 : 30)
 
     sleep 0.2
     retry

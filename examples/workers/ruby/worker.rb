@@ -24,11 +24,10 @@ rescue Library::Refusal => e
 end
 
 $stdout.sync = true
-stopping = false
-%w[TERM INT].each { |signal| trap(signal) { stopping = true } }
-
 disque = Connection.new
-until stopping
+%w[TERM INT].each { |signal| trap(signal) { disque.stopping = true } }
+
+until disque.stopping
   begin
     jobs = disque.call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails')
     jobs&.each { |_queue, id, body, _label, token| work(disque, id, body, token) }
