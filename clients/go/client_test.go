@@ -287,7 +287,9 @@ func TestAHandleReportsEveryEnd(t *testing.T) {
 	}
 	delayed := enqueue(s, task, "", Delay(time.Hour))
 	check(t, "delayed", must(delayed.Status(s.ctx)).State, Delayed)
-	check(t, "Cancel, twice", must(delayed.Cancel(s.ctx)) && must(delayed.Cancel(s.ctx)), true)
+	for range 2 {
+		check(t, "Cancel", must(delayed.Cancel(s.ctx)), true)
+	}
 	check(t, "cancelled", *result(delayed).(*FailedError), FailedError{delayed.ID(), Cancelled, ""})
 	awaitState(s, enqueue(s, NewTask[int, int]("unserved"), 1, TTL(time.Second)), Expired)
 

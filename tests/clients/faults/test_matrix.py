@@ -7,7 +7,7 @@ import time
 
 import pytest
 from cell import LONG_RETRY, RETRY, Cell
-from installations import PYTHON, ROOT
+from installations import GO_PROGRAMS, PYTHON, ROOT
 from processes import PATIENCE, wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -19,6 +19,7 @@ WORKERS = {
     "node": ["node", HERE / "node_worker.mjs"],
     # `cargo test` or `cargo build --example faults-worker` builds it.
     "rust": [TARGET / "debug/examples/faults-worker"],
+    "go": [GO_PROGRAMS / "faults"],
 }
 # Celery's worker is always a program of its own.
 NOT_RUN = {("celery", "embedded")}

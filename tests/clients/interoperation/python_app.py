@@ -40,6 +40,13 @@ def error_of(handle):
     raise AssertionError("the job has not failed")
 
 
+def outcome_of(handle):
+    try:
+        return handle.result()
+    except JobFailed as failure:
+        return failure.error
+
+
 def produce():
     good, bad = divide.enqueue(1, 10), divide.enqueue(1, 0)
     callback = report.after([good, bad]).enqueue("größe ✓")
@@ -47,8 +54,8 @@ def produce():
         "result": good.result(),
         "error": error_of(bad),
         "attempts": bad.status().attempt,
-        "callback": callback.result(),
-        "after a success": report.after([good], only_if_succeeded=True).enqueue("all").result(),
+        "callback": outcome_of(callback),
+        "after a success": outcome_of(report.after([good], only_if_succeeded=True).enqueue("all")),
         "after a failure": error_of(report.after([good, bad], only_if_succeeded=True).enqueue("all")),
         "without arguments": ping.enqueue().result(),
         "without result": nothing.enqueue().result(),

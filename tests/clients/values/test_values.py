@@ -6,7 +6,7 @@ reads such names, runs the cases, and prints the grade of each: `exact`, `equal`
 differs, or else what went wrong.
 
 Within one language, today's packages must be exact. No other pair may do worse than it does with a release in the place
-of today's package. DISQUE_TESTS=short leaves out Rust and the releases.
+of today's package. DISQUE_TESTS=short leaves out Rust, Go and the releases.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 import pytest
 from conflicts import is_conflict
-from installations import DJANGO, INSTALLED, NODE_PACKAGE, RELEASES, RUST_PROGRAMS
+from installations import DJANGO, GO_PROGRAMS, INSTALLED, NODE_PACKAGE, RELEASES, RUST_PROGRAMS
 from processes import start_cluster
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -45,7 +45,7 @@ class Package(NamedTuple):
             tree = RELEASES[self.version]
             paths.append(tree / "clients/python/src")
             node, rust = tree / "clients/node", tree / "tests/clients/rust-tasks/target/debug"
-        programs = {"node": ["node", HERE / "node_app.mjs"], "rust": [rust / "values"]}
+        programs = {"node": ["node", HERE / "node_app.mjs"], "rust": [rust / "values"], "go": [GO_PROGRAMS / "values"]}
         program = programs.get(self.language, [DJANGO, HERE / "python_app.py", self.language])
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, paths)), "DISQUE_NODE_PACKAGE": str(node)}
         # Without a deploy window, a job that would wait fails at once. Today's Python and Node.js would run it instead.
@@ -55,9 +55,9 @@ class Package(NamedTuple):
 
 
 PACKAGES = [Package(*each) for each in itertools.product(["python", "django", "node"], [TODAY, *RELEASES])]
-PACKAGES += [Package("rust", TODAY), Package("rust", "0.7.0")]
+PACKAGES += [Package("rust", TODAY), Package("rust", "0.7.0"), Package("go", TODAY)]
 if os.environ.get("DISQUE_TESTS") == "short":
-    PACKAGES = [each for each in PACKAGES if each.version == TODAY and each.language != "rust"]
+    PACKAGES = [each for each in PACKAGES if each.version == TODAY and each.language not in ("rust", "go")]
 PAIRS = [(producer, worker) for worker in PACKAGES for producer in PACKAGES if producer.can_send_to(worker)]
 
 
@@ -85,7 +85,9 @@ def required_rank(grades, pair, case):
     if producer.version == worker.version == TODAY:
         return RANKS["exact" if producer == worker else "equal"]
     choices = [[Package(each.language, old) for old in RELEASES] if each.version == TODAY else [each] for each in pair]
-    return max(RANKS.get(grades[other][case], 0) for other in itertools.product(*choices) if other in grades)
+    earlier = [RANKS.get(grades[other][case], 0) for other in itertools.product(*choices) if other in grades]
+    # Go is in no release, so it has nothing to be compared with.
+    return max(earlier, default=RANKS["equal"])
 
 
 @pytest.mark.parametrize(("producer", "worker"), [(a, b) for a, b in PAIRS if TODAY in (a.version, b.version)], ids=str)

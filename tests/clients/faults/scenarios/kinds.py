@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from installations import DJANGO, NODE_PACKAGE, PYTHON, RUST_PROGRAMS
+from installations import DJANGO, GO_PROGRAMS, NODE_PACKAGE, PYTHON, RUST_PROGRAMS
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
 
@@ -31,7 +31,9 @@ def python(worker_class, *features):
     )
 
 
-SUPERVISED = ("supervisor", "schedules", "interpreted")
+ALL_BUT_GO = ("aborts", "suspects", "deploy-window", "one-connection", "discard")
+SUPERVISED = ("supervisor", "schedules", "interpreted", *ALL_BUT_GO)
+SENTINEL_MODE = "go-redis needs two connections to a sentinel beside those for commands"
 KINDS = {
     "threads": python("threads", "prepared"),
     "asyncio": python("asyncio", "prepared", "gil", "event-loop"),
@@ -51,11 +53,29 @@ KINDS = {
     "rust": Kind(
         [RUST_PROGRAMS / "scenarios", "produce"],
         [RUST_PROGRAMS / "scenarios"],
-        {"schedules", "prepared", "results", "keys", "one-client", "rust"},
+        {"schedules", "prepared", "results", "keys", "one-client", "rust", *ALL_BUT_GO},
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",
             "gil": "Rust has no global interpreter lock",
+        },
+    ),
+    "go": Kind(
+        [GO_PROGRAMS / "scenarios", "produce"],
+        [GO_PROGRAMS / "scenarios"],
+        {"results"},
+        {},
+        {
+            "supervisor": "signals, subprocesses and health are the application's",
+            "aborts": "a goroutine cannot be killed, so a job that ignores its context keeps its slot",
+            "suspects": "a crash uses up an attempt of each running job",
+            "deploy-window": "unknown fields are ignored",
+            "one-connection": SENTINEL_MODE,
+            "one-client": SENTINEL_MODE,
+            "schedules": "the package has no periodic tasks",
+            "prepared": "the package has no prepared jobs",
+            "keys": "the package has no option rerun",
+            "gil": "Go has no global interpreter lock",
         },
     ),
 }

@@ -22,7 +22,7 @@ def test_idle_limited_task(stage: Stage) -> None:
     print(f"{fetches} fetches")
 
 
-@scenario()
+@scenario("suspects")
 def test_crash_beside_others(stage: Stage) -> None:
     """A job that kills its process is dead-lettered alone. A worker that has ended is restarted, as systemd does."""
     stage.start({"mail": {"lease": 2, "max_attempts": 3, "backoff": 0.1}}, slots=10)

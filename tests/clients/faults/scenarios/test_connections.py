@@ -59,7 +59,7 @@ def taking_connection(stage):
         yield
 
 
-@scenario()
+@scenario("one-connection")
 def test_producer_with_one_connection(stage):
     """Without a connection, a call names the tenant's limit. With one, concurrent calls share it."""
     stage.new_producer(url=start_tenant(stage, 1))
@@ -72,7 +72,7 @@ def test_producer_with_one_connection(stage):
     assert stage.nodes[0].ask("QLEN", "shop.mail") == 300
 
 
-@scenario()
+@scenario("one-connection")
 def test_worker_with_one_connection(stage):
     """A worker waits until its tenant has room for a connection. It renews and acknowledges its jobs on that one."""
     url = start_tenant(stage, 1)

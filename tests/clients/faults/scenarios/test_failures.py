@@ -11,7 +11,7 @@ RETRIED_LATE = {"max_attempts": 3, "backoff": 600}
 
 
 def check_final(stage, worker, *jobs):
-    """Check that the worker reports the dead letter of each job once, and no other. Rust has only the log."""
+    """Check that the worker reports the dead letter of each job once, and no other. Rust and Go have only the log."""
     wait_until(lambda: worker.log.read_text().count("is dead-lettered") >= len(jobs), "the dead letters are logged")
     has_hook = "interpreted" in stage.kind.features
     wait_until(lambda: not has_hook or len(stage.events("final")) >= len(jobs), "the hooks have run")
@@ -127,6 +127,8 @@ def test_cancelling_a_failed_task(stage, replicas):
     stage.new_producer(url=stage.nodes[1].url)
     assert [stage.call("cancel", "charge", job.id) for job in (failed, succeeded, waiting)] == ["0", "0", "1"]
     assert any(each.unfinished("charge.dead") for each in stage.nodes)
+    if "discard" not in stage.kind.features:
+        return
     assert [stage.call("discard", "charge", job.id) for job in (failed, succeeded, waiting)] == ["1", "0", "1"]
     wait_until(lambda: not any(each.unfinished("charge.dead") for each in stage.nodes), "the dead letter is gone")
     assert (stage.state(failed), stage.state(succeeded)) == ("failed", "succeeded")

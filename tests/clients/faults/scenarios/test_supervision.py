@@ -27,7 +27,7 @@ def wait_for_another_process(stage, job):
     return pid
 
 
-@scenario()
+@scenario("aborts")
 def test_hung_task(stage):
     """Webhooks keep exceeding their limit. The long reports beside them outlast the grace period, and run once."""
     tasks = {"webhook": {"time_limit": 0.5, "max_attempts": 1}, "report": {"time_limit": FOREVER}, "export": {}}
@@ -133,7 +133,7 @@ def test_gil_beyond_lease(stage):
     block_beyond_lease(stage, "hold-gil")
 
 
-@scenario()
+@scenario("aborts")
 def test_blocking_beyond_own_limit(stage):
     """A task that blocks beyond its own limit fails. The job beside it does not use up its only attempt."""
     stage.start({"loop": {"time_limit": 1, "max_attempts": 1}, "report": {"time_limit": FOREVER, "max_attempts": 1}})

@@ -77,7 +77,7 @@ def test_queue_prefix(stage):
     stage.wait("done", foreign)
 
 
-@scenario()
+@scenario("deploy-window")
 def test_unknown_field(stage):
     """An old worker leaves a job with a new field to a newer worker, and keeps running the jobs that it understands."""
     stage.start({"mail": {"max_attempts": 1}})

@@ -2,7 +2,7 @@
 
 use disque::tasks::{Disque, Error, Failure, Handle, Job, Task, Worker};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[derive(Serialize, Deserialize)]
 struct Division {
@@ -38,6 +38,13 @@ async fn error_of(handle: &Handle<()>) -> Option<String> {
     error
 }
 
+async fn outcome_of(handle: &Handle<Vec<String>>) -> Result<Value, Error> {
+    match handle.result().await {
+        Err(Error::Failed { error, .. }) => Ok(json!(error)),
+        result => Ok(json!(result?)),
+    }
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let [_, role, url] = &Vec::from_iter(std::env::args())[..] else { panic!("give a role and a URL") };
@@ -62,8 +69,8 @@ async fn main() -> Result<(), Error> {
         "result": good.result().await?,
         "error": error_of(&bad.cast()).await,
         "attempts": bad.status().await?.attempt,
-        "callback": callback.result().await?,
-        "after a success": after_success.result().await?,
+        "callback": outcome_of(&callback).await?,
+        "after a success": outcome_of(&after_success).await?,
         "after a failure": error_of(&after_failure.cast()).await,
         "without arguments": PING.enqueue(&disque, &()).await?.result().await?,
         "without result": NOTHING.enqueue(&disque, &()).await?.result().await?,

@@ -1,0 +1,66 @@
+// The Go program of ../../interoperation/test_interoperation.py, which describes it.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log"
+	"os"
+
+	"disque"
+)
+
+type division struct {
+	Dividend float64 `json:"dividend"`
+	Divisor  float64 `json:"divisor"`
+}
+
+var (
+	divide  = disque.NewTask[division, float64]("divide", disque.MaxAttempts(2))
+	ping    = disque.NewTask[struct{}, string]("ping")
+	nothing = disque.NewTask[struct{}, struct{}]("nothing")
+	report  = disque.NewTask[struct{ Title string }, []string]("report")
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}
+
+func main() {
+	ctx, client := context.Background(), must(disque.Open(os.Args[2]))
+	if os.Args[1] == "work" {
+		must(0, newWorker(client).Run(ctx))
+	}
+	good, bad := must(divide.Enqueue(ctx, client, division{1, 10})), must(divide.Enqueue(ctx, client, division{1, 0}))
+	_, err := bad.Result(ctx)
+	failure, _ := errors.AsType[*disque.FailedError](err)
+	withoutResult := must(nothing.Enqueue(ctx, client, struct{}{}))
+	must(withoutResult.Result(ctx))
+	must(0, json.NewEncoder(os.Stdout).Encode(map[string]any{
+		"result":            must(good.Result(ctx)),
+		"error":             failure.Reason,
+		"attempts":          must(bad.Status(ctx)).Attempt,
+		"without arguments": must(must(ping.Enqueue(ctx, client, struct{}{})).Result(ctx)),
+		"without result":    must(disque.NewTask[struct{}, any]("nothing").Find(client, withoutResult.ID()).Result(ctx)),
+	}))
+}
+
+func newWorker(client *disque.Client) *disque.Worker {
+	worker := disque.NewWorker(client)
+	divide.Handle(worker, func(_ context.Context, data division) (float64, error) {
+		if data.Divisor == 0 {
+			return 0, errors.New("the divisor is zero")
+		}
+		return data.Dividend / data.Divisor, nil
+	})
+	ping.Handle(worker, func(context.Context, struct{}) (string, error) { return "pong", nil })
+	nothing.Handle(worker, func(context.Context, struct{}) (struct{}, error) { return struct{}{}, nil })
+	report.Handle(worker, func(_ context.Context, data struct{ Title string }) ([]string, error) {
+		return []string{data.Title}, nil
+	})
+	return worker
+}
