@@ -27,18 +27,14 @@ def run(command, **options):
     return result.returncode, result.stdout, result.stdout + result.stderr
 
 
-def prepare_java(directory):
-    shutil.copy(HERE / "java" / "pom.xml", directory / "pom.xml")
-    classpath = directory / "classpath"
-    maven = ["mvn", "--quiet", "--batch-mode", "dependency:build-classpath", f"-Dmdep.outputFile={classpath}"]
-    subprocess.run(maven, cwd=directory, capture_output=True, timeout=SECONDS, check=True)
-    os.environ["CLASSPATH"] = classpath.read_text()
+def prepare_java():
+    os.environ["CLASSPATH"] = str(HERE / ".venv/java/example/target/dependency/*")
 
 
 # Per language: the name of the file, the program, what must succeed for it to be tried, what is to be done before.
 LANGUAGES = {
     "python": ("example.py", [sys.executable, "example.py"], [], None),
-    "java": ("Example.java", ["java", "Example.java"], [["java", "-version"], ["mvn", "--version"]], prepare_java),
+    "java": ("Example.java", ["java", "Example.java"], [["java", "-version"]], prepare_java),
 }
 
 
@@ -55,21 +51,14 @@ def check(page, language, code):
     file, command, needs, prepare = LANGUAGES[language]
     claim = f"{page}: the example in {language} runs"
     assert "7711" in code, "the example names the port"
-    if language in os.environ.get("DISQUE_EXCLUDE_EXAMPLES", "").split():
-        print(f"excluded {page}: the example in {language}, by DISQUE_EXCLUDE_EXAMPLES")
-        return
     if why := missing(needs):
         print(f"skip {claim}: {why}")
         return
     with tempfile.TemporaryDirectory() as path:
         directory = pathlib.Path(path)
         (directory / file).write_text(code.replace("7711", os.environ["DISQUE_PORT"]))
-        try:
-            if prepare:
-                prepare(directory)
-        except subprocess.SubprocessError as error:
-            print(f"skip {claim}: its library cannot be installed: {error}")
-            return
+        if prepare:
+            prepare()
         status, stdout, said = run(command, cwd=directory)
     if status == 0 and "emails" in stdout and "welcome" in stdout:
         print(f"ok {claim}")

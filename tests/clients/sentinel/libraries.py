@@ -8,8 +8,13 @@ import sys
 from pathlib import Path
 
 CLIENTS = Path(__file__).resolve().parents[1]
-EXAMPLES = CLIENTS.parents[1] / "examples/workers"
+ROOT = CLIENTS.parents[1]
+EXAMPLES = ROOT / "examples/workers"
 ROLES = ("producer", "worker")
+# tests/clients/java/install puts the libraries here.
+JAVA_BUILDS = CLIENTS / ".venv/java"
+# These options only make Java start faster.
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
 # The folder of each library's example, and the edit to its connection file that selects the library.
 VARIANTS = {
@@ -23,6 +28,8 @@ VARIANTS = {
     "phpredis": ("php", ("/predis.php", "/phpredis.php")),
     "redigo": ("go", None),
     "go-redis": ("go", None),
+    "jedis": ("java", None),
+    "lettuce": ("java", ("new JedisLibrary(", "new LettuceLibrary(")),
 }
 LIBRARIES = [*VARIANTS, "redis-rs"]
 
@@ -34,21 +41,41 @@ def commands_of(library, folder):
         return {role: [CLIENTS / "rust/target/debug/sentinel", role] for role in ROLES}
     language, edit = VARIANTS[library]
     shutil.copytree(EXAMPLES / language, folder, dirs_exist_ok=True)
-    [connection] = folder.glob("connection.*")
+    [connection] = folder.glob("[cC]onnection.*")
     if edit:
         assert edit[0] in connection.read_text()
         connection.write_text(connection.read_text().replace(*edit))
     if language == "go":
-        # Debian's packages of Go libraries are sources below /usr/share/gocode.
-        # Without cgo, a program that Debian unstable has built runs on this system too.
-        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "CGO_ENABLED": "0"}
-        for role in ROLES:
-            files = [f"{role}.go", "connection.go", f"{library}.go"]
-            subprocess.run(["go", "build", *files], cwd=folder, env=environment, check=True)
-        return {role: [folder / role] for role in ROLES}
+        return build_go(library, folder)
+    if language == "java":
+        classes = compile_java(folder, JAVA_BUILDS / "example/target/dependency")
+        return {role: [*JAVA, "-cp", classes, role.title()] for role in ROLES}
     if language == "node":
         (folder / "node_modules").mkdir()
         (folder / "node_modules/ioredis").symlink_to(CLIENTS / "node_modules/ioredis6")
         (folder / "node_modules/@redis").symlink_to(CLIENTS / "node_modules/redis6/node_modules/@redis")
     interpreter = sys.executable if language == "python" else language
     return {role: [interpreter, connection.with_stem(role)] for role in ROLES}
+
+
+def build_go(library, folder):
+    if library == "go-redis":
+        # The example gets the version that our package uses.
+        environment = os.environ
+        for name in ("go.mod", "go.sum"):
+            shutil.copy(ROOT / "clients/go" / name, folder)
+    else:
+        # Debian's packages of Go libraries are sources below /usr/share/gocode.
+        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
+    for role in ROLES:
+        files = [f"{role}.go", "connection.go", f"{library}.go"]
+        subprocess.run([ROOT / "utils/with-go", "go", "build", *files], cwd=folder, env=environment, check=True)
+    return {role: [folder / role] for role in ROLES}
+
+
+def compile_java(folder, libraries):
+    """Returns the class path."""
+    classes = f"{folder}:{libraries}/*"
+    options = ["-Xlint:deprecation", "-Werror", "-cp", classes, "-d", folder]
+    subprocess.run(["javac", *options, *folder.glob("*.java")], check=True)
+    return classes

@@ -11,6 +11,9 @@ from incidents.node import fields
 from libraries import VARIANTS
 from processes import PATIENCE, wait_until
 
+# The examples pause for 0.2 seconds between two tries.
+TRIES_IN_TWO_SECONDS = 12
+
 
 @pytest.fixture(params=VARIANTS)
 def library(request):
@@ -81,7 +84,26 @@ def test_sigterm_finishes_the_running_job_and_starts_no_other(node, app):
     assert (app.started(), outcome(node, job)) == ([(job, "frank")], b"acknowledged")
 
 
-@pytest.mark.parametrize("library", ["redigo", "go-redis"])
+@pytest.mark.parametrize("is_busy", [False, True], ids=["idle", "busy"])
+def test_sigterm_ends_the_wait_for_a_node(node, app, cluster, is_busy):
+    def tries():
+        return app.worker.log.read_text().count("repeating: ")
+
+    app.start(node)
+    app.run_job()
+    if is_busy:
+        job = add(node, to="heidi", seconds=1)
+        wait_until(lambda: job in dict(app.started()), "the job runs")
+    cluster.hit(node, "kill")
+    wait_until(tries, "the worker waits for a node")
+    os.kill(app.worker.pid, signal.SIGTERM)
+    before = tries()
+    wait_until(lambda: app.worker.exit_code() is not None, "the worker exits")
+    assert app.worker.exit_code() == 0
+    assert tries() - before <= TRIES_IN_TWO_SECONDS
+
+
+@pytest.mark.parametrize("library", ["redigo", "go-redis", "jedis", "lettuce"])
 def test_the_heartbeat_keeps_a_lease_through_the_death_of_its_node(cluster, app):
     master = cluster.start()
     app.start(master)

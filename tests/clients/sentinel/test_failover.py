@@ -7,7 +7,7 @@ import pytest
 from deployment import FAULTS, PROGRAMS
 
 # These libraries ask no other node after an error reply to SENTINEL.
-STOP_AT_AN_ERROR = {"redis-py-resp2", "redis-py-resp3", "redis-rb", "predis"}
+STOP_AT_AN_ERROR = {"redis-py-resp2", "redis-py-resp3", "redis-rb", "predis", "lettuce"}
 
 
 def fail_over(cluster, app, node, fault):
