@@ -85,6 +85,8 @@ jobs:
   portable:
     needs: version
     runs-on: ubuntu-24.04
+    env:
+      GO_NAME: disque-go-${{ needs.version.outputs.version }}
     steps:
       - uses: actions/checkout@v5
       - uses: azure/setup-helm@v5
@@ -94,6 +96,7 @@ jobs:
           pipx run build --outdir packages clients/python
           npm pack ./clients/node --pack-destination packages
           composer archive --working-dir clients/php --format zip --dir "$PWD/packages"
+          git archive --prefix "$GO_NAME/" --output "packages/$GO_NAME.tar.gz" HEAD:clients/go
       - uses: actions/upload-artifact@v7
         with:
           name: portable

@@ -17,14 +17,11 @@ apt_install() {
         $as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --quiet --no-install-recommends "$@" >&2
 }
 
-is_excluded() { [[ " ${DISQUE_EXCLUDE_EXAMPLES:-} " == *" $1 "* ]]; }
-
 example_languages() {
     local packages=()
     {
         command -v npm || packages+=(nodejs npm)
         python3 -c 'import ensurepip' || packages+=(python3-venv)
-        is_excluded java || { javac -version && mvn --version; } || packages+=(default-jdk-headless maven)
     } >/dev/null 2>&1
     # If this fails, so do the suites that need the packages.
     [ ${#packages[@]} -eq 0 ] || apt_install "${packages[@]}" || echo "cannot install ${packages[*]}" >&2
@@ -183,6 +180,8 @@ install_our_packages() {
     node="$(checksum ../../clients/node) $REDIS_CLIENT $(node --version 2>&1 || true)"
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
+    provide go-tests "go cannot build the tests of clients/go" \
+        ../../utils/with-go go test -C ../../clients/go -race -c -o "$here/.venv/go/package.test" &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
     wait
 }
@@ -194,6 +193,7 @@ install_extended() {
     debian_packages pgbouncer pgbouncer
     provide drizzle-kit "npm cannot install drizzle-kit" unless_current .venv/drizzle.sum "$DRIZZLE_PACKAGES" drizzle_kit
     provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
+    provide go-programs "go cannot build the programs in tests/clients/go" go/build
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0
     provide node-application "npm cannot install node-application" node_application
@@ -244,11 +244,12 @@ install_celery() {
 }
 
 install_sentinel() {
-    local packages=(nftables iproute2 debootstrap haproxy ruby ruby-redis php-cli php-redis php-predis golang-go
+    local packages=(nftables iproute2 debootstrap haproxy ruby ruby-redis php-cli php-redis php-predis
         golang-github-gomodule-redigo-dev)
     has_namespaces || return 0
     debian_packages failover-tools "${packages[@]}"
     provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
+    provide go-programs "go cannot build the programs in tests/clients/go" go/build
     python_sets pytest
     provide older-server "cargo cannot build the server of $RELEASE_WITHOUT_SENTINEL" \
         released_server "$RELEASE_WITHOUT_SENTINEL" without-sentinel
@@ -261,6 +262,9 @@ install_third_party() {
     fi
     [ "${CI:-}" != true ] || example_languages
     python_sets redis8 redis7 hiredis pydisque django-q prometheus hosted-redis
+    { javac -version && mvn --version; } >/dev/null 2>&1 || debian_packages java default-jdk-headless maven
+    provide java "Maven cannot install the libraries for Java" \
+        unless_current .venv/java.sum "$(checksum java ../../examples/workers/java)" java/install
     install_sentinel
     provide node "npm cannot install package-lock.json" node_clients
     provide cargo "cargo cannot build rust" cargo build "${rust[@]}"
