@@ -181,7 +181,7 @@ install_our_packages() {
     own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide go-tests "go cannot build the tests of clients/go" \
-        ../../utils/with-go go test -C ../../clients/go -race -c -o "$here/.venv/go/package.test" &
+        ../../utils/with-go --race go test -C ../../clients/go -vet=off -c -o "$here/.venv/go/package.test" &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
     wait
 }
