@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -143,6 +144,10 @@ func (s *session) getJobs(request *request) (jobs []*Job, err error) {
 	words = append(words, "COUNT", request.count, "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT", "FROM")
 	for _, source := range request.sources {
 		words = append(words, source.name)
+	}
+	// The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
+	if len(request.sources) == 2 && strings.EqualFold(request.sources[0].name, "pattern") {
+		words = append(words, request.sources[1].name)
 	}
 	// A node refuses a blocking GETJOB with FULL or OOM while a quota or its memory is used up.
 	isRepeatable := func(err error) bool { return isTemporary(err) || hasCode(err, "FULL", "OOM") }

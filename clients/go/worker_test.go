@@ -315,6 +315,21 @@ func TestPlainQueuesComeFirstAndTasksTakeTurns(t *testing.T) {
 	check(t, "order", got, "1122ababab")
 }
 
+func TestATaskMayBeNamedPattern(t *testing.T) {
+	s := newStage(t)
+	worker, pattern := NewWorker(s.client), NewTask[string, string]("pattern")
+	pattern.Handle(worker, repeat)
+	echo.Handle(worker, repeat)
+	_, ended := s.run(worker)
+	eventually(t, "the worker waits or ends", func() bool {
+		return len(ended) > 0 || fieldsOf(s.server.ask("QSTAT", "pattern")).number("blocked") > 0
+	})
+	if len(ended) > 0 {
+		t.Fatal(<-ended)
+	}
+	check(t, "results", must(enqueue(s, echo, "a").Result(s.ctx))+must(enqueue(s, pattern, "b").Result(s.ctx)), "ab")
+}
+
 func TestALimitedTaskDoesNotWaitForTheFetchOfAnIdleOne(t *testing.T) {
 	s := newStage(t)
 	single, running := NewTask[int, int32]("single", Concurrency(1)), new(atomic.Int32)
