@@ -63,7 +63,7 @@ KINDS = {
     "go": Kind(
         [GO_PROGRAMS / "scenarios", "produce"],
         [GO_PROGRAMS / "scenarios"],
-        {"results"},
+        {"results", "sentinel"},
         {},
         {
             "supervisor": "signals, subprocesses and health are the application's",

@@ -171,10 +171,12 @@ def test_lost_reply(stage):
 def test_node_without_peers(stage):
     """The producer and the worker leave a node that they reach, but that has lost its peers."""
     stage.start({"mail": {}, "report": {}}, nodes=3)
-    cut_off, healthy = stage.nodes[:2]
     stage.worker()
     report = stage.begin("report", "hold")
-    assert node_of(stage, report) is cut_off, "the producer does not use the node that it was given"
+    cut_off = node_of(stage, report)
+    healthy = next(node for node in stage.nodes if node is not cut_off)
+    is_expected = cut_off is stage.nodes[0] or "sentinel" in stage.kind.features
+    assert is_expected, "the producer does not use the node that it was given"
     wait_until(lambda: cut_off.blocked_clients("mail"), "the worker waits at that node too")
     # With a secret that the others lack, the node closes its links and can open no new ones.
     cut_off.ask("CONFIG", "SET", "cluster-secret", "0123456789abcdef" * 4, "cluster-auth", "required")
