@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use super::NodeId;
+use super::{NodeId, UnixMillis};
 
 /// One field of the policy of a queue, or of all queues with a common name prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,11 @@ impl HybridClock {
     /// The latest valid time, over a thousand years away. Later times are errors, and would leave no range
     /// for further changes.
     pub const LATEST: HybridClock = HybridClock(u64::MAX >> 1);
+
+    /// Returns the wall time, which the clock has above its lowest 16 bits.
+    pub(crate) fn millis(self) -> UnixMillis {
+        UnixMillis(self.0 >> 16)
+    }
 }
 
 impl PolicyRow {

@@ -27,7 +27,7 @@ use crate::types::extras::{
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
-use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32, after};
+use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32, Stamp, after};
 
 /// How long after an expiry the other holders wait for the responsible holder to queue the dead letter.
 const TAKEOVER_DELAY: Millis = Millis(2000);
@@ -271,6 +271,14 @@ fn admit_dead_letter(
     let is_bound_in_topic = job.flags.contains(JobFlags::BOUND) && store.queues.policy(job.queue).is_topic();
     if is_bound_in_topic || store.jobs.extras(job).get(NO_FAN_OUT).is_some() {
         extras.set(HAD_NO_FAN_OUT, b"");
+    }
+    // A holder that was down expires the job late. The others may have this dead letter already, and a fan-out under
+    // later bindings would end theirs.
+    let is_bound_later = |stamp: Stamp| stamp.clock.millis() > job.expires_at();
+    if why == DeadLetterReason::Expired
+        && store.queues.policies.first_binding(&to).is_some_and(is_bound_later)
+    {
+        extras.set(NO_FAN_OUT, b"");
     }
     // Store the TTL and the retry time only if the queue's policy would not restore them.
     let ttl = job.expires_at().since(job.ctime.millis() + store.jobs.first_delay(index));

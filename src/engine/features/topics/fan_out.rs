@@ -337,8 +337,7 @@ pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
     let is_exempt = extras.get(TARGETS).or(extras.get(NO_FAN_OUT)).is_some() || is_derived(extras);
     !is_exempt
         && store.queues.policies.first_binding(name).is_some_and(|stamp| {
-            // The stamp's clock has the milliseconds above its lowest 16 bits.
-            let (bound, created) = (UnixMillis(stamp.clock.0 >> 16), job.ctime.millis());
+            let (bound, created) = (stamp.clock.millis(), job.ctime.millis());
             created > bound || (created == bound && !job.id.is_from(&stamp.node))
         })
 }
