@@ -174,7 +174,6 @@ def unpack(release, old):
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)
 
 
-
 def reformat(old, module=None):
     """Format the Node tests that differ from today's, so that layout is no change. Of the modules, one or all."""
     paths = [path.relative_to(old) for path in (old / NODE_TESTS).glob("*.js")]

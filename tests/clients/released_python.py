@@ -15,7 +15,7 @@ PRIVATE_NAME = re.compile(r"\bdisque\.(_[a-z]|\{)")
 
 
 class FlatModules:
-    """Finds the private modules under the names that they had up to 0.7.0, which the tests' imports and fixtures use."""
+    """Finds the private modules under their names of up to 0.7.0, which imports and fixtures use."""
 
     def __init__(self):
         self.paths = {}
@@ -44,7 +44,7 @@ def uses_private_names(test):
 
 
 class Loader(unittest.TestLoader):
-    def getTestCaseNames(self, owner):  # noqa: N802
+    def getTestCaseNames(self, owner):
         names = super().getTestCaseNames(owner)
         for name in names:
             if uses_private_names(test := getattr(owner, name)):
