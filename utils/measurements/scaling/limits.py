@@ -19,7 +19,7 @@ def _fill(run: Run) -> None:
     run.client.call("QCONF", "SET", "api.*", "rate", "1/h")
     read_rate = ("QCONF", "GET", "api.0", "rate")
     wait_until(lambda: all(b"1/h" in client.call(*read_rate)[0] for client in run.clients), "the policy")
-    batch = ("REPLICATE", 1, "BODIES", *["x"] * BACKLOG)
+    batch = ("REPLICATE", "1", "BODIES", *["x"] * BACKLOG)
     for node, client in enumerate(run.clients):
         numbers = range(node, run.n, len(run.clients))
         client.pipeline(("ADDJOBS", f"api.{number}", 0, *batch) for number in numbers)
