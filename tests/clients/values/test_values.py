@@ -84,6 +84,9 @@ def required_rank(grades, pair, case):
     producer, worker = pair
     if producer.version == worker.version == TODAY:
         return RANKS["exact" if producer == worker else "equal"]
+    # The producers of 0.7.0 refuse this argument themselves, so no worker gets it.
+    if producer.version == "0.7.0" and worker.language == "go" and case == "argument: wider row":
+        return 0
     choices = [[Package(each.language, old) for old in RELEASES] if each.version == TODAY else [each] for each in pair]
     earlier = [RANKS.get(grades[other][case], 0) for other in itertools.product(*choices) if other in grades]
     # Go is in no release, so it has nothing to be compared with.
