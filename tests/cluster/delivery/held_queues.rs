@@ -279,7 +279,7 @@ fn an_idle_node_takes_its_share_from_a_busy_one() {
         let time = crew.run_until(&mut net, Millis(10_000), |crew| crew.deliveries.len() == 3000);
         let taken = crew.deliveries.iter().filter(|job| job.place == 1).count();
         println!("{policy}, {queues} queues: {taken} of 3000 jobs in {time:?}");
-        assert!(time.is_some() && taken >= 1200, "{taken} of 3000 jobs in {time:?}");
+        assert!(time.is_some() && taken >= 1450, "{taken} of 3000 jobs in {time:?}");
     });
 }
 

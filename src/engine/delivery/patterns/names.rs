@@ -72,9 +72,10 @@ impl RemoteQueues {
         self.fetches += 1;
     }
 
-    /// Whether the other nodes probably have more queues, and the workers have dealt with most of those that were named.
+    /// Whether the other nodes probably have more queues, and the workers have dealt with a quarter of those that were named.
+    /// The workers of the naming node may take the rest, above all the oldest.
     pub(super) fn is_used_up(&self) -> bool {
-        self.named >= SHORT_PAGE && 2 * self.fetches >= self.named
+        self.named >= SHORT_PAGE && 4 * self.fetches >= self.named
     }
 
     /// Sends ASKNAMES to the other nodes, unless the last request is too recent.
