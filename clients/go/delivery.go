@@ -41,7 +41,8 @@ func (d *delivery) currentToken() int64 {
 }
 
 func (d *delivery) run() {
-	if d.fetching.Err() != nil {
+	// A job that runs at most once cannot return to its queue, so it gets the grace period.
+	if d.fetching.Err() != nil && !runsAtMostOnce(d.job.ID) {
 		d.nack(d.reporting, "", "NOCOUNT")
 		return
 	}

@@ -75,6 +75,24 @@ func TestAJobThatArrivesAfterTheStopIsReturned(t *testing.T) {
 	check(t, "status", must(job.Status(s.ctx)), Status{State: Waiting})
 }
 
+func TestAnAtMostOnceJobThatArrivesAfterTheStopRuns(t *testing.T) {
+	fetched, release := make(chan struct{}), make(chan struct{})
+	s, _ := newProxiedStage(t, func(reply string) bool {
+		if strings.Contains(reply, "token") {
+			close(fetched)
+			<-release
+		}
+		return true
+	})
+	job := enqueue(s, echo, "a", Lease(0))
+	stop, ended := serve(s, echo, repeat)
+	receive(t, fetched)
+	stop()
+	close(release)
+	check(t, "Run", receive(t, ended), nil)
+	check(t, "state", must(job.Status(s.ctx)).State, Succeeded)
+}
+
 func TestEveryWaitEndsWithItsContextInAnOutage(t *testing.T) {
 	for name, fault := range map[string]func(*server){"killed": (*server).kill, "frozen": (*server).freeze} {
 		t.Run(name, func(t *testing.T) {
