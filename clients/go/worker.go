@@ -158,9 +158,15 @@ func (w *Worker) Run(ctx context.Context) error {
 		return failure
 	}
 	s.stopJobs(ErrShutdown)
-	if !s.awaitIdle(windDown) && s.hasStuckJobs() {
+	if s.awaitIdle(windDown) {
+		return failure
+	}
+	if s.hasStuckJobs() {
 		return errors.Join(failure, ErrStuck)
 	}
+	// The process may exit as soon as Run returns, so the reports that are given up must be logged first.
+	s.end()
+	s.awaitIdle(2 * silenceLimit)
 	return failure
 }
 

@@ -126,6 +126,26 @@ func TestEveryWaitEndsWithItsContextInAnOutage(t *testing.T) {
 	}
 }
 
+func TestRunLogsAnUnacknowledgedJobBeforeItReturns(t *testing.T) {
+	s := newStage(t)
+	started, release := make(chan string, 1), make(chan struct{})
+	enqueue(s, echo, "a")
+	worker := NewWorker(s.client, Grace(time.Millisecond))
+	echo.Handle(worker, func(_ context.Context, text string) (string, error) {
+		started <- text
+		<-release
+		return text, nil
+	})
+	ctx, stop := context.WithCancel(s.ctx)
+	logAtExit := make(chan string, 1)
+	go func() { logAtExit <- fmt.Sprint(worker.Run(ctx), s.log.String()) }()
+	receive(t, started)
+	s.server.freeze()
+	close(release)
+	stop()
+	checkContains(t, receive(t, logAtExit), "cannot acknowledge the job")
+}
+
 func TestTheCauseSaysWhyAJobMustStop(t *testing.T) {
 	s := newStage(t)
 	started, causes := make(chan string, 1), make(chan error, 1)
