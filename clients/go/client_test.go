@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -153,6 +154,18 @@ func TestACallWithoutAClusterFailsAndLaterOnesRecover(t *testing.T) {
 	s.server.freeze()
 	_, err := echo.Enqueue(s.ctx, s.client, "d", EnqueueTimeout(time.Second))
 	check(t, fmt.Sprint(err), errors.Is(err, ErrReplyLost) && !errors.Is(err, ErrUnreachable), true)
+}
+
+func TestTheRefusalsOfAllNodesTakeOneLine(t *testing.T) {
+	nodes := []string{"127.0.0.1:" + freePort(), "127.0.0.1:" + freePort()}
+	client := must(Open(strings.Join(nodes, ",")))
+	defer client.Close()
+	_, err := client.dialer.dial(t.Context(), "tcp", nodes[0])
+	check(t, "the cause", errors.Is(err, syscall.ECONNREFUSED), true)
+	check(t, "line breaks", strings.Count(fmt.Sprint(err), "\n"), 0)
+	for _, node := range nodes {
+		checkContains(t, err, node)
+	}
 }
 
 func TestNOREPLMeansThatNoJobStays(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"os"
@@ -46,7 +47,7 @@ func (d *dialer) dial(ctx context.Context, _, requested string) (net.Conn, error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(d.open, cancel)()
-	var failures []error
+	var failures error
 	candidates := d.candidates(requested)
 	for index, node := range candidates {
 		limited, cancel := context.WithTimeout(ctx, silenceLimit)
@@ -61,9 +62,13 @@ func (d *dialer) dial(ctx context.Context, _, requested string) (net.Conn, error
 		if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
 			d.avoid(node)
 		}
-		failures = append(failures, err)
+		// go-redis logs this error for every try, and errors.Join would give each node a line.
+		if failures != nil {
+			err = fmt.Errorf("%w; %w", failures, err)
+		}
+		failures = err
 	}
-	return nil, errors.Join(failures...)
+	return nil, failures
 }
 
 // candidates returns the requested node and then the others. Those that were silent come last, oldest silence first.
