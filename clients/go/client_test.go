@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -198,6 +199,21 @@ func TestABurstOfCallsSharesFewConnections(t *testing.T) {
 	calls.Wait()
 	check(t, "jobs", s.server.ask("QLEN", "echo"), any(int64(1000)))
 	check(t, "few connections", s.client.master.PoolStats().TotalConns < 100, true)
+}
+
+func TestAWaitAtTheNodeEndsSoonAfterTheDeadlineOfResult(t *testing.T) {
+	s, commands := newProxiedStage(t, func(string) bool { return true })
+	job := enqueue(s, echo, "a")
+	var sent []string
+	eventually(t, "WAITJOB is sent", func() bool {
+		ctx, cancel := context.WithTimeout(s.ctx, 200*time.Millisecond)
+		defer cancel()
+		_, err := job.Result(ctx)
+		check(t, fmt.Sprint(err), errors.Is(err, context.DeadlineExceeded), true)
+		sent = regexp.MustCompile(`WAITJOB\r\n\$7\r\nTIMEOUT\r\n\$\d+\r\n(\d+)\r\n`).FindStringSubmatch(commands.String())
+		return sent != nil
+	})
+	check(t, "TIMEOUT "+sent[1]+" is at most 225", must(strconv.Atoi(sent[1])) <= 225, true)
 }
 
 func TestRefusalsEndCallsAndRun(t *testing.T) {

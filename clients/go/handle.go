@@ -133,7 +133,9 @@ func (h *Handle[Result]) awaitEnd(ctx context.Context, id string) (row any, err 
 	route := route{via: client.master.WithTimeout(waitTimeout + silenceLimit)}
 	for row == nil || item(row, 1) == "open" {
 		err := client.retry(ctx, func() error {
-			rows, err := client.sendIn(ctx, client.waits, route, "WAITJOB", "TIMEOUT", waitTimeout.Milliseconds(), id)
+			// A wait that outlasts its caller keeps a connection, which the lane no longer counts.
+			timeout := min(waitTimeout, timeLeft(ctx)+firstPause)
+			rows, err := client.sendIn(ctx, client.waits, route, "WAITJOB", "TIMEOUT", timeout.Milliseconds(), id)
 			row = item(rows, 0)
 			return err
 		}, isTemporary)
