@@ -23,6 +23,8 @@ const (
 	masterName = "disque"
 	// poolSize is so large that only the lanes limit the connections.
 	poolSize = 4096
+	// maxIdle exceeds the lanes of producers, renewals and reports together. go-redis would keep every connection.
+	maxIdle = 100
 	// dialLimit bounds the search for the master together with the connection to it.
 	dialLimit = 10 * time.Second
 	// fetchTimeout is the TIMEOUT of GETJOB, and so the time that an idle worker takes to stop.
@@ -75,7 +77,7 @@ func Open(address string, options ...Option) (*Client, error) {
 		MasterName: masterName, SentinelAddrs: parsed.seeds, ClientName: connectionName(),
 		Username: parsed.user, Password: parsed.password, SentinelUsername: parsed.user, SentinelPassword: parsed.password,
 		Dialer: c.dialer.dial, OnConnect: c.learnMembers, Protocol: 2, DisableIdentity: true,
-		DialTimeout: dialLimit, ReadTimeout: silenceLimit, PoolSize: poolSize, PipelinePoolSize: -1,
+		DialTimeout: dialLimit, ReadTimeout: silenceLimit, PoolSize: poolSize, MaxIdleConns: maxIdle, PipelinePoolSize: -1,
 		// Only this package knows which commands are safe to repeat.
 		MaxRetries: -1, DialerRetries: 1,
 	})

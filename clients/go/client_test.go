@@ -216,6 +216,21 @@ func TestAWaitAtTheNodeEndsSoonAfterTheDeadlineOfResult(t *testing.T) {
 	check(t, "TIMEOUT "+sent[1]+" is at most 225", must(strconv.Atoi(sent[1])) <= 225, true)
 }
 
+func TestTheConnectionsOfABurstAreClosedAfterIt(t *testing.T) {
+	s := newStage(t)
+	job := enqueue(s, echo, "a")
+	var calls sync.WaitGroup
+	for range 200 {
+		calls.Go(func() { job.Result(s.ctx) })
+	}
+	eventually(t, "the calls wait", func() bool { return s.client.master.PoolStats().TotalConns >= 200 })
+	must(job.Cancel(s.ctx))
+	calls.Wait()
+	idle := s.client.master.PoolStats().IdleConns
+	// go-redis checks its limit without a lock, so it may keep a few more.
+	check(t, fmt.Sprint(idle, " idle connections are fewer than 150"), idle < 150, true)
+}
+
 func TestRefusalsEndCallsAndRun(t *testing.T) {
 	t.Parallel()
 	node := startCluster(t, 1, "right", nil)[0]
