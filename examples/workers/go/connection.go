@@ -40,7 +40,7 @@ func newConnection() connection {
 	return connect(nodes, os.Getenv("DISQUE_USER"), os.Getenv("DISQUE_PASSWORD"), encryption)
 }
 
-// call sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping.
+// call sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
 func (send connection) call(command ...any) (reply any, err error) {
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		reply, err = send(command...)
@@ -48,10 +48,20 @@ func (send connection) call(command ...any) (reply any, err error) {
 			return reply, err
 		}
 		log.Printf("repeating: %v", err)
-		if waited := time.Since(start); waited > 30*time.Second || waited > 2*time.Second && running.Err() != nil {
+		if time.Since(start) > patience(command[0]) {
 			return nil, fmt.Errorf("%w: %v", errUnavailable, err)
 		}
 	}
+}
+
+// patience is how long a command is repeated. A stopping worker gives up a fetch soon, but waits for a failover to report its job.
+func patience(name any) time.Duration {
+	if running.Err() == nil {
+		return 30 * time.Second
+	} else if name == "GETJOB" {
+		return 2 * time.Second
+	}
+	return 10 * time.Second
 }
 
 func setting(name, fallback string) string {

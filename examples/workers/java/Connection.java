@@ -48,7 +48,7 @@ final class Connection implements AutoCloseable {
         library = new JedisLibrary(settings);
     }
 
-    /** Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping. */
+    /** Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds. */
     Object call(String command, Object... arguments) throws Refused, Unavailable, InterruptedException {
         for (long start = System.nanoTime(); ; Thread.sleep(200)) {
             try {
@@ -60,7 +60,9 @@ final class Connection implements AutoCloseable {
                     throw refusal;
                 }
                 System.err.println("repeating: " + describe(error));
-                if (System.nanoTime() - start > (isStopping ? 2e9 : 30e9)) {
+                // A stopping worker gives up a fetch soon, but waits for a failover to report its job.
+                double whenStopping = command.equals("GETJOB") ? 2e9 : 10e9;
+                if (System.nanoTime() - start > (isStopping ? whenStopping : 30e9)) {
                     throw new Unavailable(error);
                 }
             }

@@ -21,7 +21,7 @@ export const stopping = new AbortController();
 export class Unavailable extends Error {}
 
 /**
- * Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping.
+ * Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
  * @param {...(string | number)} command
  */
 export async function call(...command) {
@@ -32,7 +32,9 @@ export async function call(...command) {
     } catch (error) {
       if (isRefusal(error) && !TEMPORARY.test(/** @type {Error} */ (error).message)) throw error;
       console.warn(`repeating: ${error}`);
-      const patience = stopping.signal.aborted ? 2000 : 30_000;
+      // A stopping worker gives up a fetch soon, but waits for a failover to report its job.
+      const whenStopping = command[0] === 'GETJOB' ? 2000 : 10_000;
+      const patience = stopping.signal.aborted ? whenStopping : 30_000;
       if (performance.now() - start > patience) throw new Unavailable('no node is available', { cause: error });
       await sleep(200);
     }

@@ -24,7 +24,7 @@ class Connection
         $this->send = connect($nodes, getenv('DISQUE_USER') ?: 'default', getenv('DISQUE_PASSWORD'), getenv('DISQUE_CA'));
     }
 
-    /** Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping. */
+    /** Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds. */
     public function call(string|int ...$command): mixed
     {
         $start = hrtime(true);
@@ -36,7 +36,9 @@ class Connection
                     throw $error;
                 }
                 error_log("repeating: {$error->getMessage()}");
-                if (hrtime(true) - $start > ($this->isStopping?->__invoke() ? 2e9 : 30e9)) {
+                // A stopping worker gives up a fetch soon, but waits for a failover to report its job.
+                $whenStopping = $command[0] === 'GETJOB' ? 2e9 : 10e9;
+                if (hrtime(true) - $start > ($this->isStopping?->__invoke() ? $whenStopping : 30e9)) {
                     throw new Unavailable($error->getMessage());
                 }
                 usleep(200_000);

@@ -30,7 +30,7 @@ class Unavailable(Exception):
 
 
 def call(*command: str | int) -> Any:
-    """Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping."""
+    """Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds."""
     start = time.monotonic()
     while True:
         try:
@@ -39,6 +39,8 @@ def call(*command: str | int) -> Any:
             if isinstance(error, redis.ResponseError) and not TEMPORARY.match(str(error)):
                 raise
             logging.warning("repeating: %s", error)
-            if time.monotonic() - start > (2 if stopping.is_set() else 30):
+            # A stopping worker gives up a fetch soon, but waits for a failover to report its job.
+            when_stopping = 2 if command[0] == "GETJOB" else 10
+            if time.monotonic() - start > (when_stopping if stopping.is_set() else 30):
                 raise Unavailable(error) from error
             time.sleep(0.2)

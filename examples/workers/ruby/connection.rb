@@ -20,7 +20,7 @@ class Connection
     @client = Library.connect(nodes.map { |host, port| { host: host, port: Integer(port) } }, options)
   end
 
-  # Sends a command that is safe to repeat, and repeats it through an outage of 30 seconds, or of 2 when stopping.
+  # Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
   def call(*command)
     start ||= Process.clock_gettime(Process::CLOCK_MONOTONIC)
     @client.call(*command)
@@ -28,7 +28,9 @@ class Connection
     raise if e.is_a?(Library::Refusal) && !TEMPORARY.match?(e.message)
 
     warn "repeating: #{e.message}"
-    raise Unavailable, e.message if Process.clock_gettime(Process::CLOCK_MONOTONIC) - start > (stopping ? 2 : 30)
+    # A stopping worker gives up a fetch soon, but waits for a failover to report its job.
+    when_stopping = command[0] == 'GETJOB' ? 2 : 10
+    raise Unavailable, e.message if Process.clock_gettime(Process::CLOCK_MONOTONIC) - start > (stopping ? when_stopping : 30)
 
     sleep 0.2
     retry

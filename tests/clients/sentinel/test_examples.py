@@ -12,7 +12,7 @@ from libraries import VARIANTS
 from processes import PATIENCE, wait_until
 
 # The examples pause for 0.2 seconds between two tries.
-TRIES_IN_TWO_SECONDS = 12
+TRIES_FOR_A_FETCH, TRIES_FOR_A_REPORT = 12, 52
 
 
 @pytest.fixture(params=VARIANTS)
@@ -100,7 +100,19 @@ def test_sigterm_ends_the_wait_for_a_node(node, app, cluster, is_busy):
     before = tries()
     wait_until(lambda: app.worker.exit_code() is not None, "the worker exits")
     assert app.worker.exit_code() == 0
-    assert tries() - before <= TRIES_IN_TWO_SECONDS
+    assert tries() - before <= (TRIES_FOR_A_REPORT if is_busy else TRIES_FOR_A_FETCH)
+
+
+def test_a_stopping_worker_acknowledges_its_job_beside_a_frozen_master(cluster, app):
+    master = cluster.start()
+    app.start(master)
+    other = cluster.others(master)[0]
+    job = add(master, to="ivan", seconds=1)
+    wait_until(app.started, "the job runs")
+    cluster.hit(master, "freeze")
+    os.kill(app.worker.pid, signal.SIGTERM)
+    wait_until(lambda: app.worker.exit_code() is not None, "the worker exits")
+    assert outcome(other, job) == b"acknowledged"
 
 
 @pytest.mark.parametrize("library", ["redigo", "go-redis", "jedis", "lettuce"])
