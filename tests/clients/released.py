@@ -41,9 +41,11 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "test_worker.Threads.test_what_is_not_done_in_time_is_given_back": SHUTDOWN_IS_NO_FAILURE,
     },
     ("0.2.0", "worker.test.js"): {"what is not done in time is given back": SHUTDOWN_IS_NO_FAILURE},
+    ("0.2.0", "methods.test.js"): {
+        "every export and method is declared": "it imports the entry point by a path that now belongs to `require`",
+    },
     ("0.6.0", "batches.test.js"): {
         "a callback runs once, when its members of any task have ended in any way": POLLS_CALLBACKS,
-        "a barrier that is its own task waits for the members of its group": POLLS_CALLBACKS,
     },
     ("0.6.0", "task-types.test.js"): {
         "a Date needs a schema, and earlier uses of tasks compile": (

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import disque
 
-PRIVATE_NAME = re.compile(r"\bdisque\.(_[a-z]|\{)")
+PRIVATE_NAME = re.compile(r"\bdisque(\.| import )(_[a-z]|\{)")
 
 
 class FlatModules:
@@ -22,6 +22,11 @@ class FlatModules:
         for path in Path(disque.__file__).parent.glob("_[a-z]*/_[a-z]*.py"):
             former = f"_celery{path.stem}" if path.parent.name == "_celery" else path.stem
             self.paths[f"disque.{former}"] = f"disque.{path.parent.name}.{path.stem}"
+
+    def attribute(self, name):
+        if f"disque.{name}" not in self.paths:
+            raise AttributeError(name)
+        return importlib.import_module(f"disque.{name}")
 
     def find_spec(self, name, *_):
         return ModuleSpec(name, self) if name in self.paths else None
@@ -52,6 +57,7 @@ class Loader(unittest.TestLoader):
         return names
 
 
-sys.meta_path.append(FlatModules())
+sys.meta_path.append(flat_modules := FlatModules())
+disque.__getattr__ = flat_modules.attribute
 unittest.defaultTestLoader = Loader()
 runpy.run_path(str(Path(__file__).with_name("disque_client.py")), run_name="__main__")
