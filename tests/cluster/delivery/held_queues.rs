@@ -353,3 +353,32 @@ fn a_long_waitjob_notices_an_unreported_end_and_a_deleted_job() {
         assert_eq!(net.delivered.contains_key("OPENJOBS"), old.is_none());
     });
 }
+
+/// Leases the first of two jobs in each of 12 queues with `in-flight 1` at node 0, and lets a worker wait at node 1.
+fn lease_first_jobs(net: &mut Net, fetch: &str) -> (Vec<String>, Crew) {
+    let lease = |queue| {
+        net.call(0, &format!("ADDJOBS api.{queue} 1000 RETRY 1000 BODIES x y"));
+        net.run(Millis(50));
+        net.fetch(0, &format!("FROM api.{queue}")).id
+    };
+    let ids = Vec::from_iter((0..12).map(lease));
+    let mut crew = Crew::at(&[1], fetch);
+    crew.keeps_jobs = true;
+    crew.run(net, Millis(3000));
+    (ids, crew)
+}
+
+#[test]
+fn an_acknowledgement_frees_its_slot_after_a_long_lease_and_after_the_death_of_its_node() {
+    each(pairs(&[PATTERN, &naming(12)], &[false, true]), |(fetch, is_killed)| {
+        let mut net = cluster(3, "in-flight 1");
+        let (ids, mut crew) = lease_first_jobs(&mut net, fetch);
+        if is_killed {
+            net.kill(0);
+        }
+        crew.run(&mut net, Millis(if is_killed { 300 } else { 325_000 }));
+        net.call(2, &format!("ACKJOB {}", ids.join(" ")));
+        crew.run(&mut net, Millis(3000));
+        assert_eq!(crew.deliveries.len(), ids.len());
+    });
+}

@@ -100,8 +100,13 @@ impl Delivery {
             }
             Allowance::WaitUntil(at) => (Vec::new(), Some(at)),
         };
-        // A partial share can grow with time or gossip. No event reports that, so check periodically.
-        let recheck_at = (!has_whole_limit && limiter.allocator.has_demand()).then_some(now + ASK_AGAIN);
+        // A partial share can grow with time or gossip, and a node without a link can turn out to be gone. No event
+        // reports that, so check periodically.
+        let is_unlinked = |node: &NodeId| {
+            local.nodes.find_member(node).is_some_and(|node| !local.nodes.recipients().contains(node))
+        };
+        let may_grow = || !has_whole_limit || limiter.allocator.users().any(is_unlinked);
+        let recheck_at = (limiter.allocator.has_demand() && may_grow()).then_some(now + ASK_AGAIN);
         let review_at = next_grant_at.into_iter().chain(recheck_at).min();
         let pace = limiter.allocator.pace();
         if let Some(id) = pace_id.filter(|_| !grants.is_empty()) {

@@ -162,6 +162,12 @@ impl Allocator {
         !self.accounts.is_empty()
     }
 
+    /// Returns the nodes that have leases or permits.
+    pub(crate) fn users(&self) -> impl Iterator<Item = &NodeId> {
+        let is_using = |account: &Account| account.request.used > 0 || account.unconfirmed() > 0;
+        self.accounts.iter().filter(move |(_, account)| is_using(account)).map(|(node, _)| node)
+    }
+
     /// Closes the accounts of the nodes for which `is_here` returns false. `is_here` also gets the time of the node's
     /// last message.
     pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId, UnixMillis) -> bool) {

@@ -65,6 +65,8 @@ pub(crate) struct Limiter {
     is_confirmed: bool,
     /// How many more times the leases are reported even if nothing changes. Such reports are not acknowledged.
     reports_left: u8,
+    /// The leases and permits that this node has. The last request lacks those that only its grant has brought.
+    used: u32,
     /// How many permits this node has received in the current round.
     received: u64,
     /// Until this time workers do not wait for the coordinator, because it has left a request unanswered.
@@ -202,6 +204,7 @@ impl Limiter {
         self.has_unused = self.permits > usable && !is_new_coordinator && is_refunded;
         self.permits = self.permits.min(usable);
         let used = in_flight.saturating_add(self.permits);
+        self.used = used;
         if is_new_coordinator {
             let round = now.0.max(self.last_request.round.saturating_add(1));
             (self.coordinator, self.received, self.last_request) =
@@ -268,7 +271,7 @@ impl Limiter {
 
     /// Whether the queue can be removed without losing track of any permit or lease.
     pub(super) fn is_idle(&self) -> bool {
-        self.permits == 0 && self.last_request.used == 0 && self.allocator.used() == 0
+        self.permits == 0 && self.used == 0 && self.allocator.used() == 0
     }
 
     /// Returns the time until which the queue must be kept. Removing it earlier would reset a slow rate.
