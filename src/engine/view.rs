@@ -241,7 +241,7 @@ impl Engine {
 }
 
 fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
-    let blocked = store.queues.blocked(id, &store.jobs);
+    let blocked = store.queues.blocked(id, queue, &store.jobs);
     QueueFacts {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,

@@ -382,3 +382,12 @@ fn an_acknowledgement_frees_its_slot_after_a_long_lease_and_after_the_death_of_i
         assert_eq!(crew.deliveries.len(), ids.len());
     });
 }
+
+#[test]
+fn global_statistics_count_a_pattern_worker_at_a_node_that_has_only_replicas() {
+    let mut net = cluster(3, "rate 1/h");
+    let (ids, _crew) = lease_first_jobs(&mut net, "GETJOB FROM PATTERN api.*");
+    for queue in 0..ids.len() {
+        assert_eq!(net.field_of(0, &format!("QSTAT api.{queue} GLOBAL"), "blocked").unwrap(), "1");
+    }
+}

@@ -219,7 +219,7 @@ fn page_of_statistics(store: &Store, after: u64, count: usize) -> (Vec<QueueFigu
 
 /// Returns this node's statistics for one queue.
 pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
-    let (pause, blocked) = (store.queues.policy(id).pause, store.queues.blocked(id, &store.jobs));
+    let (pause, blocked) = (store.queues.policy(id).pause, store.queues.blocked(id, queue, &store.jobs));
     QueueFigures {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,

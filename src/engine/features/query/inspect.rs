@@ -68,7 +68,7 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
     let import_from = traffic.map_or(NodeSet::EMPTY, |traffic| traffic.provider_set(local.store.now));
     // Keep only members, because a node that was forgotten may no longer be in the node table.
     let import_from = local.node_ids(import_from.intersection(local.nodes.members()));
-    let blocked = local.store.queues.blocked(id, &local.store.jobs);
+    let blocked = local.store.queues.blocked(id, queue, &local.store.jobs);
     Reply::Queue(Box::new(QueueDetails {
         name: name.into(),
         len: queue.len() as u64,

@@ -213,8 +213,8 @@ impl QueueTable {
     }
 
     /// Returns how many clients wait for a queue: those in its line, and the others whose pattern matches it.
-    pub(crate) fn blocked(&self, id: QueueId, jobs: &JobTable) -> u32 {
-        let (name, Some(queue)) = (self.name(id), self.queue(id)) else { return 0 };
+    pub(crate) fn blocked(&self, id: QueueId, queue: &Queue, jobs: &JobTable) -> u32 {
+        let name = self.name(id);
         let outside_line = |(_, index): (_, &Index)| {
             index.waiters.len() - queue.line.entries().filter(|key| index.waiters.contains(key)).count()
         };
