@@ -6,6 +6,7 @@ import pathlib
 import time
 
 from celery import Celery
+from celery.concurrency.thread import TaskPool as ThreadPool
 from celery.exceptions import Reject
 from gevent import monkey
 
@@ -13,6 +14,16 @@ STATE = pathlib.Path(os.environ["PARITY_STATE"])
 
 app = Celery()
 app.conf.update(json.loads(os.environ["PARITY_SETTINGS"]))
+
+
+def report_stop(pool, on_stop=ThreadPool.on_stop):
+    """Celery logs a shutdown at once, but its thread pool starts prefetched tasks until this has run."""
+    pool.executor.shutdown(wait=False, cancel_futures=True)
+    (STATE / "pool-stopped").touch()
+    on_stop(pool)
+
+
+ThreadPool.on_stop = report_stop
 
 
 def record(name):

@@ -49,6 +49,8 @@ def test_a_worker_starts_no_task_after_sigterm(site, pool):
     worker, _ = start_behind_a_running_task(site, pool)
     worker.terminate()
     wait_until(lambda: "Warm shutdown" in worker.log(), "the worker has the signal")
+    if pool == "threads":
+        wait_until((site.state / "pool-stopped").exists, "its pool starts no more tasks")
     site.open_gate()
     assert worker.wait(PATIENCE) == 0
     # On either broker, gevent's consumer is already waiting with the next task, and reads one more as it stops.
