@@ -17,7 +17,7 @@ from disque.sqlalchemy import Outbox
 from disque.testing import capture
 from opentelemetry.sdk.trace import TracerProvider
 from servers import PATIENCE, eventually
-from sqlalchemy import MetaData, create_engine, event, exc, text
+from sqlalchemy import Connection, MetaData, create_engine, event, exc, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from support import ServerTest
@@ -49,6 +49,12 @@ class OutboxTest(ServerTest):
 
 
 class Enqueueing(OutboxTest):
+    def test_a_mock_of_a_connection_or_session_gets_the_insert(self):
+        for kind in (Connection, Session):
+            session = mock.Mock(spec=kind)
+            self.outbox.enqueue(session, self.ship, 1)
+            session.execute.assert_called_once()
+
     def test_a_row_follows_its_savepoint_and_its_transaction(self):
         with capture(eager=True), Session(self.engine) as session:
             for end in ("rollback", "commit"):

@@ -57,6 +57,8 @@ class SessionRouter:
 
         The database of a test may lack it, and so may one whose workers have an outbox for each tenant's schema.
         """
+        if not hasattr(connection, "dialect"):  # A test's mock, which has no database to ask.
+            return self.table
         schema = connection.schema_for_object(self._declared)
         if schema == self._schema or connection.dialect.has_table(connection, self._declared.name, self._schema):
             return self.table
