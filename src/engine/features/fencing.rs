@@ -93,6 +93,8 @@ struct ForwardedCommand {
     holder: Option<NodeIndex>,
     /// Whether some node has not answered. That node may own the job, or have run the command.
     was_silent: bool,
+    /// Whether some node has the dead letter that a NACK with this token has made.
+    is_already_dead: bool,
 }
 
 impl ForwardedCommand {
@@ -102,7 +104,15 @@ impl ForwardedCommand {
         command: WorkerCommand,
         then: Option<Box<OwnedThen>>,
     ) -> ForwardedCommand {
-        ForwardedCommand { caller, id, command, then, holder: None, was_silent: false }
+        ForwardedCommand {
+            caller,
+            id,
+            command,
+            then,
+            holder: None,
+            was_silent: false,
+            is_already_dead: false,
+        }
     }
 }
 
@@ -281,6 +291,9 @@ impl Forwards {
             Gathered::Partial(worker, silent) => (worker, silent),
         };
         let Some(mut worker) = worker else { return };
+        if worker.is_already_dead {
+            return self.settle(local, worker, Some(Reply::Nacked(NackState::AlreadyDead)), out);
+        }
         // A member without a link may be restarting, with the job in its AOF. A node that joins does not know all members yet.
         worker.was_silent |= !silent.is_empty()
             || !peers(local).contains_all(possible_peers(local))
@@ -320,12 +333,16 @@ impl Forwards {
             .or(result.integer(NUMBER).map(Reply::Int))
             .or(refusal.map(|why| Reply::Refused(*why)));
         local.nodes.note_answer(sender);
+        // "Already dead" does not end the round, because this very request may have made the dead letter. Its holders can
+        // then answer before the owner does.
+        let is_already_dead = state == Some(&NackState::AlreadyDead);
         let mut answered = None;
         let gathered = self.rounds.reply(request, sender, |worker| {
-            if let Some(worker) = worker.as_mut().filter(|_| result.get(HOLDER).is_some()) {
-                worker.holder.get_or_insert(sender);
+            if let Some(worker) = worker {
+                worker.holder = worker.holder.or(result.get(HOLDER).map(|_| sender));
+                worker.is_already_dead |= is_already_dead;
             }
-            answered = worker.take_if(|_| reply.is_some());
+            answered = worker.take_if(|_| reply.is_some() && !is_already_dead);
         });
         if let Some(worker) = answered {
             self.settle(local, worker, reply, out);
