@@ -496,12 +496,13 @@ fn needs_holder(local: &Local, id: &JobId) -> bool {
     !possible_peers(local).is_empty() && !local.store.remembers(id)
 }
 
-/// Whether this node remembers only that the job has left it, so that another node may have its dead letter.
+/// Whether another node may have a dead letter of this job that this node has never seen. An at-most-once job leaves a
+/// tombstone without a reason when it goes to its worker's node.
 fn may_be_dead_elsewhere(local: &Local, id: &JobId) -> bool {
     !possible_peers(local).is_empty()
         && local.store.jobs.find_live(id).is_none()
-        && local.store.jobs.find_live(&successor_of(id, Derivation::DeadLetter)).is_none()
-        && known_end(&local.store, id).is_none_or(|why| why == EndReason::Dead)
+        && !local.store.remembers(&successor_of(id, Derivation::DeadLetter))
+        && known_end(&local.store, id).map_or(!id.is_at_least_once(), |why| why == EndReason::Dead)
 }
 
 /// A worker's command as it is forwarded, or kept while its job is acquired.

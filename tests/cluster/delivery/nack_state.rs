@@ -63,3 +63,19 @@ fn a_repeated_nack_finds_the_dead_letter_from_every_node() {
         }
     }
 }
+
+#[test]
+fn a_holder_refuses_a_late_nack_without_waiting_for_a_silent_node() {
+    for commands in
+        ["ACKJOB $job", "FASTACK $job", "NACK $job DEAD; MOVE q.dead", "NACK $job DEAD; QPURGE q.dead"]
+    {
+        let mut net = Net::cluster(3);
+        let job = net.add_job(0, "ADDJOB q x 1000");
+        let nack = format!("NACK {job} TOKEN {} WITHSTATE", fetch(&mut net, 0));
+        commands.replace("$job", &job).split("; ").for_each(|command| _ = ask(&mut net, 0, command));
+        net.run(Millis(2000));
+        net.freeze(2);
+        let start = net.now;
+        assert_eq!((ask(&mut net, 0, &nack).as_str(), net.now), ("-STALE", start), "{commands}");
+    }
+}
