@@ -120,6 +120,11 @@ impl Security {
         self.lookups.answered.push_back((client, found.clone()));
     }
 
+    /// Whether the result of a lookup has yet to be taken.
+    pub(in crate::net) fn has_finished_lookups(&self) -> bool {
+        !self.lookups.answered.is_empty()
+    }
+
     /// Takes the next command whose lookup has finished. Permission checks use its results until
     /// [`Security::end_lookup`].
     pub(in crate::net) fn next_looked_up(&mut self, connections: &Connections) -> Option<HeldCommand> {

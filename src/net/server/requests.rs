@@ -275,8 +275,13 @@ impl Server {
         let bodies = owned_bodies(request);
         args.put_back(filled, bodies);
         let command = HeldCommand { slot, spec, words: args.to_vecs(), may_wait };
+        // A node without peers answers in the same step. Running the command at once keeps a transaction there atomic.
+        let runs_at_once = self.engine.is_alone() && !self.security.has_finished_lookups();
         let lookup = self.security.begin_lookup(self.connections.client_mut(slot), command, unknown);
         self.step(lookup);
+        if runs_at_once && let Some(command) = self.security.next_looked_up(&self.connections) {
+            self.run_looked_up(command);
+        }
     }
 
     /// Makes all permission checks on a request, and passes the part that is allowed to the engine.
@@ -309,15 +314,18 @@ impl Server {
 
     /// Runs the commands whose permission checks waited for other nodes to report their jobs' queues.
     pub(super) fn continue_lookups(&mut self) {
-        while let Some(HeldCommand { slot, spec, mut words, may_wait }) =
-            self.security.next_looked_up(&self.connections)
-        {
-            self.connections.client_mut(slot).unblock();
-            let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
-            self.run_checked(slot, spec, Args::new(&spans, &[], &mut words), may_wait);
-            self.security.end_lookup(&mut self.engine);
+        while let Some(command) = self.security.next_looked_up(&self.connections) {
+            let slot = command.slot;
+            self.run_looked_up(command);
             self.connections.resume_if_answered(slot);
         }
+    }
+
+    fn run_looked_up(&mut self, HeldCommand { slot, spec, mut words, may_wait }: HeldCommand) {
+        self.connections.client_mut(slot).unblock();
+        let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+        self.run_checked(slot, spec, Args::new(&spans, &[], &mut words), may_wait);
+        self.security.end_lookup(&mut self.engine);
     }
 
     /// Passes a request to the engine. The client is blocked until the reply, which usually comes in the same step.

@@ -251,3 +251,22 @@ fn no_command_lets_a_tenant_reach_beyond_its_queues() {
         assert!(!answer.starts_with("NOPERM"), "{line}: {answer}");
     }
 }
+
+#[test]
+fn a_tenants_transaction_that_names_an_unknown_job_is_atomic_at_a_standalone_node() {
+    let (_server, mut operator, mut tenant) = start(&[]);
+    let ended = text(&tenant.run("ADDJOB shop.q x 0"));
+    assert_eq!(tenant.run(&format!("ACKJOB {ended}")), Value::Int(1));
+    let ack = format!("ACKJOB {ended}");
+    for line in ["MULTI", "ADDJOB shop.q x 0"].into_iter().chain([&*ack; 500]).chain(["ADDJOB shop.q x 0"]) {
+        tenant.run(line);
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| tenant.run("EXEC"));
+        let mut length = Value::Int(0);
+        while length == Value::Int(0) {
+            length = operator.run("QLEN shop.q");
+        }
+        assert_eq!(length, Value::Int(2));
+    });
+}
