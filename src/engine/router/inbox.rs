@@ -295,7 +295,7 @@ impl Engine {
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
             Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, sender, &queue, out),
             Message::PermitUnused { queue } => {
-                limits::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
+                limits::permit_unused(local, local.nodes.id(sender), &queue, out)
             }
             Message::AskRepaired | Message::AskReplicas { .. } => self.replica_request(sender, &message, out),
             Message::PollMany { .. } => self.delivery_message(sender, message, out),

@@ -150,3 +150,31 @@ fn a_delayed_record_of_an_earlier_permit_does_not_cost_another_interval() {
     let gaps = backlogs[0].gaps();
     assert!(gaps.len() == 2 && gaps.iter().all(|gap| (14_700..15_300).contains(gap)), "{gaps:?}");
 }
+
+#[test]
+fn a_refunded_permit_does_not_count_after_a_restart_but_a_used_one_does() {
+    each([false, true], |is_used| {
+        let mut net = cluster("1/m");
+        // The queues have different coordinators.
+        let queues = Vec::from_iter((0..6).map(|number| format!("q{number}")));
+        let fetch_from_each = |net: &mut Net, place| {
+            let fetch = |queue| net.send(place, &format!("GETJOB TIMEOUT 3000 FROM {queue}"));
+            let workers = Vec::from_iter(queues.iter().map(fetch));
+            net.run(Millis(4000));
+            let answers = workers.into_iter().map(|worker| net.answer(place, worker).expect("it has ended"));
+            answers.filter(|answer| answer.contains(" D-")).count()
+        };
+        queues.iter().for_each(|queue| _ = net.call_ok(0, &format!("ADDJOBS {queue} 1000 BODIES x x x")));
+        assert_eq!([0, 0].map(|place| fetch_from_each(&mut net, place)), [6, 0]);
+        // The refused requests stand, and get their permits when no worker is left.
+        net.run(Millis(60_000));
+        assert!(!is_used || fetch_from_each(&mut net, 0) == 6);
+        let [place, ..] = [0, 1, 2].map(|place| {
+            net.stop(place);
+            let place = net.restart_from_file(place);
+            net.run(Millis(2000));
+            place
+        });
+        assert_eq!(fetch_from_each(&mut net, place), if is_used { 0 } else { 6 });
+    });
+}

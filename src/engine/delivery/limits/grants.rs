@@ -146,13 +146,17 @@ impl Delivery {
 }
 
 /// Refunds a permit that a node, which may be this one, has dropped because no worker wanted it any more.
-pub(crate) fn permit_unused(store: &mut Store, from: NodeId, queue: &[u8]) {
-    if let Some(queue_id) = store.queues.find(queue)
-        && let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
+pub(crate) fn permit_unused(local: &mut Local, from: NodeId, queue: &[u8], out: &mut Effects) {
+    let Some(queue_id) = local.store.queues.find(queue) else { return };
+    let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else { return };
+    let pace = limiter.allocator.pace();
+    limiter.allocator.refund(from);
+    if limiter.allocator.pace() < pace
+        && let Some(id) = pace::record_id(&local.store, queue_id)
     {
-        limiter.allocator.refund(from);
-        store.agenda.ready.push(queue_id);
+        pace::record_refund(local, id, pace, out);
     }
+    local.store.agenda.ready.push(queue_id);
 }
 
 /// Returns when the set of possible coordinators last changed, unless this node is alone.

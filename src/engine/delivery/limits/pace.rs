@@ -3,7 +3,8 @@
 //! The record is stored like a job's outcome, on disk and on all nodes. It therefore survives a restart and a change of
 //! the queue's coordinator, either of which would otherwise allow the next permit too early.
 //!
-//! Outcomes are stored under job IDs, so a pace record has an ID of that type.
+//! Outcomes are stored under job IDs, so a pace record has an ID of that type. It has two times: `PLACE` is the pace after
+//! the last granted permit, and `TOKEN` that after the last refunded one. Nodes merge records by taking the later of each.
 
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -11,7 +12,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::outcomes::Outcome;
-use crate::types::extras::PLACE;
+use crate::types::extras::{PLACE, TOKEN};
 use crate::types::value::Value as _;
 use crate::types::{Extras, JobId, NodeSet, UnixMillis};
 
@@ -35,7 +36,20 @@ pub(super) fn record_id(store: &Store, queue_id: QueueId) -> Option<JobId> {
 
 /// Stores that the rate is used up until `until`, and sends that record to all members.
 pub(super) fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
-    let extras = Extras::NONE.with(PLACE, &until.0.to_le_bytes());
+    let extras = local.store.outcomes.get(&id).map_or(Extras::NONE, |known| known.extras.clone());
+    // A permit that is granted again right after its refund has the same pace, and must not count as refunded.
+    let pace = until.0.max(extras.number(TOKEN).map_or(0, |refunded| refunded.saturating_add(1)));
+    publish(local, id, until, extras.with(PLACE, &pace.to_le_bytes()), out);
+}
+
+/// Stores that the permit which used up the rate until `until` was refunded, and sends that record to all members.
+pub(super) fn record_refund(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
+    if let Some(known) = local.store.outcomes.get(&id) {
+        publish(local, id, known.until, known.extras.clone().with(TOKEN, &until.0.to_le_bytes()), out);
+    }
+}
+
+fn publish(local: &mut Local, id: JobId, until: UnixMillis, extras: Extras<'static>, out: &mut Effects) {
     local.store.put_outcome(id, until, extras.clone());
     local.nodes.send_if_supported(
         local.nodes.members(),
@@ -44,10 +58,11 @@ pub(super) fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut 
     );
 }
 
-/// Whether a record is about a later permit than `pace` is. Compares the time that its writer stored in it, because its
-/// expiry counts from its arrival, which a partition can delay by many seconds.
+/// Whether a record is about a later permit than `pace` is, and that permit was not refunded. Compares the time that its
+/// writer stored in it, because its expiry counts from its arrival, which a partition can delay by many seconds.
 pub(super) fn is_later_than(record: &Outcome, pace: UnixMillis) -> bool {
-    record.extras.number(PLACE).is_none_or(|until| until > pace.0)
+    let refunded = record.extras.number(TOKEN).unwrap_or(0);
+    record.extras.number(PLACE).is_none_or(|until| until > pace.0.max(refunded))
 }
 
 /// Sends a queue's pace record, if there is one, to `nodes`. A node lacks it after it has joined, or has restarted

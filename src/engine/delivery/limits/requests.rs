@@ -141,6 +141,6 @@ fn report_unused_permit(local: &mut Local, coordinator: NodeId, queue_id: QueueI
         ),
         // The name is too long for the message.
         Some(_) => {}
-        None => grants::permit_unused(&mut local.store, me, &queue),
+        None => grants::permit_unused(local, me, &queue, out),
     }
 }
