@@ -12,7 +12,7 @@ use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::policy::RowRef;
-use crate::types::{Millis, NodeSet, PolicyRow, UnixMillis};
+use crate::types::{Millis, NodeSet, PolicyRow, Stamp, UnixMillis};
 
 /// The minimum interval between saves of changes that no client waits for. After a crash of all nodes, a node
 /// that is partitioned from the others lacks the changes of this interval.
@@ -81,8 +81,9 @@ impl Policies {
         store: &mut Store,
         name: &[u8],
         values: Vec<FieldValue>,
+        stamp: Stamp,
     ) -> Vec<PolicyRow> {
-        let rows = self.set_rows(store, name, values, store.now);
+        let rows = insert_rows(store, name, values, stamp);
         self.changed(store, name);
         self.save_now();
         store.note_purges(&rows);
@@ -98,7 +99,8 @@ impl Policies {
     ) -> Vec<PolicyRow> {
         let [.., run] = SCHEDULE_FIELDS;
         let only_last_run = values.iter().all(|(field, _)| **field == *run);
-        let rows = self.set_rows(store, name, values, store.wall_now());
+        let stamp = store.queues.policies.next_stamp(store.wall_now(), store.membership.me);
+        let rows = insert_rows(store, name, values, stamp);
         if only_last_run {
             self.save_by(store, store.now + RUNS_SAVE_DELAY);
         } else {
@@ -113,24 +115,6 @@ impl Policies {
     pub(crate) fn on_schedule_received(&mut self, store: &mut Store, name: &[u8]) {
         self.save_by(store, store.now + RUNS_SAVE_DELAY);
         store.emit(Event::ScheduleChanged(name.into()));
-    }
-
-    /// Stamps the values, inserts them into this node's map, and returns their rows.
-    fn set_rows(
-        &mut self,
-        store: &mut Store,
-        name: &[u8],
-        values: Vec<FieldValue>,
-        now: UnixMillis,
-    ) -> Vec<PolicyRow> {
-        let stamp = Some(store.queues.policies.next_stamp(now, store.membership.me));
-        let rows =
-            values.into_iter().map(|(field, value)| PolicyRow { queue: name.into(), field, value, stamp });
-        let rows: Vec<PolicyRow> = rows.collect();
-        for row in &rows {
-            store.queues.policies.insert(row);
-        }
-        rows
     }
 
     /// Schedules a save for the earliest time that [`SAVE_INTERVAL`] allows.
@@ -259,4 +243,14 @@ impl Local {
     pub(crate) fn policy_rows(&self) -> impl Iterator<Item = RowRef<'_>> {
         self.store.queues.policies.rows().chain(self.policies.users.rows())
     }
+}
+
+/// Stores the values as rows with one stamp, and returns these rows.
+fn insert_rows(store: &mut Store, name: &[u8], values: Vec<FieldValue>, stamp: Stamp) -> Vec<PolicyRow> {
+    let row = |(field, value)| PolicyRow { queue: name.into(), field, value, stamp: Some(stamp) };
+    let rows: Vec<PolicyRow> = values.into_iter().map(row).collect();
+    for row in &rows {
+        store.queues.policies.insert(row);
+    }
+    rows
 }

@@ -197,3 +197,21 @@ fn a_topic_that_has_jobs_from_before_its_binding_can_be_paused_at_any_holder() {
         assert_eq!(net.call(place, "PAUSE orders out bcast"), "+out");
     }
 }
+
+#[test]
+fn a_change_of_a_prefixs_pause_keeps_a_nodes_own_pause_of_an_exempted_queue() {
+    for state in ["none", "out", "all"] {
+        let mut net = Net::cluster(3);
+        let change = format!("PAUSE * {state} bcast");
+        let states = |net: &mut Net, place, command: &str| {
+            net.call(place, command);
+            net.run(Millis(100));
+            [0, 1, 2].map(|place| net.call(place, "PAUSE emails state"))
+        };
+        states(&mut net, 0, "PAUSE * out bcast");
+        states(&mut net, 0, "PAUSE emails none bcast");
+        states(&mut net, 1, "PAUSE emails all");
+        assert_eq!(states(&mut net, 0, &change), ["+none", "+all", "+none"], "{state}");
+        assert_eq!(states(&mut net, 1, "PAUSE emails none bcast"), ["+none"; 3], "{state}");
+    }
+}

@@ -9,7 +9,7 @@ use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::legacy;
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
-use crate::types::{NodeSet, PolicyRow};
+use crate::types::{NodeSet, PolicyRow, Stamp};
 
 /// The maximum number of rows in one message.
 pub(super) const ROWS: usize = 200;
@@ -27,20 +27,21 @@ pub(crate) fn change_policy(local: &mut Local, name: &[u8], mut values: Vec<Fiel
     let changes_pause = values.iter().any(|(field, _)| **field == *pause);
     let exemptions =
         if changes_pause { local.store.queues.policies.exemptions_from(name) } else { Vec::new() };
-    set_fields(local, name, values, out);
-    for exempted in exemptions {
-        // One that is still needed gets a new stamp, so that it counts as made during the changed pause too.
-        let is_needed = local.store.queues.policies.inherited(&exempted).pause != PauseState::NONE;
-        let value = is_needed.then(|| PauseState::NONE.word().as_bytes().into());
-        set_fields(local, &exempted, vec![(pause.into(), value)], out);
-    }
-}
-
-fn set_fields(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
     if values.is_empty() {
         return;
     }
-    let rows = local.policies.set_policy(&mut local.store, name, values);
+    let stamp = local.store.queues.policies.next_stamp(local.store.now, local.store.membership.me);
+    set_fields(local, name, values, stamp, out);
+    for exempted in exemptions {
+        // One that is still needed gets the stamp of the changed pause, so that it counts as made during that one too.
+        let is_needed = local.store.queues.policies.inherited(&exempted).pause != PauseState::NONE;
+        let value = is_needed.then(|| PauseState::NONE.word().as_bytes().into());
+        set_fields(local, &exempted, vec![(pause.into(), value)], stamp, out);
+    }
+}
+
+fn set_fields(local: &mut Local, name: &[u8], values: Vec<FieldValue>, stamp: Stamp, out: &mut Effects) {
+    let rows = local.policies.set_policy(&mut local.store, name, values, stamp);
     let notified = send_rows(local, &rows, out);
     // Members that do not support policies get a pause as a PAUSE message, which cannot name a pattern.
     if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {

@@ -124,9 +124,10 @@ impl PolicyMap {
         if is_of_timed_pause(field) {
             self.index_pause_end(row);
         }
+        let ends_local_pause = **field == *PAUSE && !self.is_stamp_of_prefix_pause(name, stamp);
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.entry(key.into()).or_default();
-        let had_local_pause = **field == *PAUSE && entry.local_pause.take().is_some();
+        let had_local_pause = ends_local_pause && entry.local_pause.take().is_some();
         let old = entry.set(field, register, !split(name).1);
         let is_topic = entry.binding_bytes() > 0;
         self.space.count_pause(name, had_local_pause, false);

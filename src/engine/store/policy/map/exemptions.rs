@@ -5,6 +5,7 @@ use std::ops::Bound;
 use super::entry::Entry;
 use super::{Name, PAUSE, PolicyMap, split};
 use crate::engine::api::PauseState;
+use crate::types::Stamp;
 
 impl PolicyMap {
     /// Returns the names that were exempted on all nodes since the prefix `name` was paused, shorter prefixes first.
@@ -16,7 +17,7 @@ impl PolicyMap {
         self.names_below(name, |entry| {
             entry
                 .register(PAUSE)
-                .is_some_and(|own| own.value.as_deref() == resumed && own.stamp > pause.stamp)
+                .is_some_and(|own| own.value.as_deref() == resumed && own.stamp >= pause.stamp)
         })
     }
 
@@ -26,6 +27,15 @@ impl PolicyMap {
         self.register(name, PAUSE).is_some_and(|own| own.value.as_deref() == resumed)
             && self.inherited(name).pause != PauseState::NONE
             && self.policy_of(name).pause == PauseState::NONE
+    }
+
+    /// Whether a prefix of `name` has a pause field with this stamp. A row for `name` with the same stamp is no command of
+    /// a user: it ends or renews an exemption, as part of that change of the prefix.
+    pub(super) fn is_stamp_of_prefix_pause(&self, name: &[u8], stamp: Stamp) -> bool {
+        let (text, _) = split(name);
+        let prefixes =
+            self.prefix_lengths.range(..=text.len()).filter_map(|len| self.prefixes.get(&text[..*len]));
+        prefixes.filter_map(|entry| entry.register(PAUSE)).any(|pause| pause.stamp == stamp)
     }
 
     /// Removes this node's own exemptions below the prefix `name`, as far as no pause covers them any more.
