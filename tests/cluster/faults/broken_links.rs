@@ -68,6 +68,25 @@ fn a_worker_that_reaches_both_ends_of_a_broken_link_gets_their_jobs() {
 }
 
 #[test]
+fn a_poll_gets_the_jobs_that_a_limit_allows_at_a_node_that_reaches_both_ends() {
+    each(pairs(&["rate 1000/s", "in-flight 10"], &[0, 2]), |(limit, producer)| {
+        let mut net = cluster(3);
+        net.call_ok(0, &format!("QCONF SET q* {limit}"));
+        cut_between(&mut net, &[0], &[1]);
+        net.run(Millis(10_000));
+        for queue in 0..QUEUES {
+            net.call_ok(producer, &format!("ADDJOBS q{queue}. 0 REPLICATE 1 BODIES x x x"));
+            for _ in 0..3 {
+                net.run(Millis(50));
+                let worker = net.send(2, &format!("GETJOB NOHANG FROM q{queue}."));
+                let answer = net.await_answer(2, worker, Millis(1000)).expect("a poll ends");
+                assert!(answer.contains(" D-"), "q{queue}: {answer}");
+            }
+        }
+    });
+}
+
+#[test]
 fn the_jobs_of_one_side_do_not_hide_those_of_the_other() {
     each(FETCHES, |fetch| {
         let mut net = cluster(5);

@@ -14,6 +14,7 @@ use crate::bus::Matching;
 use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::getjob::permit_waits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::demand::Demand;
@@ -61,6 +62,9 @@ impl Delivery {
             return;
         }
         assume_offers(local, queue_id);
+        if !applies_to_polls(local, queue_id) {
+            return;
+        }
         let demand = demand_of(local, queue_id);
         let polls = Vec::from_iter(demand.polls.iter().copied().filter(|key| self.waiters.is_live(*key)));
         polls.into_iter().for_each(|key| self.poll_around_coordinator(local, key, queue_id, 1, out));
@@ -121,8 +125,16 @@ impl Delivery {
     }
 }
 
+/// Whether polls for this queue bypass its coordinator. If a local job lacks only a permit, the poll follows the request for
+/// that permit to a coordinator that answers, so that the client does not give up before the permit has come.
+pub(super) fn applies_to_polls(local: &Local, queue_id: QueueId) -> bool {
+    let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
+    coordinator.is_some_and(|node| is_stalled(local, node))
+        || local.coordinators.is_partially_partitioned() && !awaits_permit(local, queue_id)
+}
+
 /// Whether a member has left a ping unanswered for longer than its distance explains.
-pub(super) fn is_stalled(local: &Local, node: NodeIndex) -> bool {
+fn is_stalled(local: &Local, node: NodeIndex) -> bool {
     !local.nodes.with_late_ping(NodeSet::only(node), local.store.now).is_empty()
 }
 

@@ -5,7 +5,7 @@
 //! client's next queue, and after the last one it replies that there is no job.
 //!
 //! A poll that bypasses a stalled coordinator (`bypass.rs`) finds only the other nodes' jobs. So the client then waits for
-//! the end of the stall, and polls for that queue again. During a partial partition, every poll bypasses the coordinator.
+//! the end of the stall, and polls for that queue again. During a partial partition, polls bypass the coordinator too.
 
 use super::bypass;
 use crate::bus::internal::Message;
@@ -53,9 +53,7 @@ impl Delivery {
             polls.push_back(key);
             let jobs = self.waiters.batch_size(key, queue);
             let member = local.nodes.find_member(&coordinator);
-            if local.coordinators.is_partially_partitioned()
-                || member.is_some_and(|node| bypass::is_stalled(local, node))
-            {
+            if bypass::applies_to_polls(local, queue_id) {
                 return self.poll_around_coordinator(local, key, queue_id, jobs, out);
             }
             if self.send_poll(local, coordinator, queue_id, jobs, out) {
