@@ -305,7 +305,7 @@ impl Queue {
         self.discipline.as_ref().map_or(self.lanes.len(), |discipline| discipline.transferable_count())
     }
 
-    /// Names what keeps the waiting jobs from workers. Returns `none` if nothing does, or if no worker wants them.
+    /// Names what keeps the waiting jobs from workers. Returns `none` if nothing does, or if no worker has asked for them.
     /// `blocked` clients wait for the queue.
     pub(crate) fn held_by(&self, blocked: u32) -> &'static str {
         match self.len() {
