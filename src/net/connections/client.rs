@@ -498,6 +498,11 @@ impl Client {
         &self.details.name
     }
 
+    /// Whether the HTTP thread relays this client's commands.
+    pub(in crate::net) fn is_relayed(&self) -> bool {
+        self.details.relayed.is_some()
+    }
+
     pub(in crate::net) fn connected_at(&self) -> UnixMillis {
         self.details.created
     }

@@ -1,5 +1,5 @@
 //! Disconnects the clients of a node that can no longer be the master, so that libraries in Sentinel mode ask for the new
-//! one. `Demotion` in the engine decides when.
+//! one. `Demotion` in the engine decides when. Also disconnects the clients that a stopping node no longer serves.
 
 use super::client::Closing;
 use super::{Client, Connections};
@@ -55,6 +55,20 @@ impl Connections {
         if let Some(client) = self.get_mut(slot) {
             client.details.was_refused = true;
         }
+    }
+
+    /// Disconnects the clients of a stopping node that await no reply but a job or its end, so that they go to another node at
+    /// once. Keeps `requester`. Returns the requests that nobody waits for any more.
+    pub(in crate::net) fn dismiss_unserved(&mut self, requester: Option<u32>) -> Vec<ClientId> {
+        let is_unserved = |client: &Client| {
+            client.closing < Closing::AfterReply
+                && client.details.executing.is_empty()
+                && client.awaiting.is_empty()
+                && (!client.is_blocked() || client.waits_in_vain(false))
+        };
+        let unserved = self.iter().filter(|(slot, client)| Some(*slot) != requester && is_unserved(client));
+        let slots = Vec::from_iter(unserved.map(|(slot, _)| slot));
+        slots.into_iter().flat_map(|slot| self.revoke(slot)).collect()
     }
 
     /// Disconnects the clients if that is due, each after its replies. Returns the requests that nobody waits for any more.

@@ -491,7 +491,7 @@ impl Connections {
         pending
     }
 
-    /// Closes a connection that has lost its permissions. Returns its pending requests, which the engine must
+    /// Closes a connection that may run no more commands. Returns its pending requests, which the engine must
     /// cancel.
     #[must_use]
     pub(in crate::net) fn revoke(&mut self, slot: u32) -> Vec<ClientId> {

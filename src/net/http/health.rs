@@ -16,6 +16,8 @@ use crate::types::Millis;
 pub(in crate::net) struct Readiness {
     pub(super) loading: Option<Loading>,
     pub(super) leaving: bool,
+    /// The node only answers its open adds, and then ends.
+    stopping: bool,
     /// No other node accepts this one as a member.
     refused: bool,
     /// The node has not yet caught up with the other nodes after starting.
@@ -74,10 +76,12 @@ impl Readiness {
         storage: &Storage,
         connections: &Connections,
         is_starting: bool,
+        is_stopping: bool,
     ) -> Readiness {
         Readiness {
             loading: storage.loading(),
             leaving: engine.is_leaving(),
+            stopping: is_stopping,
             refused: engine.cluster_info().refused,
             starting: is_starting,
             bootstrap_obstacle: engine.monitoring().bootstrap_obstacle(),
@@ -106,6 +110,9 @@ fn why_not_ready(readiness: &Readiness) -> String {
     }
     if readiness.leaving {
         why.push_str("leaving the cluster\n");
+    }
+    if readiness.stopping {
+        why.push_str("stopping\n");
     }
     if readiness.refused {
         why.push_str("no other node accepts this one as a member of the cluster; the log says why\n");
@@ -150,6 +157,7 @@ mod tests {
         let all = Readiness {
             loading: Some(loading),
             leaving: true,
+            stopping: true,
             refused: true,
             starting: true,
             bootstrap_obstacle: Some("no room".to_owned()),
@@ -163,7 +171,7 @@ mod tests {
         };
         assert_eq!(
             why_not_ready(&all),
-            "loading the append-only file: 4 of 10 bytes\nleaving the cluster\n\
+            "loading the append-only file: 4 of 10 bytes\nleaving the cluster\nstopping\n\
              no other node accepts this one as a member of the cluster; the log says why\n\
              catching up with the other nodes\nwaiting for the replicas that the other nodes' jobs lack: no room\n\
              no other node of cluster-seeds has answered yet\n\

@@ -431,7 +431,8 @@ impl Server {
     /// Returns the conditions that can prevent this node from accepting jobs.
     fn readiness(&mut self) -> Readiness {
         self.update_conditions();
-        Readiness::new(&self.engine, &self.storage, &self.connections, self.is_starting())
+        let is_stopping = self.reactor.ending().is_some();
+        Readiness::new(&self.engine, &self.storage, &self.connections, self.is_starting(), is_stopping)
     }
 
     pub(super) fn report(&self, report: Report) -> serde_json::Value {

@@ -9,7 +9,7 @@ use crate::engine::ClientId;
 use crate::net::reactor::Ending;
 use crate::types::{Args, Millis, UnixMillis};
 
-/// How long a stopping node waits for the replicas of its open adds. It runs no new request meanwhile.
+/// How long a stopping node waits for the replicas of its open adds. It closes all other connections meanwhile.
 const OPEN_ADDS_TIMEOUT: Millis = Millis(2000);
 
 /// The state of a stop that has been asked for.
@@ -53,6 +53,12 @@ impl Server {
     #[cold]
     pub(super) fn is_ready_to_end(&mut self, ending: Ending) -> bool {
         if !matches!(ending, Ending::CrashAndRestart(_)) && self.awaits_open_adds() {
+            // A failed rewrite calls the stop off, and must not have cost the clients their connections.
+            if self.stop.rewrite.is_none() || self.stop.is_signalled {
+                let withdrawn = self.connections.dismiss_unserved(self.stop.requester);
+                self.cancel(withdrawn);
+                self.flush_dirty();
+            }
             return false;
         }
         let Some((request, slot)) = self.stop.rewrite.take().zip(self.stop.requester) else { return true };
@@ -89,8 +95,9 @@ impl Server {
     /// Frees the ports and the locks, and only then closes the connection that has sent SHUTDOWN.
     pub(in crate::net) fn close(self) {
         let Server { mut connections, peers, storage, http, stop, .. } = self;
-        let requester = stop.requester.and_then(|slot| connections.remove(slot));
-        drop((connections, peers));
+        let mut requester = stop.requester.and_then(|slot| connections.remove(slot));
+        // The HTTP thread must still run to answer a SHUTDOWN that it has relayed.
+        drop((connections, peers, requester.take_if(|client| client.is_relayed())));
         http.into_iter().for_each(|http| http.stop());
         storage.release_locks();
         drop(requester);

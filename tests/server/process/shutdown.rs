@@ -10,6 +10,7 @@ use std::time::Duration;
 use disque::resp::Value;
 
 use crate::clusters::{join, start_cluster};
+use crate::http::endpoints::Http;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{
     Errno, PROGRAM, answers, freeze, info, info_number, launch, launch_piped, let_pass, signal, strerror,
@@ -237,6 +238,45 @@ fn a_stopping_node_answers_the_add_that_it_replicates_and_takes_no_new_one() {
         _ = late.stream.read_to_end(&mut unanswered);
         assert_eq!(unanswered, b"", "{end}");
     }
+}
+
+/// Sends an HTTP request, and returns what arrives until the connection ends.
+fn exchange(mut stream: TcpStream, head: &str) -> String {
+    let request = format!("{head} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let mut answer = String::new();
+    _ = stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer));
+    answer
+}
+
+#[test]
+fn a_stopping_node_sends_workers_and_load_balancers_away_before_it_answers_its_add() {
+    let (dir, http_port) = (Scratch::new(), free_port());
+    let node =
+        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --http-port {http_port}")));
+    let peer = Server::start(&[]);
+    join([&node, &peer]);
+    let balancer = TcpStream::connect(("127.0.0.1", http_port)).expect("it listens");
+    let [mut producer, mut waiting, mut idle] = [(); 3].map(|()| node.connect());
+    waiting.send(&words("GETJOB FROM other"));
+    wait_blocked(&mut idle, 1);
+    let frozen = freeze(&peer);
+    producer.send(&words("ADDJOB q x 0 REPLICATE 2"));
+    wait_blocked(&mut idle, 2);
+    signal(&node, "TERM");
+    assert_eq!([waiting.rest(), idle.rest()], [b""; 2]);
+    let answer = exchange(balancer, "GET /health/ready?exclude=memory");
+    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("stopping\n"), "{answer}");
+    drop(frozen);
+    assert!(text(&producer.reply()).starts_with("D-"));
+}
+
+#[test]
+fn a_shutdown_over_http_gets_a_response() {
+    let mut http = Http::start(&["--http-commands", "yes"]);
+    let stream = TcpStream::connect(("127.0.0.1", http.port)).expect("it listens");
+    let answer = exchange(stream, "GET /shutdown");
+    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+    assert_eq!(http.server.wait(), Some(0));
 }
 
 #[test]
