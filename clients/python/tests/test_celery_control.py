@@ -41,8 +41,8 @@ time.sleep(0.01)
 
 
 class Control(ServerTest):
-    def connect(self, *nodes):
-        return self.enter(kombu.Connection("disque://" + ",".join(node.address for node in nodes)))
+    def connect(self, *nodes, login=""):
+        return self.enter(kombu.Connection(f"disque://{login}" + ",".join(node.address for node in nodes)))
 
     def listen(self, connection):
         """Return the consumer of a worker named `a`, and the list of the commands that it gets."""
@@ -50,9 +50,9 @@ class Control(ServerTest):
         node = Mailbox("celery", type="fanout")(connection).Node("a", channel=connection.channel())
         return node.listen(callback=lambda body, _: commands.append(body["method"])), commands
 
-    def broadcast(self, server, *commands):
+    def broadcast(self, server, *commands, login=""):
         for command in commands:
-            Mailbox("celery", type="fanout")(self.connect(server)).abcast(command)
+            Mailbox("celery", type="fanout")(self.connect(server, login=login)).abcast(command)
 
     def test_a_control_queue_belongs_to_one_connection(self):
         server = self.server()
@@ -65,6 +65,30 @@ class Control(ServerTest):
         for connection in connections * 2:
             connection.drain_events(timeout=PATIENCE)
         self.assertEqual(received, [["one", "two"]] * 2)
+
+    def test_users_need_permission_only_for_the_name_that_kombu_gives_a_control_queue(self):
+        rules = "on >secret +@all ~kombu.* ~a.celery.pidbox".split()
+        for worker, publisher in [("app:secret@", "app:secret@"), ("app:secret@", ""), ("", "app:secret@")]:
+            with self.subTest(worker=worker, publisher=publisher):
+                server = self.server()
+                self.client(server).command("ACL", "SETUSER", "app", *rules)
+                connection = self.connect(server, login=worker)
+                _, received = self.listen(connection)
+                self.broadcast(server, "one", "two", login=publisher)
+                for _ in range(2):
+                    connection.drain_events(timeout=PATIENCE)
+                self.assertEqual(received, ["one", "two"])
+
+    def test_a_command_arrives_once_while_a_stopped_worker_of_an_earlier_release_is_still_announced(self):
+        server = self.server()
+        announcement = '[{"type": "fanout", "ttl": 45}, "", null, "a.celery.pidbox"]'
+        self.client(server).add("kombu.bindings/celery.pidbox", announcement)
+        connection = self.connect(server)
+        _, received = self.listen(connection)
+        self.broadcast(server, "one", "two")
+        for _ in range(2):
+            connection.drain_events(timeout=PATIENCE)
+        self.assertEqual(received, ["one", "two"])
 
     def test_commands_come_before_the_rest_of_a_batch(self):
         server, hub = self.server(), Hub()

@@ -197,8 +197,8 @@ def test_old_and_new_workers_get_each_others_commands(site, tmp_path):
     subprocess.run(["tar", "-xC", tmp_path], input=archive.stdout, check=True)
     old = tmp_path / "clients/python/src"
     workers = [site.work("solo", name="old", package=old), site.work("solo", name="new")]
-    queues = [queue for node in site.nodes for queue in node.ask("QSCAN", "BUSYLOOP")[1]]
-    assert (b"old@host.celery.pidbox" in queues, b"new@host.celery.pidbox" in queues) == (True, False)
+    queues = {queue for node in site.nodes for queue in node.ask("QSCAN", "BUSYLOOP")[1]}
+    assert [sum(queue.startswith(name) for queue in queues) for name in (b"old@host.", b"new@host.")] == [1, 2]
     for package, mark in [(old, "from-old"), (None, "from-new")]:
         options = ["-d", "old@host,new@host", "-t", str(PATIENCE)]
         assert "2 nodes online" in site.command("inspect", "ping", *options, package=package)

@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from queue import Empty
 from typing import Any
 
@@ -28,7 +28,7 @@ from ._client import _resending
 from ._connection import _fork, _urls
 from ._celery._bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery._cluster import log, open_client, replication_timeout
-from ._celery._control import ControlQueues
+from ._celery._control import ControlQueues, private_queues
 from ._celery_errors import operational_errors
 from ._celery._fetcher import WAIT, Fetcher
 from ._celery._leases import Leases, is_shutting_down, pooled_tasks, running_tasks, survivors
@@ -133,12 +133,22 @@ class Channel(virtual.Channel):
         if not queues and (kind != "topic" or message["properties"].get("delivery_mode") != TRANSIENT):
             queues = self._route(exchange, routing_key, 0)
         if not queues and self.deadletter_queue:
-            queues = {self.deadletter_queue: None}
+            queues = {self.deadletter_queue: []}
         if not queues and "task" in (headers := message.get("headers") or {}):
             text = "task %s[%s] is dropped: no queue is bound to exchange %r for routing key %r"
             log.warning(text, headers["task"], headers.get("id"), exchange, routing_key)
-        for queue, ttl in queues.items():
-            self._put(queue, message, ttl=ttl)
+        for queue, routes in queues.items():
+            self._put_routed(queue, routes, message)
+
+    def _put_routed(self, queue: str, routes: list[Route], message: Message) -> None:
+        ttl = routes[-1].ttl if routes else None
+        if names := private_queues(routes):
+            with suppress(AccessDenied):
+                for name in names:
+                    # No later worker empties a private queue.
+                    self._put(name, message, ttl=ttl or FORGET_AFTER)
+                return
+        self._put(queue, message, ttl=ttl)
 
     def _put(self, queue: str, message: Message, ttl: float | None = None, **_: Any) -> None:
         """`ttl` is that of a transient queue. Its messages have one copy, and expire before they could be delivered again."""
@@ -173,18 +183,16 @@ class Channel(virtual.Channel):
             self.connection.transient[queue] = ttl and max(ttl, FORGET_AFTER)
 
     def _binding(self, exchange: str, routing_key: str, queue: str) -> Route:
-        name = self.control.name_of(queue)
-        return Route(exchange, self.typeof(exchange).type, routing_key or "", name, self.connection.transient.get(queue))
-
-    def _server_name(self, queue: str) -> str:
-        return self.prefix + self.control.name_of(queue)
+        kind = self.typeof(exchange).type
+        key = (kind == "fanout" and self.control.routing_key(queue)) or routing_key or ""
+        return Route(exchange, kind, key, queue, self.connection.transient.get(queue))
 
     @operational_errors()
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
-        if queue in self.connection.transient and self.typeof(exchange).type == "fanout":
-            self.control.note_binding(queue, exchange)
-        route = self._binding(exchange, routing_key, queue)
         try:
+            if queue in self.connection.transient and self.typeof(exchange).type == "fanout":
+                self.control.note_binding(queue, exchange, self.disque)
+            route = self._binding(exchange, routing_key, queue)
             if queue in self.connection.transient:
                 self.connection.bindings.add_transient(route)
                 self.connection.need_threads()
@@ -200,15 +208,15 @@ class Channel(virtual.Channel):
         super().queue_unbind(queue, exchange, routing_key, *arguments, **options)
         self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
 
-    def _route(self, exchange: str, routing_key: str, max_age: float) -> dict[str, float | None]:
-        """The queues that get a message, each with its TTL. The publisher need not have declared the exchange."""
+    def _route(self, exchange: str, routing_key: str, max_age: float) -> dict[str, list[Route]]:
+        """The queues that get a message, each with its routes. The publisher need not have declared the exchange."""
         local = [self._binding(exchange, key, queue) for key, _, queue in self.state.exchanges.get(exchange, {}).get("table", [])]
         is_fanout = self.typeof(exchange).type == "fanout"
-        return {
-            route.queue: route.ttl
-            for route in (*local, *self.connection.bindings.of(exchange, max_age))
-            if is_fanout or _matches(route, routing_key or "")
-        }
+        queues: dict[str, list[Route]] = {}
+        for route in (*local, *self.connection.bindings.of(exchange, max_age)):
+            if is_fanout or _matches(route, routing_key or ""):
+                queues.setdefault(route.queue, []).append(route)
+        return queues
 
     def _delete(self, queue: str, exchange: str, routing_key: str, *_: Any, keep_messages: bool = False, **__: Any) -> None:
         self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
@@ -230,11 +238,12 @@ class Channel(virtual.Channel):
         reply = super().queue_declare(queue, passive, **options)
         # A passive declaration asks for the count, which `_size` takes from one node for a transient queue.
         if passive and reply.queue in self.connection.transient:
-            return reply._replace(message_count=_celery_queues.length(self.disque, self._server_name(reply.queue)))
+            names = self.control.server_names(reply.queue)
+            return reply._replace(message_count=sum(_celery_queues.length(self.disque, name) for name in names))
         return reply
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any) -> None:
-        if if_empty and not _celery_queues.is_empty(self.disque, self._server_name(queue)):
+        if if_empty and not all(_celery_queues.is_empty(self.disque, name) for name in self.control.server_names(queue)):
             return
         # With `if_empty`, a message that has arrived since the check must survive too.
         super().queue_delete(queue, if_unused, keep_messages=if_empty, **options)
@@ -292,7 +301,7 @@ class Channel(virtual.Channel):
         return message
 
     def _get(self, queue: str, timeout: float | None = None) -> Message:
-        while jobs := self.disque.fetch(self._server_name(queue), timeout=0):
+        while jobs := self.disque.fetch(*self.control.server_names(queue), timeout=0):
             if self._admit(jobs[0]) and (message := self._accept(jobs[0])):
                 return message
         raise Empty
@@ -366,22 +375,22 @@ class Channel(virtual.Channel):
     def _size(self, queue: str) -> int:
         # Remote control and replies declare such queues all the time, and must not wait for a frozen node.
         if queue in self.connection.transient:
-            return self.disque.length(self._server_name(queue))
-        return _celery_queues.length(self.disque, self._server_name(queue))
+            return sum(map(self.disque.length, self.control.server_names(queue)))
+        return _celery_queues.length(self.disque, self.prefix + queue)
 
     def _purge(self, queue: str) -> int:
         """Ends the messages that no worker has, on all nodes."""
         # These names would be patterns to CANCEL.
         if not queue.endswith("*"):
             try:
-                return _celery_queues.purge(self.disque, self._server_name(queue))
+                return sum(_celery_queues.purge(self.disque, name) for name in self.control.server_names(queue))
             except AccessDenied as error:
                 log.warning("delayed messages of %s are not purged: %s", queue, error)
         return self._discard_waiting(queue)
 
     def _discard_waiting(self, queue: str) -> int:
         count = 0
-        while jobs := self.disque.fetch(self._server_name(queue), count=1000, timeout=0):
+        while jobs := self.disque.fetch(*self.control.server_names(queue), count=1000, timeout=0):
             count += self.disque.ack(*(job.id for job in jobs))
         return count
 

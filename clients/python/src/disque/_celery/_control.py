@@ -1,8 +1,10 @@
 """Receives Celery's remote control commands, as a subscriber to a Redis channel would.
 
-Kombu names a worker's control queue after the worker. On the server, that name also has a random part, so that the
-queue belongs to one connection: workers with the same name each get all commands, and none gets those of an earlier
-one. Publishers of every release learn the name from the binding's announcement.
+Kombu names a worker's control queue after the worker, so workers with one name share it. Each connection therefore
+also has a *private* queue, with a random part in its name: workers with the same name each get all commands, and none
+gets those of an earlier one. The binding names the private queue in its routing key, which a fanout exchange ignores.
+
+The shared queue serves publishers before 0.11.0, and users whose permissions do not cover the private one.
 
 A thread moves the commands into memory as they arrive. So none expires while a task blocks the worker, and the worker
 has them before it starts the next task.
@@ -14,12 +16,14 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 
 from .._connection._protocol import ConnectionFailed
 from ..client import Disque
-from ..errors import DisqueError
+from ..errors import AccessDenied, DisqueError
 from ..jobs import Job
 from . import _messages
+from ._bindings import Route
 from ._cluster import log
 from ._fetcher import Fetcher
 from ._messages import Message
@@ -32,6 +36,18 @@ MOST_WAITING = 10_000
 BATCH = 100
 #: Seconds between two attempts while no node answers.
 RETRY_PAUSE = 1.0
+#: Precedes the name of a private queue in a routing key.
+PRIVATE_KEY = "disque-private:"
+
+
+def private_queues(routes: list[Route]) -> set[str]:
+    """The private queues of the routes to one queue.
+
+    None is returned if a consumer has only the shared queue. The others read that too, and could get a command twice.
+    """
+    if all(route.type == "fanout" and route.key.startswith(PRIVATE_KEY) for route in routes):
+        return {route.key.removeprefix(PRIVATE_KEY) for route in routes}
+    return set()
 
 
 class ControlQueues:
@@ -39,7 +55,7 @@ class ControlQueues:
         self._prefix = prefix
         self._on_failover = on_failover
         self._token = os.urandom(6).hex()
-        #: The server's names, without the prefix, by Kombu's.
+        #: By Kombu's name, the private queue without the prefix, or that name again if there is none.
         self._names: dict[str, str] = {}
         #: Kombu's names of the queues that have a consumer, by the server's full names.
         self._consumed: dict[str, str] = {}
@@ -53,21 +69,31 @@ class ControlQueues:
     def after_fork(self) -> None:
         self._consumed, self.waiting, self._error = {}, deque(), None
 
-    def note_binding(self, queue: str, exchange: str) -> None:
-        """Recognize a control queue among the transient queues of fanout exchanges. It keeps its start and its end."""
-        if exchange.endswith(".pidbox") and queue.endswith(f".{exchange}"):
-            self._names[queue] = f"{queue.removesuffix(exchange)}{self._token}.{exchange}"
+    def note_binding(self, queue: str, exchange: str, disque: Disque) -> None:
+        """Recognize a control queue among the transient queues of fanout exchanges."""
+        if exchange.endswith(".pidbox") and queue.endswith(f".{exchange}") and queue not in self._names:
+            name, private = queue, f"{queue.removesuffix(exchange)}{self._token}.{exchange}"
+            with suppress(AccessDenied):
+                disque._run(disque._core.command(["QPEEK", self._prefix + private, 1], repeatable=True))
+                name = private
+            self._names[queue] = name
 
-    def name_of(self, queue: str) -> str:
-        """The name of any queue on the server, without the prefix."""
-        return self._names.get(queue, queue)
+    def routing_key(self, queue: str) -> str | None:
+        """The key that tells publishers of this queue's private one, if it has any."""
+        name = self._names.get(queue, queue)
+        return None if name == queue else PRIVATE_KEY + name
+
+    def server_names(self, queue: str) -> list[str]:
+        """The full names of the server's queues that hold the messages of any of Kombu's."""
+        return [self._prefix + name for name in dict.fromkeys([queue, self._names.get(queue, queue)])]
 
     def consume(self, queue: str, threads: Threads, wakeup: Wakeup) -> None:
-        self._consumed[self._prefix + self._names[queue]] = queue
+        self._consumed.update(dict.fromkeys(self.server_names(queue), queue))
         threads.start("control", lambda disque: self._listen(disque, threads, wakeup))
 
     def cancel(self, queue: str) -> None:
-        self._consumed.pop(self._prefix + self.name_of(queue), None)
+        for name in self.server_names(queue):
+            self._consumed.pop(name, None)
 
     def deliver(self, consumer: Callable[[Message, str], None]) -> bool:
         """Pass the next command to `consumer`, with its queue. Return whether there was one, or raise an outage."""
