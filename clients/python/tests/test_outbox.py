@@ -18,9 +18,10 @@ from disque.testing import capture
 from opentelemetry.sdk.trace import TracerProvider
 from servers import PATIENCE, eventually
 from sqlalchemy import Connection, MetaData, create_engine, event, exc, text
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from support import ServerTest
+from werkzeug.local import LocalProxy
 
 
 class Parcel(pydantic.BaseModel, extra="forbid"):
@@ -48,13 +49,69 @@ class OutboxTest(ServerTest):
             return connection.scalar(text("SELECT count(*) FROM disque_outbox"))
 
 
-class Enqueueing(OutboxTest):
-    def test_a_mock_of_a_connection_or_session_gets_the_insert(self):
-        for kind in (Connection, Session):
-            session = mock.Mock(spec=kind)
-            self.outbox.enqueue(session, self.ship, 1)
-            session.execute.assert_called_once()
+class Doubles(OutboxTest):
+    """What an application's tests pass instead of a session."""
 
+    BLOCKING = (Connection, Session, scoped_session)
+    ASYNC = (AsyncConnection, AsyncSession, async_scoped_session)
+
+    def enqueue(self, session):
+        if isinstance(session, self.ASYNC):
+            asyncio.run(self.outbox.aenqueue(session, self.ship, 1))
+        else:
+            self.outbox.enqueue(session, self.ship, 1)
+
+    def test_a_mock_gets_the_insert(self):
+        for kind in self.BLOCKING + self.ASYNC:
+            with self.subTest(kind.__name__):
+                self.enqueue(session := mock.MagicMock(spec=kind))
+                self.assertEqual(session.mock_calls, [mock.call.execute(mock.ANY, {"queue": "ship", "job": mock.ANY})])
+                if kind in self.ASYNC:
+                    session.execute.assert_awaited_once()
+
+    def test_a_subclass_without_a_database_gets_the_insert(self):
+        queues = []
+
+        def execute(self, statement, row):
+            queues.append(row["queue"])
+            return asyncio.sleep(0) if isinstance(self, Doubles.ASYNC) else None
+
+        fakes = [type("Fake", (kind,), {"execute": execute}) for kind in self.BLOCKING + self.ASYNC]
+        sessions = [object.__new__(fake) for fake in fakes]
+        sessions += [fake() for fake in fakes if issubclass(fake, (Session, AsyncSession))]
+        for session in sessions:
+            self.enqueue(session)
+        self.assertEqual(queues, ["ship"] * 8)
+
+    def test_a_session_whose_execute_is_patched_does_not_connect(self):
+        engine = create_async_engine(f"sqlite+aiosqlite:///{self.path}/missing")
+        for session in (Session(engine.sync_engine), scoped_session(sessionmaker()), AsyncSession(engine)):
+            with self.subTest(type(session).__name__), mock.patch.object(session, "execute") as execute:
+                self.enqueue(session)
+                execute.assert_called_once()
+
+    def test_a_capture_reads_through_a_mock(self):
+        blocking, session = mock.MagicMock(spec=scoped_session), mock.AsyncMock(spec=AsyncSession)
+        blocking.execute.return_value = session.execute.return_value = mock.Mock(all=list)
+        with capture():
+            self.outbox.flush(blocking)
+            asyncio.run(self.outbox.aflush(session))
+        self.assertEqual((blocking.execute.call_count, session.execute.await_count), (1, 1))
+
+    def test_a_proxy_of_a_session_enqueues(self):
+        async def main():
+            engine = create_async_engine(f"sqlite+aiosqlite:///{self.path}")
+            try:
+                async with AsyncSession(engine) as session, session.begin():
+                    await self.outbox.aenqueue(LocalProxy(lambda: session), self.ship, 1)
+            finally:
+                await engine.dispose()
+
+        asyncio.run(main())
+        self.assertEqual(self.count(), 1)
+
+
+class Enqueueing(OutboxTest):
     def test_a_row_follows_its_savepoint_and_its_transaction(self):
         with capture(eager=True), Session(self.engine) as session:
             for end in ("rollback", "commit"):

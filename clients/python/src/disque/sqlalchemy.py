@@ -22,7 +22,7 @@ from ._outbox import _format
 from ._outbox._drivers import AsyncDriver, BlockingDriver, Driver
 from ._outbox._monitor import Metrics, RateLimitedLog
 from ._outbox._sender import Sender
-from ._outbox._sessions import SessionRouter
+from ._outbox._sessions import SessionRouter, is_test_double
 from ._outbox._table import OutboxTable, outbox_table
 from ._outbox._turns import insert_in_turn
 from ._tasks import _capture, _partitions
@@ -91,11 +91,11 @@ class Outbox:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""
         _check_session(session, "enqueue")
         with self._new_row(task, args, kwargs) as row:
-            self._router.insert(session() if isinstance(session, scoped_session) else session, row)
+            self._router.insert(_unscoped(session), row)
 
     async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         _check_async_session(session, "enqueue")
-        await insert_in_turn(_unscoped(session), self._new_row(task, args, kwargs), self._router.insert)
+        await insert_in_turn(_unscoped(session), self._new_row(task, args, kwargs), self._router.ainsert)
 
     def flush(self, session: _Session | None = None) -> None:
         """Send rows until none is sendable, or another sender has the lock. Errors of the database are raised.
@@ -118,7 +118,7 @@ class Outbox:
         if session is not None:
             _check_async_session(session, "flush")
             _require_capture()
-            table, arguments = await _unscoped(session).run_sync(self._router.route)
+            table, arguments = await self._router.aroute(_unscoped(session))
             execute = partial(session.execute, **arguments)
         elif not self._is_async:
             return await asyncio.to_thread(self.flush)
@@ -186,7 +186,7 @@ def _is_async_instance(value: object, *classes: str) -> bool:
 
 def _unscoped(session: Any) -> Any:
     is_scoped = isinstance(session, scoped_session) or _is_async_instance(session, "async_scoped_session")
-    return session() if is_scoped else session
+    return session() if is_scoped and not is_test_double(session) else session
 
 
 def _require_capture() -> None:

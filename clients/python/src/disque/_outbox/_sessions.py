@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -15,6 +16,17 @@ from .._work import log
 from ._table import OutboxTable
 
 Bind = sql.Engine | sql.Connection
+#: A table, and the keyword arguments of the session's `execute`.
+Route = tuple[OutboxTable, dict[str, Any]]
+
+
+def is_test_double(session: Any) -> bool:
+    """Whether a test has replaced its `execute`, or passes a subclass that SQLAlchemy has not initialized.
+
+    There is then no database to ask, so nothing but `execute` may be called.
+    """
+    state = ("identity_map", "dialect", "sync_session", "sync_connection", "registry")
+    return not (inspect.ismethod(session.execute) and any(hasattr(session, name) for name in state))
 
 
 class SessionRouter:
@@ -31,18 +43,26 @@ class SessionRouter:
         self._is_settled = is_schema_named
         self._has_warned = False
 
-    def insert(self, session: Session | sql.Connection, row: Mapping[str, str]) -> None:
+    def insert(self, session: Any, row: Mapping[str, str]) -> None:
         table, arguments = self.route(session)
         session.execute(table.insert, row, **arguments)
-        self._is_settled |= table is self.table and not _capture.active
+        self._note_insert(session, table)
 
-    def route(self, session: Session | sql.Connection) -> tuple[OutboxTable, dict[str, Any]]:
-        """Return the table for this session, and the keyword arguments of its `execute`."""
+    async def ainsert(self, session: Any, row: Mapping[str, str]) -> None:
+        table, arguments = await self.aroute(session)
+        await session.execute(table.insert, row, **arguments)
+        self._note_insert(session, table)
+
+    def route(self, session: Any) -> Route:
+        if is_test_double(session):
+            return self.table, {}
         is_settled = self._is_settled and not _capture.active
         if not isinstance(session, Session):
             return self.table if is_settled else self._table_for(session), {}
-        # An application's own `get_bind` may look for the table of its metadata in the statement.
-        arguments: dict[str, Any] = {"clause": self._translated.insert}
+        arguments: dict[str, Any] = {}
+        # An application's own `get_bind` may look for the table of its metadata in the statement, and so do `binds`.
+        if _binds_of(session) or getattr(session.get_bind, "__func__", None) is not Session.get_bind:
+            arguments["clause"] = self._translated.insert
         if bind := self._choose_bind(session):
             arguments["bind"] = bind
         table = self.table
@@ -50,15 +70,21 @@ class SessionRouter:
         if not is_settled and session.connection_callable is None:
             with suppress(UnboundExecutionError):
                 table = self._table_for(session.connection(dict(arguments)))
-        return table, {"bind_arguments": arguments}
+        return table, {"bind_arguments": arguments} if arguments else {}
+
+    async def aroute(self, session: Any) -> Route:
+        route: Route = self.route(session) if is_test_double(session) else await session.run_sync(self.route)
+        return route
+
+    def _note_insert(self, session: Any, table: OutboxTable) -> None:
+        if not (self._is_settled or _capture.active or is_test_double(session)):
+            self._is_settled = table is self.table
 
     def _table_for(self, connection: sql.Connection) -> OutboxTable:
         """Return the sender's table, unless the connection translates its schema and has no such table.
 
         The database of a test may lack it, and so may one whose workers have an outbox for each tenant's schema.
         """
-        if not hasattr(connection, "dialect"):  # A test's mock, which has no database to ask.
-            return self.table
         schema = connection.schema_for_object(self._declared)
         if schema == self._schema or connection.dialect.has_table(connection, self._declared.name, self._schema):
             return self.table
@@ -70,9 +96,7 @@ class SessionRouter:
 
     def _choose_bind(self, session: Session) -> Bind | None:
         """Return one of the session's `binds`, if the session has no bind for the table, or one to another database."""
-        # The attribute is public since SQLAlchemy 2.1.
-        binds: Mapping[Any, Bind] = getattr(session, "binds", None) or getattr(session, "_Session__binds", {})
-        if not binds or self._declared in binds:
+        if not (binds := _binds_of(session)) or self._declared in binds:
             return None
         of_models = {bind for key, bind in binds.items() if getattr(key, "metadata", None) is self._declared.metadata}
         in_database = {bind for bind in binds.values() if _database_of(bind) == self._database}
@@ -87,6 +111,11 @@ class SessionRouter:
                 advice = "name one, as in binds={outbox_table(metadata): engine}"
                 raise UnboundExecutionError(f"several binds of the session fit disque_outbox; {advice}") from None
         return candidates.pop() if len(candidates) == 1 else None
+
+
+def _binds_of(session: Session) -> Mapping[Any, Bind]:
+    """The attribute is public since SQLAlchemy 2.1."""
+    return getattr(session, "binds", None) or getattr(session, "_Session__binds", {})
 
 
 def _database_of(bind: Bind) -> tuple[object, ...]:

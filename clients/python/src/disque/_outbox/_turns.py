@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
 from ..errors import DisqueError
+from ._sessions import is_test_double
 
 T = TypeVar("T")
 
@@ -26,10 +27,15 @@ class _Turns:
 _turns_by_session: WeakKeyDictionary[Any, _Turns] = WeakKeyDictionary()
 
 
-async def insert_in_turn(session: Any, new_row: AbstractContextManager[T], insert: Callable[[Any, T], None]) -> None:
+async def insert_in_turn(
+    session: Any, new_row: AbstractContextManager[T], insert: Callable[[Any, T], Awaitable[None]]
+) -> None:
     """Make the row at once, and insert it after those of earlier calls. `session` may also be a connection."""
-    turns = _turns_by_session.get(session) or _turns_by_session.setdefault(session, _Turns())
-    transaction, failed_inserts = _active_transaction(session), turns.failed_inserts
+    if not (blocking := _blocking_counterpart(session)):
+        with new_row as row:
+            return await insert(session, row)
+    turns = _turns_by_session.get(blocking) or _turns_by_session.setdefault(blocking, _Turns())
+    transaction, failed_inserts = _active_transaction(blocking), turns.failed_inserts
     try:
         with new_row as row:
             async with turns.lock:
@@ -37,7 +43,7 @@ async def insert_in_turn(session: Any, new_row: AbstractContextManager[T], inser
                 if turns.failed_inserts > failed_inserts or (transaction and not transaction.is_active):
                     raise DisqueError("the task is not enqueued: its transaction ended while it waited for other calls")
                 try:
-                    await session.run_sync(insert, row)
+                    await insert(session, row)
                 except Exception:
                     turns.failed_inserts += 1
                     raise
@@ -54,7 +60,13 @@ async def _pass_through(lock: asyncio.Lock) -> None:
         pass
 
 
+def _blocking_counterpart(session: Any) -> Any:
+    """Return the `Session` or `Connection` that does the work, if there is one."""
+    if is_test_double(session):
+        return None
+    return getattr(session, "sync_session", None) or getattr(session, "sync_connection", None)
+
+
 def _active_transaction(session: Any) -> Any:
-    proxied = getattr(session, "sync_session", None) or getattr(session, "sync_connection", None)
-    transaction = proxied and (proxied.get_nested_transaction() or proxied.get_transaction())
+    transaction = session.get_nested_transaction() or session.get_transaction()
     return transaction if transaction and transaction.is_active else None
