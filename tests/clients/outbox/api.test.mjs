@@ -262,6 +262,13 @@ test('what is neither a client nor an adapter is refused', async () => {
   assert.deepEqual(await rows(), []);
 });
 
+test("the sender's messages have no list of parameters, with which pg-native takes only one statement", async (t) => {
+  await transaction((client) => outbox.enqueue(client, worker.disque.task('native'), 1));
+  const [{ mock }, own] = [t.mock.method(Client.prototype, 'query'), new Pool(connection)];
+  await new Outbox(worker, own).flush().finally(() => own.end());
+  assert.deepEqual(new Set(mock.calls.map(({ arguments: [, values] }) => values)), new Set([undefined]));
+});
+
 test('the constructor checks its arguments', () => {
   const options = [{ poll: 0 }, { poll: -1 }, { poll: NaN }, { poll: 'often' }, { interval: 1 }];
   options.push({ schema: '' }, { schema: 1 }, { schema: 'a\0' });

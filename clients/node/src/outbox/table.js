@@ -49,16 +49,17 @@ function sqlOf(client) {
 /**
  * Runs each statement as a transaction of its own, which reads committed rows whatever the database's default is.
  *
- * The transaction is one message, so a frozen sender holds no lock of the database. Such a message takes no parameters.
+ * The transaction is one message, so a frozen sender holds no lock of the database. Such a message takes no parameters,
+ * and pg-native refuses it even with an empty list of them.
  *
- * @type {(client: import('../outbox.d.ts').OutboxClient | import('../outbox.d.ts').OutboxPool) => Sql}
+ * @type {(client: { query(text: string): Promise<unknown> }) => Sql}
  */
 function readCommittedSqlOf(client) {
   /** @type {(value: unknown) => string} */
   const constant = (value) => (Array.isArray(value) ? `ARRAY[${value.map(constant)}]::text[]` : literal(String(value)));
   return async (parts, ...values) => {
     const text = parts.reduce((start, part, number) => start + constant(values[number - 1]) + part);
-    const results = await client.query(`SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ${text}`, []);
+    const results = await client.query(`SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ${text}`);
     return [results].flat().at(-1);
   };
 }
