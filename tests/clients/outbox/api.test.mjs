@@ -269,6 +269,13 @@ test("the sender's messages have no list of parameters, with which pg-native tak
   assert.deepEqual(new Set(mock.calls.map(({ arguments: [, values] }) => values)), new Set([undefined]));
 });
 
+test('an adapter gets frozen parts as a tag does, which Slonik requires', async () => {
+  const frozen = [];
+  const sql = async (parts) => void frozen.push(Object.isFrozen(parts), Object.isFrozen(parts.raw));
+  await outbox.enqueue({ sql }, ship, { name: 'a' });
+  assert.deepEqual(frozen, [true, true]);
+});
+
 test('the constructor checks its arguments', () => {
   const options = [{ poll: 0 }, { poll: -1 }, { poll: NaN }, { poll: 'often' }, { interval: 1 }];
   options.push({ schema: '' }, { schema: 1 }, { schema: 'a\0' });

@@ -78,7 +78,7 @@ class OutboxTable {
         else if (value === TABLE_AS_TEXT) texts[texts.length - 1] += literal(name) + parts[at + 1];
         else texts[parameters.push(value)] = parts[at + 1];
       }
-      return sql(Object.assign(texts, { raw: [...texts] }), ...parameters);
+      return sql(Object.freeze(Object.assign(texts, { raw: Object.freeze([...texts]) })), ...parameters);
     };
   }
 
