@@ -276,6 +276,16 @@ test('an adapter gets frozen parts as a tag does, which Slonik requires', async 
   assert.deepEqual(frozen, [true, true]);
 });
 
+test('a mock of a client gets one INSERT for good input, and nothing for bad input', async () => {
+  for (const mail of Object.values(mails)) {
+    const verbs = [];
+    const client = { query: async (text) => void verbs.push(text.match(/\w+/)[0]), connect() {}, end() {} };
+    await assert.rejects(outbox.enqueue(client, mail, { n: 'invalid' }), /does not fit/);
+    await outbox.enqueue(client, mail, { n: 1 });
+    assert.deepEqual(verbs, ['INSERT']);
+  }
+});
+
 test('the constructor checks its arguments', () => {
   const options = [{ poll: 0 }, { poll: -1 }, { poll: NaN }, { poll: 'often' }, { interval: 1 }];
   options.push({ schema: '' }, { schema: 1 }, { schema: 'a\0' });

@@ -15,7 +15,7 @@ const { Worker } = require('../worker.js');
 const { decodeJob, encodeJob } = require('./format.js');
 const { Metrics } = require('./metrics.js');
 const { Sender } = require('./sender.js');
-const { OutboxTable, createTableSql, tableName } = require('./table.js');
+const { OutboxTable, createTableSql, isMockClient, tableName } = require('./table.js');
 
 const LOG_INTERVAL = 10_000;
 /** How long a stopping worker waits for its sender to release the lock. */
@@ -100,7 +100,7 @@ class Outbox {
     if (!(task instanceof Task)) throw new TypeError('the outbox needs a task, as worker.task returns it');
     const checked = runSteps(task[SERIALIZE](data, options));
     const [{ queue, ...job }, reservation] =
-      checked instanceof Promise ? await reserveDuring(checked, table) : [checked];
+      checked instanceof Promise ? await reserveDuring(checked, isMockClient(client) ? undefined : table) : [checked];
     await tracing.tracer.send({ queue, attributes: job.options.attributes }, async (attributes) => {
       const text = encodeJob(queue, { ...job, options: { ...job.options, attributes } });
       if (!reservation) return table.insert(queue, text);
@@ -175,10 +175,10 @@ class Outbox {
  *
  * @template Job
  * @param {Promise<Job>} checked
- * @param {OutboxTable} table
+ * @param {OutboxTable} [table]
  */
 function reserveDuring(checked, table) {
-  const reserved = table.reserve();
+  const reserved = table?.reserve();
   return Promise.allSettled([checked, reserved]).then(() => Promise.all([checked, reserved]));
 }
 

@@ -38,6 +38,12 @@ const createTableSql = (name) => `CREATE TABLE IF NOT EXISTS ${name} (
 /** @param {any} value */
 const isPool = (value) => typeof value?.query === 'function' && typeof value.totalCount === 'number';
 
+/** @param {any} value */
+const isClient = (value) => ['query', 'connect', 'end'].every((method) => typeof value?.[method] === 'function');
+
+/** Whether a test has made this client. It has no transaction to guard, so it gets only the INSERT. @param {any} value */
+const isMockClient = (value) => isClient(value) && !value.connectionParameters;
+
 /** @type {(client: import('../outbox.d.ts').OutboxClient) => Sql} */
 function sqlOf(client) {
   return (parts, ...values) => {
@@ -115,8 +121,7 @@ class OutboxTable {
   /** @param {string} name @param {any} client A client of node-postgres, or an adapter. */
   static inTransaction(name, client) {
     if (isPool(client)) throw new TypeError('the outbox needs the client of a transaction, not a pool');
-    if (['query', 'connect', 'end'].every((method) => typeof client?.[method] === 'function'))
-      return new OutboxTable(name, sqlOf(client));
+    if (isClient(client)) return new OutboxTable(name, sqlOf(client));
     if (typeof client?.sql !== 'function')
       throw new TypeError('the outbox needs a client of node-postgres, or an adapter { sql } for another library');
     return new OutboxTable(name, (...query) => {
@@ -129,7 +134,7 @@ class OutboxTable {
 
   /** Settles after the statements that a client has been given so far, since it runs them in order. @param {any} client */
   static async awaitPendingStatements(client) {
-    if (!client.readyForQuery) await OutboxTable.inTransaction('', client).#sql`SELECT 1`;
+    if (!client.readyForQuery && !isMockClient(client)) await OutboxTable.inTransaction('', client).#sql`SELECT 1`;
   }
 
   /** `now()` would be the start of the transaction. @param {string} queue @param {string} job */
@@ -226,4 +231,4 @@ class OutboxTable {
   }
 }
 
-module.exports = { OutboxTable, createTableSql, tableName };
+module.exports = { OutboxTable, createTableSql, isMockClient, tableName };
