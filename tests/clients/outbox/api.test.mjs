@@ -198,14 +198,16 @@ test('an asynchronous schema works without a transaction, and with an adapter th
   assert.deepEqual(await numbers(), [1, 2]);
 });
 
-test('an asynchronous schema needs only the grants of a producer', async () => {
-  await transaction(async (client) => {
-    const role = `producer_${process.pid}`;
-    await client.query(`CREATE ROLE ${role}; GRANT INSERT ON disque_outbox TO ${role};
-      GRANT USAGE ON SEQUENCE disque_outbox_id_seq TO ${role}; SET LOCAL ROLE ${role}`);
-    await outbox.enqueue(client, mails['an asynchronous schema'], { n: 1 });
-  });
-  assert.deepEqual(await numbers(), [1]);
+test('an asynchronous schema needs only the grants of a producer, also if they name columns', async () => {
+  for (const [n, columns] of ['', '(queue, job, created)'].entries()) {
+    await transaction(async (client) => {
+      const role = `producer_${process.pid}_${n}`;
+      await client.query(`CREATE ROLE ${role}; GRANT INSERT ${columns} ON disque_outbox TO ${role};
+        GRANT USAGE ON SEQUENCE disque_outbox_id_seq TO ${role}; SET LOCAL ROLE ${role}`);
+      await outbox.enqueue(client, mails['an asynchronous schema'], { n });
+    });
+  }
+  assert.deepEqual(await numbers(), [0, 1]);
 });
 
 test('an asynchronous schema may query in the transaction of its call', async () => {

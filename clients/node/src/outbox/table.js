@@ -148,14 +148,15 @@ class OutboxTable {
    *
    * The statement has no parameters, because only then are both times equal outside a transaction.
    *
-   * @returns {Promise<Reservation | undefined>} Nothing if the adapter returns no rows, or the sequence may not be used.
+   * @returns {Promise<Reservation | undefined>} Nothing if the adapter returns no rows, or this role may not choose an ID.
    */
   async reserve() {
     const result = await this.#sql`
       SELECT id::text, CASE WHEN now() = statement_timestamp() THEN '' ELSE mark END AS mark,
         set_config('disque.outbox', concat(current_setting('disque.outbox', true), mark), true) IS NULL
       FROM pg_get_serial_sequence(${TABLE_AS_TEXT}, 'id') AS name,
-        LATERAL (SELECT CASE WHEN has_sequence_privilege(name, 'USAGE') THEN nextval(name) END AS id) AS reserved,
+        LATERAL (SELECT CASE WHEN has_sequence_privilege(name, 'USAGE')
+          AND has_column_privilege(${TABLE_AS_TEXT}, 'id', 'INSERT') THEN nextval(name) END AS id) AS reserved,
         concat('(', id, ')') AS mark`;
     return result?.rows?.[0]?.id ? result.rows[0] : undefined;
   }
