@@ -288,6 +288,12 @@ test('a mock of a client gets one INSERT for good input, and nothing for bad inp
   }
 });
 
+test('the marks of reserved rows do not pile up in a long transaction', () =>
+  transaction(async (client) => {
+    for (const n of [3, 4]) await outbox.enqueue(client, mails['an asynchronous schema'], { n });
+    assert.deepEqual((await client.query("SELECT current_setting('disque.outbox') AS marks")).rows, [{ marks: '' }]);
+  }));
+
 test('the constructor checks its arguments', () => {
   const options = [{ poll: 0 }, { poll: -1 }, { poll: NaN }, { poll: 'often' }, { interval: 1 }];
   options.push({ schema: '' }, { schema: 1 }, { schema: 'a\0' });

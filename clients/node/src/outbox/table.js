@@ -161,12 +161,17 @@ class OutboxTable {
     return result?.rows?.[0]?.id ? result.rows[0] : undefined;
   }
 
-  /** Resolves to false, and inserts nothing, if the mark is gone. @type {(reservation: Reservation, queue: string, job: string) => Promise<boolean>} */
+  /**
+   * Resolves to false, and inserts nothing, if the mark is gone. It removes the mark, since each statement reads them all.
+   *
+   * @type {(reservation: Reservation, queue: string, job: string) => Promise<boolean>}
+   */
   async insertReserved({ id, mark }, queue, job) {
     const { rows } = await this.#sql`
       INSERT INTO ${TABLE} (id, queue, job, created) OVERRIDING SYSTEM VALUE
       SELECT ${id}::bigint, ${queue}, ${job}, statement_timestamp()
-      WHERE strpos(concat(current_setting('disque.outbox', true)), ${mark}) > 0 RETURNING 1`;
+      WHERE strpos(concat(current_setting('disque.outbox', true)), ${mark}) > 0
+      RETURNING set_config('disque.outbox', replace(current_setting('disque.outbox', true), ${mark}, ''), true) IS NULL`;
     return rows.length > 0;
   }
 
