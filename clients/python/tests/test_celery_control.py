@@ -14,6 +14,7 @@ from kombu.pidbox import Mailbox
 from servers import PATIENCE, eventually
 from support import ServerTest
 
+ANNOUNCEMENTS = "kombu.bindings/celery.pidbox"
 GEVENT = """
 from gevent import monkey
 monkey.patch_all()
@@ -54,17 +55,38 @@ class Control(ServerTest):
         for command in commands:
             Mailbox("celery", type="fanout")(self.connect(server, login=login)).abcast(command)
 
-    def test_a_control_queue_belongs_to_one_connection(self):
+    def test_a_control_queue_belongs_to_one_process(self):
         server = self.server()
+
+        def receive_two():
+            connection = self.connect(server)
+            _, received = self.listen(connection)
+            for _ in range(2):
+                connection.drain_events(timeout=PATIENCE)
+            return received
+
+        self.fork(lambda: self.listen(self.connect(server))[1])()
+        self.broadcast(server, "earlier")
+        results = [self.fork(receive_two) for _ in range(2)]
+        client = self.client(server)
+        eventually(lambda: len({job[2] for job in client.command("QPEEK", ANNOUNCEMENTS, 10)}) == 3, "all are announced")
+        self.broadcast(server, "one", "two")
+        self.assertEqual([result() for result in results], [["one", "two"]] * 2)
+
+    def test_a_worker_that_reconnects_gets_the_commands_that_it_has_missed(self):
+        server = self.server()
+        client = self.client(server)
+        # The closed connection's GETJOB is still open when the command arrives.
+        self.keep_getjob_open()
+        self.enter(mock.patch("disque._celery._control.PAUSE", PATIENCE))
         with self.connect(server) as closed:
             self.listen(closed)
-        self.broadcast(server, "earlier")
-        connections = [self.connect(server) for _ in range(2)]
-        received = [self.listen(connection)[1] for connection in connections]
-        self.broadcast(server, "one", "two")
-        for connection in connections * 2:
-            connection.drain_events(timeout=PATIENCE)
-        self.assertEqual(received, [["one", "two"]] * 2)
+            eventually(lambda: (client.queue("a.celery.pidbox") or {}).get("blocked"), "it waits for a command")
+        self.broadcast(server, "missed")
+        connection = self.connect(server)
+        _, received = self.listen(connection)
+        connection.drain_events(timeout=PATIENCE)
+        self.assertEqual(received, ["missed"])
 
     def test_users_need_permission_only_for_the_name_that_kombu_gives_a_control_queue(self):
         rules = "on >secret +@all ~kombu.* ~a.celery.pidbox".split()
@@ -82,7 +104,7 @@ class Control(ServerTest):
     def test_a_command_arrives_once_while_a_stopped_worker_of_an_earlier_release_is_still_announced(self):
         server = self.server()
         announcement = '[{"type": "fanout", "ttl": 45}, "", null, "a.celery.pidbox"]'
-        self.client(server).add("kombu.bindings/celery.pidbox", announcement)
+        self.client(server).add(ANNOUNCEMENTS, announcement)
         connection = self.connect(server)
         _, received = self.listen(connection)
         self.broadcast(server, "one", "two")
@@ -117,7 +139,7 @@ class Control(ServerTest):
         server.kill()
         self.assertRaises(connection.recoverable_connection_errors, connection.drain_events, timeout=PATIENCE)
         server.start()
-        eventually(lambda: self.client(server).length("kombu.bindings/celery.pidbox"), "it is announced again")
+        eventually(lambda: self.client(server).length(ANNOUNCEMENTS), "it is announced again")
         self.broadcast(server, "ping")
         eventually(lambda: connection.transport.control.waiting, "the command has arrived")
         connection.drain_events(timeout=PATIENCE)

@@ -1,8 +1,9 @@
 """Receives Celery's remote control commands, as a subscriber to a Redis channel would.
 
-Kombu names a worker's control queue after the worker, so workers with one name share it. Each connection therefore
-also has a *private* queue, with a random part in its name: workers with the same name each get all commands, and none
-gets those of an earlier one. The binding names the private queue in its routing key, which a fanout exchange ignores.
+Kombu names a worker's control queue after the worker, so workers with one name share it. Each process therefore also
+has a *private* queue, with a random part in its name: workers with the same name each get all commands, and none gets
+those of an earlier one. A worker that reconnects keeps that queue, and so gets the revocations that it has missed.
+The binding names the private queue in its routing key, which a fanout exchange ignores.
 
 The shared queue serves publishers before 0.11.0, and users whose permissions do not cover the private one.
 
@@ -39,6 +40,9 @@ RETRY_PAUSE = 1.0
 #: Precedes the name of a private queue in a routing key.
 PRIVATE_KEY = "disque-private:"
 
+#: Forked processes share this, so a private queue's name also has the process ID.
+_token = os.urandom(6).hex()
+
 
 def private_queues(routes: list[Route]) -> set[str]:
     """The private queues of the routes to one queue.
@@ -54,7 +58,6 @@ class ControlQueues:
     def __init__(self, prefix: str, on_failover: Callable[[], None]) -> None:
         self._prefix = prefix
         self._on_failover = on_failover
-        self._token = os.urandom(6).hex()
         #: By Kombu's name, the private queue without the prefix, or that name again if there is none.
         self._names: dict[str, str] = {}
         #: Kombu's names of the queues that have a consumer, by the server's full names.
@@ -72,7 +75,7 @@ class ControlQueues:
     def note_binding(self, queue: str, exchange: str, disque: Disque) -> None:
         """Recognize a control queue among the transient queues of fanout exchanges."""
         if exchange.endswith(".pidbox") and queue.endswith(f".{exchange}") and queue not in self._names:
-            name, private = queue, f"{queue.removesuffix(exchange)}{self._token}.{exchange}"
+            name, private = queue, f"{queue.removesuffix(exchange)}{_token}-{os.getpid()}.{exchange}"
             with suppress(AccessDenied):
                 disque._run(disque._core.command(["QPEEK", self._prefix + private, 1], repeatable=True))
                 name = private
@@ -116,23 +119,26 @@ class ControlQueues:
         fetcher = Fetcher(disque, admit=lambda _: True, unwatch=lambda _: None, on_failover=self._on_failover)
         while not threads.closed.is_set():
             try:
-                self._receive(fetcher, disque, wakeup)
+                self._receive(fetcher, disque, threads, wakeup)
                 self._error = None
             except (ConnectionFailed, DisqueError) as error:
                 self._error = error
                 wakeup.set()
                 self._on_failover()
                 time.sleep(RETRY_PAUSE)
-        fetcher.cancel()
+        # These commands are for the next connection.
+        if ids := fetcher.cancel():
+            with suppress(DisqueError):
+                disque.enqueue(*ids)
 
-    def _receive(self, fetcher: Fetcher, disque: Disque, wakeup: Wakeup) -> None:
+    def _receive(self, fetcher: Fetcher, disque: Disque, threads: Threads, wakeup: Wakeup) -> None:
         if not (fetcher.is_waiting() or fetcher.jobs):
             queues = list(self._consumed)
             if not queues or len(self.waiting) >= MOST_WAITING:
                 return time.sleep(PAUSE)
             fetcher.ask(queues, BATCH)
         fetcher.read(PAUSE)
-        if jobs := list(fetcher.jobs):
+        if not threads.closed.is_set() and (jobs := list(fetcher.jobs)):
             fetcher.jobs.clear()
             self.waiting.extend(jobs)
             wakeup.set()
