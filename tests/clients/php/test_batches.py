@@ -2,6 +2,7 @@
 
 import re
 import signal
+from functools import partial
 
 import pytest
 from applications import PhpError, fields, url_of
@@ -85,17 +86,29 @@ def test_a_batch_may_exceed_max_length_unless_the_queue_is_full(laravel, nodes):
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["kill", "freeze"])
 @pytest.mark.parametrize("moment", ["ADDJOBS", "ENQUEUE", "afterwards"])
 def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, fault, moment):
-    first, *others = start_cluster(cleanup, count)
-    proxy = cleanup.enter_context(Proxy(first.port))
-    proxy.before(moment, 2, lambda: first.process.send_signal(fault))
-    laravel.use(url_of(proxy, *others), "probe_timeout=1")
-    laravel.php(f"Queue::bulk({jobs(1200)}); posix_kill({first.process.pid}, {int(fault)})")
-    assert moment == "afterwards" or proxy.count <= 0
-    assert take(others[0], 1200) == list(range(1, 1201))
+    """The fault hits the node that gets the command, since the producer also leaves a node that is only slow."""
+    nodes, victims, pid_file = start_cluster(cleanup, count), [], laravel.state / "victim"
+
+    def hit(node):
+        if not victims:
+            victims.append(node)
+            pid_file.write_text(str(node.process.pid))
+            if moment != "afterwards":
+                node.process.send_signal(fault)
+
+    proxies = [cleanup.enter_context(Proxy(node.port)) for node in nodes]
+    for proxy, node in zip(proxies, nodes, strict=True):
+        # Only a commit has arguments after ENQUEUE.
+        proxy.before(*(("ADDJOBS", 2) if moment == "ADDJOBS" else ("ENQUEUE\r\n$", 1)), partial(hit, node))
+    laravel.use(url_of(*proxies), "probe_timeout=1")
+    laravel.php(f"Queue::bulk({jobs(1200)}); posix_kill(file('{pid_file}')[0], {int(fault)})")
+    [victim] = victims
+    survivor = next(node for node in nodes if node is not victim)
+    assert take(survivor, 1200) == list(range(1, 1201))
     if fault == signal.SIGSTOP:
-        first.process.send_signal(signal.SIGCONT)
-        wait_until(lambda: all(node.sees(count - 1) for node in [first, *others]), "the cluster is whole")
-    assert take(others[0], 0) == []
+        victim.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: all(node.sees(count - 1) for node in nodes), "the cluster is whole")
+    assert take(survivor, 0) == []
 
 
 @pytest.mark.parametrize(
