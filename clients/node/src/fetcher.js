@@ -46,6 +46,8 @@ class Fetcher {
    */
   async next(queues, free, fetch) {
     const order = this.#order(queues);
+    // The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
+    if (order.length === 2 && /^pattern$/i.test(order[0])) order.push(order[1]);
     /** @type {(count: number, mode: 'block' | 'poll') => Promise<number>} */
     const ask = async (count, mode) => {
       const jobs = await fetch(order, count, mode);

@@ -272,6 +272,16 @@ test('a barrier waits for its group in its own partition', async (t) => {
   assert.equal(await held.result(), 'b');
 });
 
+for (const partitioned of [false, true]) {
+  test(`a queue named pattern is served beside one other, ${partitioned ? 'with' : 'without'} partitions`, async (t) => {
+    const { disque, worker } = await setUp(t);
+    worker.handle(['Pattern', 'other'], (job) => job.queue);
+    if (partitioned) worker.task('sync', partitionOf, { partitioned, concurrency: 1 });
+    serve(t, worker);
+    for (const queue of ['Pattern', 'other']) assert.equal(String(await disque.call(queue, '')), queue);
+  });
+}
+
 test('a handler on a name with a star gets one warning and that queue', async (t) => {
   const { disque, worker } = await setUp(t);
   const warn = t.mock.method(process, 'emitWarning', () => {});

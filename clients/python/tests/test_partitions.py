@@ -272,6 +272,17 @@ class Threads(WorkerTest):
         self.disque.command("PAUSE", sync.queue_of("b"), "none", "BCAST")
         self.assertEqual(held.result(PATIENCE), "b")
 
+    def test_a_queue_named_pattern_is_served_beside_one_other(self):
+        for has_partitions in (False, True):
+            self.with_slots(1)
+            self.worker.on("Pattern", "other")(lambda job: job.queue)
+            if has_partitions:
+                self.task(partition, concurrency=1)
+            stop = self.start()
+            for queue in ("Pattern", "other"):
+                self.assertEqual(self.disque.call(queue, "", timeout=PATIENCE), queue.encode())
+            stop()
+
     def test_a_handler_on_a_name_with_a_star_gets_one_warning_and_that_queue(self):
         self.worker.on("api.*")(lambda job: [job.queue, job.partition])
         self.start()

@@ -37,6 +37,13 @@ class Fetch:
         """The seconds for which it blocks."""
         return self.turn.wait if self.turn else WAIT
 
+    @property
+    def words(self) -> list[str]:
+        """What follows FROM. The server reads `pattern NAME` as a pattern, unless a third word follows."""
+        is_ambiguous = len(self.queues) == 2 and str(self.queues[0]).lower() == "pattern"
+        is_pattern = self.turn and self.turn.source.is_pattern
+        return [*self.queues, self.queues[1]] if is_ambiguous and not is_pattern else self.queues
+
 
 class Fetches:
     """Tracks the open GETJOBs and the slots that they reserve. The caller must hold the worker's lock."""

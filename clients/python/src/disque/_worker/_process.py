@@ -100,7 +100,7 @@ class WorkerProcess:
         """Call `settled` for each job when it is no longer held. Raises `AccessDenied`."""
         jobs = None
         try:
-            jobs = fetch.jobs or (yield from core.fetch(fetch.queues, fetch.count, fetch.wait, None))
+            jobs = fetch.jobs or (yield from core.fetch(fetch.words, fetch.count, fetch.wait, None))
         except AccessDenied:
             raise
         except DisqueError as error:
