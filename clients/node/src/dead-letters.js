@@ -13,6 +13,9 @@ const { deadLetter } = require('./replies.js');
 /** @param {unknown} queue */
 const isPrefix = (queue) => typeof queue === 'string' && queue.endsWith('*');
 
+/** @param {unknown} error */
+const noneIfDenied = (error) => (error instanceof Refused && error.code === 'NOPERM' ? [] : Promise.reject(error));
+
 /** @type {(letters: DeadLetter[], count: number) => DeadLetter[]} */
 const newest = (letters, count) => letters.sort((a, b) => Number(b.failedAt) - Number(a.failedAt)).slice(0, count);
 
@@ -43,9 +46,10 @@ async function listDeadLetters(cluster, queue, deadQueue, count) {
  */
 async function checkRedrive(cluster, queue, list) {
   if (queue === '*' || !isPrefix(queue)) return;
-  const info = String(await cluster.send(['INFO', 'server'], { repeatable: true }));
+  // A user who may redrive need not be allowed to look.
+  const info = String(await cluster.send(['INFO', 'server'], { repeatable: true }).catch(noneIfDenied));
   if (!/^disque_version:0\.(\d|10)\./m.test(info)) return;
-  const [letter] = await list();
+  const [letter] = await list().catch(noneIfDenied);
   if (letter && letter.queue !== queue)
     throw new Unsupported(`servers before 0.11.0 redrive no prefix: name each queue, such as ${letter.queue}`);
 }
@@ -99,9 +103,7 @@ async function newestAt(cluster, node, isOrigin, deadQueue, count) {
  */
 async function namedDeadQueues(cluster, prefix) {
   /** @type {Buffer[][]} */
-  const rows = await cluster
-    .send(['QCONF', 'LIST'], { repeatable: true })
-    .catch((error) => (error instanceof Refused && error.code === 'NOPERM' ? [] : Promise.reject(error)));
+  const rows = await cluster.send(['QCONF', 'LIST'], { repeatable: true }).catch(noneIfDenied);
   return rows
     .map((row) => row.map(String))
     .flatMap(([name, field, value]) => (field === 'dead-queue' && name.startsWith(prefix) ? [value] : []));

@@ -343,3 +343,9 @@ test('a queue with exactly that name keeps its meaning', async (t) => {
     ['api.*'],
   );
 });
+
+test('a redrive that finds nothing needs no right to inspect', async (t) => {
+  const { address, disque } = await single(t);
+  await disque.command('ACL', 'SETUSER', 'fixer', 'on', '>pw', '~*', '+@connection', '+@produce', '+enqueue');
+  assert.equal(await client(t, `disque://fixer:pw@${address}`).redrive('sync/*'), 0);
+});

@@ -376,6 +376,11 @@ class DeadLetters(ServerTest):
 
 
 class Permissions(WorkerTest):
+    def test_a_redrive_that_finds_nothing_needs_no_right_to_inspect(self):
+        self.disque.command("ACL", "SETUSER", "fixer", "on", ">pw", "~*", "+@connection", "+@produce", "+enqueue")
+        with disque.Disque(f"disque://fixer:pw@{self.node.address}") as client:
+            self.assertEqual(client.redrive("sync/*"), 0)
+
     def test_the_patterns_of_the_guide_are_enough(self):
         rules = "~sync ~sync.* ~sync/* +@connection +@consume +@inspect +@produce +qconf|get +enqueue"
         self.disque.command("ACL", "SETUSER", "shop", "on", ">secret", *rules.split())

@@ -216,11 +216,21 @@ def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
 def redrive(core: Core, queue: str, find: str | None) -> Call[int]:
     count = yield from in_state(core, "ENQUEUE", queue, "dead", find)
     # An older server takes a prefix for the name of a queue, and answers 0.
-    if not count and queue != "*" and _is_prefix(queue) and (yield from _version(core)) < TAKES_PREFIXES:
-        for letter in (yield from dead_letters(core, queue, 1)):
+    if not count and queue != "*" and _is_prefix(queue):
+        for letter in (yield from _left_by_older_server(core, queue)):
             if letter.queue != queue:
                 raise Unsupported(f"servers before 0.11.0 redrive no prefix: name each queue, such as {letter.queue}")
     return count
+
+
+def _left_by_older_server(core: Core, prefix: str) -> Call[list[DeadLetter]]:
+    """Return one dead letter of a server that takes no prefixes. A user who may redrive need not be allowed to look."""
+    try:
+        return (yield from dead_letters(core, prefix, 1)) if (yield from _version(core)) < TAKES_PREFIXES else []
+    except Refused as error:
+        if error.code != "NOPERM":
+            raise
+        return []
 
 
 def _is_prefix(queue: object) -> bool:
