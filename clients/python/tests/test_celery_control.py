@@ -8,6 +8,7 @@ from unittest import mock
 import kombu
 from celery import Celery
 from disque._celery import _messages
+from disque._celery._bindings import FORGET_AFTER
 from disque._wire import BlockingWire
 from kombu.asynchronous import Hub
 from kombu.pidbox import Mailbox
@@ -69,7 +70,7 @@ class Control(ServerTest):
         self.broadcast(server, "earlier")
         results = [self.fork(receive_two) for _ in range(2)]
         client = self.client(server)
-        eventually(lambda: len({job[2] for job in client.command("QPEEK", ANNOUNCEMENTS, 10)}) == 3, "all are announced")
+        eventually(lambda: len({job[2] for job in client.command("QPEEK", ANNOUNCEMENTS, 9)}) == 3, "all are announced")
         self.broadcast(server, "one", "two")
         self.assertEqual([result() for result in results], [["one", "two"]] * 2)
 
@@ -89,7 +90,7 @@ class Control(ServerTest):
         self.assertEqual(received, ["missed"])
 
     def test_users_need_permission_only_for_the_name_that_kombu_gives_a_control_queue(self):
-        rules = "on >secret +@all ~kombu.* ~a.celery.pidbox".split()
+        rules = ["on", ">secret", "+@all", "~kombu.*", "~a.celery.pidbox"]
         for worker, publisher in [("app:secret@", "app:secret@"), ("app:secret@", ""), ("", "app:secret@")]:
             with self.subTest(worker=worker, publisher=publisher):
                 server = self.server()
@@ -111,6 +112,16 @@ class Control(ServerTest):
         for _ in range(2):
             connection.drain_events(timeout=PATIENCE)
         self.assertEqual(received, ["one", "two"])
+
+    def test_commands_for_a_stopped_process_expire_although_its_queue_has_no_ttl(self):
+        server = self.server()
+        self.fork(lambda: self.listen(self.connect(server))[1])()
+        client = self.client(server)
+        eventually(lambda: b"cmd=getjob" not in client.command("CLIENT", "LIST"), "the process has ended")
+        self.broadcast(server, "ping")
+        jobs = [client.show(id.decode()) for id in client.command("JSCAN", "BUSYLOOP")[1]]
+        [ttl] = [job["ttl"] for job in jobs if job["queue"] != ANNOUNCEMENTS]
+        self.assertLessEqual(ttl, FORGET_AFTER)
 
     def test_commands_come_before_the_rest_of_a_batch(self):
         server, hub = self.server(), Hub()
