@@ -9,6 +9,7 @@ import kombu
 from celery import Celery
 from disque._celery import _messages
 from disque._celery._bindings import FORGET_AFTER
+from disque._connection._pool import Pool
 from disque._wire import BlockingWire
 from kombu.asynchronous import Hub
 from kombu.pidbox import Mailbox
@@ -190,6 +191,16 @@ class Control(ServerTest):
         with self.assertLogs("disque.celery", "WARNING") as logs:
             self.enter(Celery(set_as_current=False, broker=f"disque://{server.address}")).control.revoke(["a", "b"])
         self.assertRegex(logs.output[0], "only the running workers know.*PAUSED")
+
+    def test_a_record_that_is_added_again_gets_no_new_deadline(self):
+        server = self.server()
+        self.client(server).set_policy("celery.revoked", pause="in")
+        spy = self.enter(mock.patch.object(Pool, "exchange", autospec=True, side_effect=Pool.exchange))
+        with self.assertLogs("disque.celery", "WARNING"):
+            self.enter(Celery(set_as_current=False, broker=f"disque://{server.address}")).control.revoke("a")
+        requests = [request for call in spy.call_args_list for request in call.args[1]]
+        first, second = (request for request in requests if b"ADDJOB\r\n$14\r\ncelery.revoked" in request.payload)
+        self.assertIs(first.deadline, second.deadline)
 
     def test_the_threads_of_a_gevent_worker_leave_no_descriptors_and_let_it_exit(self):
         command = [sys.executable, "-c", GEVENT, f"disque://{self.server().address}"]

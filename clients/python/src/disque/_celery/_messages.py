@@ -12,7 +12,7 @@ from kombu import serialization
 from kombu.utils import json
 
 from .._client._options import AddOptions, milliseconds, option_words
-from .._connection._deadline import Deadline
+from .._connection import _deadline
 from .._connection._protocol import Request, Word, to_fields
 from ..client import Disque
 from ..errors import AccessDenied, DisqueError
@@ -89,7 +89,8 @@ class Revocations:
         keys = [str(id) for id in (ids if isinstance(ids, (list, tuple, set)) else [ids])]
         try:
             for start in range(0, len(keys), PIPELINE):
-                self._add_records(keys[start : start + PIPELINE])
+                with self._disque._core.deadline_of_add(replication_timeout(self._disque)):
+                    self._add_records(keys[start : start + PIPELINE])
         except DisqueError as error:
             log.warning("only the running workers know of this revocation: %s", error)
 
@@ -98,7 +99,7 @@ class Revocations:
         disque, timeout = self._disque, replication_timeout(self._disque)
         options: AddOptions = {"replace": True, "delay": self._ttl, "ttl": self._ttl + 1}
         words: list[Word] = ["ADDJOB", self._queue, "", milliseconds(timeout), *option_words(**options)]
-        limit, deadline = timeout + disque._core.pool.reply_timeout, Deadline(2 * timeout)
+        limit, deadline = timeout + disque._core.pool.reply_timeout, _deadline.current.get()
         requests = [Request([*words, "DEDUP", key], limit, deadline, is_repeatable=True) for key in keys]
         disque._run(disque._core.pool.exchange(requests))
         for key, request in zip(keys, requests, strict=True):
