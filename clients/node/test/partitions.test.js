@@ -56,6 +56,15 @@ test('each key has a queue of its own, and bad input is refused before anything 
   assert.deepEqual(jobs.enqueued, []);
 });
 
+test('a partition takes no prepared job', async (t) => {
+  const jobs = capture();
+  t.after(() => jobs.restore());
+  const sync = new Worker().task('sync', partitionOf, { partitioned: true, prepared: 30_000 });
+  await assert.rejects(sync.enqueue(null, { partition: 'a' }), /status checks/);
+  assert.equal((await sync.enqueue(null, { partition: 'a', prepared: null })).queue, 'sync/a');
+  assert.equal((await sync.enqueue(null)).queue, 'sync');
+});
+
 test('no other function may have a queue among the partitions', () => {
   const worker = new Worker().handle(['mail/urgent', 'syncing', 'sync.dead'], () => {});
   worker.task('sync', partitionOf, PARTITIONED);

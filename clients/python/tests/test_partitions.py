@@ -71,6 +71,11 @@ class Declarations(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "no partition", self.worker.schedule, self.sync.using(partition=1), every=1)
         self.assertRaisesRegex(TypeError, "True or False", self.worker.task, partitioned="customer")
 
+    def test_a_partition_takes_no_prepared_job(self):
+        self.assertRaisesRegex(ValueError, "status checks", self.sync.using(prepared=30).using, partition="a")
+        self.assertRaisesRegex(ValueError, "status checks", self.sync.using(partition="a").using, prepared=30)
+        self.assertEqual(self.sync.using(prepared=30).using(partition="a", prepared=None).queue, "shop.sync/a")
+
     def test_no_other_function_may_have_a_queue_among_the_partitions(self):
         self.worker.on("shop.mail/urgent", "shop.syncing", "shop.sync.dead")(print)
         for register in (

@@ -186,6 +186,8 @@ class Task {
     const hasPartition = this.#isPartitioned ? 'partition' in (options ?? {}) : options?.partition !== undefined;
     const queue = hasPartition ? this.queueOf(options?.partition) : this.queue;
     const merged = mergeOptions(this.#options, own, this.#declared);
+    if (hasPartition && merged.prepared != null)
+      throw new TypeError('a partition takes no prepared job, since nobody gets its status checks; use the outbox');
     warnOfShortTtl(this.queue, merged);
     return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
   }

@@ -84,12 +84,14 @@ class Task(Generic[P, R_co]):
         """Return a copy of the task with other options of `Disque.add`, such as `delay` or `at`.
 
         In a task with `partitioned=True`, `partition` names the customer whose queue gets the jobs.
-        Raises `TypeError` for an unknown option, and what `queue_of` raises.
+        Raises `TypeError` for an unknown option, `ValueError` for `prepared` in a partition, and what `queue_of` does.
         """
         task = copy.copy(self)
         task.options = _task_options.merge(self.options, _task_options.normalize(self._own_queue, options))
         if partition is not _NOT_GIVEN:
             task.queue = self.queue_of(partition)
+        if self._is_partitioned and task.queue != self._own_queue and task.options.get("prepared") is not None:
+            raise ValueError("a partition takes no prepared job, since nobody gets its status checks; use the outbox")
         return task
 
     def queue_of(self, partition: str | int) -> str:
