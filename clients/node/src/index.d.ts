@@ -295,6 +295,11 @@ export class Disque {
   complete(id: string, result?: Body, options?: { token?: number }): Promise<number>;
   /** Acknowledges a job and adds its successor, in one atomic step. Resolves to the successor's ID. */
   chain(id: string, successor: Then<unknown>, options?: { token?: number }): Promise<string>;
+  /** Only options of type `any` match this. They do not make a task partitioned. */
+  task<Data = unknown, Result = unknown, Marker = unknown>(
+    queue: string,
+    options: TaskOptions & { partitioned: never; schema: Schema<Data> },
+  ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
   /** A task that runs elsewhere, for a producer that lacks its code. See `Worker.task`. */
   task<Data = unknown, Result = unknown, Marker = unknown>(
     queue: string,
@@ -431,6 +436,12 @@ export class Worker extends EventEmitter {
   /** Queues that were named first are served first. The text, buffer or JSON value that the handler returns is the result for whoever waits. */
   handle<T = any>(queues: string | string[], handler: Handler<T>, options?: HandlerOptions): this;
   handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
+  /** Only options of type `any` match this. They do not make a task partitioned. */
+  task<Input, Data, Result, Marker = unknown>(
+    queue: string,
+    run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
+    options: TaskOptions & FinalFailureOption<Data> & { partitioned: never; schema: Schema<Input, Data> },
+  ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** A partitioned task with a schema. */
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
@@ -443,6 +454,12 @@ export class Worker extends EventEmitter {
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
     options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
+  /** Only options of type `any` match this, in a call with one or two type arguments. */
+  task<Data = void, Result = void, Marker = unknown>(
+    queue: string,
+    run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
+    options: TaskOptions & { partitioned: never },
+  ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** A task with a queue for each customer, which can have its own rate. Enqueue it with the option `partition`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,

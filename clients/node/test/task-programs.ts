@@ -210,3 +210,12 @@ export const checkedTime: number = await (await checked.enqueue({ at: new Date()
 await sync.enqueue({ id: 1 }, { partition: null });
 // @ts-expect-error It is not partitioned.
 worker.task('whole', () => {}).queueOf('acme');
+
+// Options of type `any` do not make a task partitioned.
+const parsed = JSON.parse('{}');
+export let inferred = worker.task('inferred', (n: number) => n, parsed);
+inferred = worker.task('plain', () => 1, { schema: z.unknown() });
+export let named = worker.task<number, number>('named', (n) => n, parsed);
+named = worker.task('plain', (n: number) => n);
+export let remote = new Disque().task<number, number>('remote', parsed);
+remote = new Disque().task<number, number>('plain');
