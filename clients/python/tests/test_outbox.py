@@ -17,7 +17,7 @@ from disque.sqlalchemy import Outbox
 from disque.testing import capture
 from opentelemetry.sdk.trace import TracerProvider
 from servers import PATIENCE, eventually
-from sqlalchemy import Connection, MetaData, create_engine, event, exc, text
+from sqlalchemy import Connection, MetaData, NullPool, create_engine, event, exc, text
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from support import ServerTest
@@ -89,6 +89,29 @@ class Doubles(OutboxTest):
             with self.subTest(type(session).__name__), mock.patch.object(session, "execute") as execute:
                 self.enqueue(session)
                 execute.assert_called_once()
+
+    def test_a_session_whose_execute_is_wrapped_finds_its_bind(self):
+        table = self.outbox._router._declared
+        engine = create_async_engine(f"sqlite+aiosqlite:///{self.path}", poolclass=NullPool)
+        factory = sessionmaker(binds={table: self.engine})
+        for session in (factory(), scoped_session(factory)):
+            with mock.patch.object(session, "execute", wraps=session.execute):
+                self.enqueue(session)
+            session.commit()
+
+        async def main():
+            async with AsyncSession(binds={table: engine}) as session, session.begin():
+                with mock.patch.object(session, "execute", wraps=session.execute):
+                    await self.outbox.aenqueue(session, self.ship, 1)
+
+        asyncio.run(main())
+        self.assertEqual(self.count(), 3)
+
+    def test_a_proxy_of_a_scoped_session_need_not_be_callable(self):
+        session = scoped_session(sessionmaker(self.engine))
+        self.enqueue(type("Proxy", (), {"__class__": scoped_session, "__getattr__": session.__getattribute__})())
+        session.commit()
+        self.assertEqual(self.count(), 1)
 
     def test_a_capture_reads_through_a_mock(self):
         blocking, session = mock.MagicMock(spec=scoped_session), mock.AsyncMock(spec=AsyncSession)

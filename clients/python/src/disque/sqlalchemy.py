@@ -186,7 +186,7 @@ def _is_async_instance(value: object, *classes: str) -> bool:
 
 def _unscoped(session: Any) -> Any:
     is_scoped = isinstance(session, scoped_session) or _is_async_instance(session, "async_scoped_session")
-    return session() if is_scoped and not is_test_double(session) else session
+    return session.registry() if is_scoped and not is_test_double(session) else session
 
 
 def _require_capture() -> None:

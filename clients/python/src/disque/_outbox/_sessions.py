@@ -55,13 +55,14 @@ class SessionRouter:
 
     def route(self, session: Any) -> Route:
         if is_test_double(session):
-            return self.table, {}
+            # The replaced `execute` may call the real one, which must then find its bind.
+            needs_table = _chooses_bind_by_table(getattr(session, "sync_session", session))
+            return self._translated if needs_table else self.table, {}
         is_settled = self._is_settled and not _capture.active
         if not isinstance(session, Session):
             return self.table if is_settled else self._table_for(session), {}
         arguments: dict[str, Any] = {}
-        # An application's own `get_bind` may look for the table of its metadata in the statement, and so do `binds`.
-        if _binds_of(session) or getattr(session.get_bind, "__func__", None) is not Session.get_bind:
+        if _chooses_bind_by_table(session):
             arguments["clause"] = self._translated.insert
         if bind := self._choose_bind(session):
             arguments["bind"] = bind
@@ -111,6 +112,12 @@ class SessionRouter:
                 advice = "name one, as in binds={outbox_table(metadata): engine}"
                 raise UnboundExecutionError(f"several binds of the session fit disque_outbox; {advice}") from None
         return candidates.pop() if len(candidates) == 1 else None
+
+
+def _chooses_bind_by_table(session: Any) -> bool:
+    """An application's own `get_bind` may look for the table of its metadata in the statement, and so do `binds`."""
+    get_bind = getattr(session, "get_bind", Session.get_bind)
+    return getattr(get_bind, "__func__", get_bind) is not Session.get_bind or bool(_binds_of(session))
 
 
 def _binds_of(session: Session) -> Mapping[Any, Bind]:
