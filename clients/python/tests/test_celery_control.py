@@ -157,6 +157,19 @@ class Control(ServerTest):
         connection.drain_events(timeout=PATIENCE)
         self.assertEqual(received, ["ping"])
 
+    def test_commands_that_have_arrived_are_delivered_before_an_outage_ends_the_connection(self):
+        server = self.server()
+        connection = self.connect(server)
+        queue, (_, received) = connection.SimpleQueue("q"), self.listen(connection)
+        queue.consumer.consume()
+        self.broadcast(server, "one", "two")
+        eventually(lambda: len(connection.transport.control.waiting) == 2, "the commands have arrived")
+        server.kill()
+        with self.assertRaises(connection.recoverable_connection_errors):
+            for _ in range(3):
+                connection.drain_events(timeout=PATIENCE)
+        self.assertEqual(received, ["one", "two"])
+
     def test_a_new_process_does_not_wait_for_a_node_that_is_known_to_be_silent(self):
         first, _, silent = nodes = self.cluster()
         silent.process.send_signal(signal.SIGSTOP)

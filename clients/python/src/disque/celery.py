@@ -308,6 +308,9 @@ class Channel(virtual.Channel):
 
     def ask(self, most: int) -> None:
         """Requests up to `most` messages, unless a request is open or the prefetch limit is reached."""
+        # In an outage this would end the connection, and the commands in its memory would be lost.
+        if self.control.waiting:
+            return
         if self._active_queues and not self.fetcher.is_waiting() and not self.fetcher.jobs and self.qos.can_consume():
             room = self.qos.can_consume_max_estimate()
             queues = self._ordered_queues()
