@@ -215,3 +215,26 @@ fn a_change_of_a_prefixs_pause_keeps_a_nodes_own_pause_of_an_exempted_queue() {
         assert_eq!(states(&mut net, 1, "PAUSE emails none bcast"), ["+none"; 3], "{state}");
     }
 }
+
+#[test]
+fn a_node_keeps_its_own_pause_if_it_hears_only_of_the_last_change_of_the_prefix() {
+    let mut net = Net::cluster(3);
+    for (place, command) in
+        [(0, "PAUSE * out bcast"), (0, "PAUSE emails none bcast"), (1, "PAUSE emails all")]
+    {
+        net.call(place, command);
+        net.run(Millis(100));
+    }
+    net.freeze(1);
+    for state in ["all", "none", "in"] {
+        net.call(0, &format!("PAUSE * {state} bcast"));
+        net.run(Millis(100));
+    }
+    net.thaw(1);
+    net.run(Millis(30_000));
+    assert_eq!(["other", "emails"].map(|name| net.call(1, &format!("PAUSE {name} state"))), ["+in", "+all"]);
+    net.stop(1);
+    let place = net.restart(1);
+    net.run(Millis(5000));
+    assert_eq!(net.call(place, "PAUSE emails state"), "+all");
+}

@@ -9,6 +9,7 @@ use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::legacy;
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
+use crate::engine::store::policy::map::PolicyMap;
 use crate::types::{NodeSet, PolicyRow, Stamp};
 
 /// The maximum number of rows in one message.
@@ -33,10 +34,10 @@ pub(crate) fn change_policy(local: &mut Local, name: &[u8], mut values: Vec<Fiel
     let stamp = local.store.queues.policies.next_stamp(local.store.now, local.store.membership.me);
     set_fields(local, name, values, stamp, out);
     for exempted in exemptions {
-        // One that is still needed gets the stamp of the changed pause, so that it counts as made during that one too.
+        // One that is still needed gets a new stamp, so that it counts as made during the changed pause too.
         let is_needed = local.store.queues.policies.inherited(&exempted).pause != PauseState::NONE;
         let value = is_needed.then(|| PauseState::NONE.word().as_bytes().into());
-        set_fields(local, &exempted, vec![(pause.into(), value)], stamp, out);
+        set_fields(local, &exempted, vec![(pause.into(), value)], PolicyMap::stamp_of_exemptions(stamp), out);
     }
 }
 

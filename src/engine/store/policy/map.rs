@@ -124,7 +124,7 @@ impl PolicyMap {
         if is_of_timed_pause(field) {
             self.index_pause_end(row);
         }
-        let ends_local_pause = **field == *PAUSE && !self.is_stamp_of_prefix_pause(name, stamp);
+        let ends_local_pause = **field == *PAUSE && stamp.node != exemptions::AUTOMATIC;
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.entry(key.into()).or_default();
         let had_local_pause = ends_local_pause && entry.local_pause.take().is_some();

@@ -5,9 +5,18 @@ use std::ops::Bound;
 use super::entry::Entry;
 use super::{Name, PAUSE, PolicyMap, split};
 use crate::engine::api::PauseState;
-use crate::types::Stamp;
+use crate::types::{NodeId, Stamp};
+
+/// Takes the place of the node in the stamp of a row that ends or renews an exemption, when its prefix's pause changes. No
+/// user has asked for such a row, so it leaves a local pause alone. As the highest ID, it makes the row later than that change.
+pub(super) const AUTOMATIC: NodeId = NodeId::from_bytes([u8::MAX; 20]);
 
 impl PolicyMap {
+    /// Returns the stamp of the rows that end or renew exemptions after the change with this stamp.
+    pub(crate) fn stamp_of_exemptions(change: Stamp) -> Stamp {
+        Stamp { node: AUTOMATIC, ..change }
+    }
+
     /// Returns the names that were exempted on all nodes since the prefix `name` was paused, shorter prefixes first.
     pub(crate) fn exemptions_from(&self, name: &[u8]) -> Vec<Name> {
         let resumed = Some(PauseState::NONE.word().as_bytes());
@@ -17,7 +26,7 @@ impl PolicyMap {
         self.names_below(name, |entry| {
             entry
                 .register(PAUSE)
-                .is_some_and(|own| own.value.as_deref() == resumed && own.stamp >= pause.stamp)
+                .is_some_and(|own| own.value.as_deref() == resumed && own.stamp > pause.stamp)
         })
     }
 
@@ -27,15 +36,6 @@ impl PolicyMap {
         self.register(name, PAUSE).is_some_and(|own| own.value.as_deref() == resumed)
             && self.inherited(name).pause != PauseState::NONE
             && self.policy_of(name).pause == PauseState::NONE
-    }
-
-    /// Whether a prefix of `name` has a pause field with this stamp. A row for `name` with the same stamp is no command of
-    /// a user: it ends or renews an exemption, as part of that change of the prefix.
-    pub(super) fn is_stamp_of_prefix_pause(&self, name: &[u8], stamp: Stamp) -> bool {
-        let (text, _) = split(name);
-        let prefixes =
-            self.prefix_lengths.range(..=text.len()).filter_map(|len| self.prefixes.get(&text[..*len]));
-        prefixes.filter_map(|entry| entry.register(PAUSE)).any(|pause| pause.stamp == stamp)
     }
 
     /// Removes this node's own exemptions below the prefix `name`, as far as no pause covers them any more.
