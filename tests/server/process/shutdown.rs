@@ -264,6 +264,7 @@ fn a_stopping_node_sends_workers_and_load_balancers_away_before_it_answers_its_a
     wait_blocked(&mut idle, 2);
     signal(&node, "TERM");
     assert_eq!([waiting.rest(), idle.rest()], [b""; 2]);
+    assert!(TcpStream::connect(("127.0.0.1", node.port)).is_err(), "it refuses new connections");
     let answer = exchange(balancer, "GET /health/ready?exclude=memory");
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("stopping\n"), "{answer}");
     drop(frozen);
