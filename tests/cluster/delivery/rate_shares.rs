@@ -9,7 +9,7 @@ use disque::types::{Millis, UnixMillis};
 
 use crate::budget::sized;
 use crate::net::{Net, NodeNumber};
-use crate::support::each;
+use crate::support::{each, pairs};
 
 const SICK: NodeNumber = 2;
 const STEP: Millis = Millis(100);
@@ -156,7 +156,7 @@ fn a_refunded_permit_does_not_count_after_a_restart_but_a_used_one_does() {
     each([false, true], |is_used| {
         let mut net = cluster("1/m");
         // The queues have different coordinators.
-        let queues = Vec::from_iter((0..6).map(|number| format!("q{number}")));
+        let queues = ["q0", "q1", "q2", "q3", "q4", "q5"];
         let fetch_from_each = |net: &mut Net, place| {
             let fetch = |queue| net.send(place, &format!("GETJOB TIMEOUT 3000 FROM {queue}"));
             let workers = Vec::from_iter(queues.iter().map(fetch));
@@ -164,8 +164,10 @@ fn a_refunded_permit_does_not_count_after_a_restart_but_a_used_one_does() {
             let answers = workers.into_iter().map(|worker| net.answer(place, worker).expect("it has ended"));
             answers.filter(|answer| answer.contains(" D-")).count()
         };
-        queues.iter().for_each(|queue| _ = net.call_ok(0, &format!("ADDJOBS {queue} 1000 BODIES x x x")));
-        assert_eq!([0, 0].map(|place| fetch_from_each(&mut net, place)), [6, 0]);
+        for (queue, place) in pairs(&queues, &[0, 2]) {
+            net.call_ok(place, &format!("ADDJOBS {queue} 1000 BODIES x x x"));
+        }
+        assert_eq!([0, 2].map(|place| fetch_from_each(&mut net, place)), [6, 0]);
         // The refused requests stand, and get their permits when no worker is left.
         net.run(Millis(60_000));
         assert!(!is_used || fetch_from_each(&mut net, 0) == 6);
