@@ -1,6 +1,7 @@
 """Tasks with a queue for each customer."""
 
 import collections
+import gc
 import heapq
 import math
 import re
@@ -340,16 +341,18 @@ class Processes(WorkerTest):
 
         def memory_after(keys):
             for key in keys:
-                sync.using(partition=key, group="g").enqueue()
+                sync.using(partition=f"{key:0128}", group="g").enqueue()
                 self.assertTrue(done.acquire(timeout=PATIENCE))
             self.logged.clear()
+            # The tracebacks of the failures are reference cycles, which would count until the collector happens to run.
+            gc.collect()
             snapshot = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/disque/*")])
             return sum(trace.size for trace in snapshot.traces)
 
         tracemalloc.start()
         self.addCleanup(tracemalloc.stop)
         before = memory_after(range(30))
-        self.assertLess(memory_after(range(30, 230)) - before, 200 * 60)
+        self.assertLess(memory_after(range(30, 230)) - before, 200 * 128, "less than the text of the keys")
 
 
 class DeadLetters(ServerTest):
