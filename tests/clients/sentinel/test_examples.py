@@ -91,6 +91,7 @@ def test_sigterm_ends_the_wait_for_a_node(node, app, cluster, is_busy):
 
     app.start(node)
     app.run_job()
+    wait_until(lambda: b"blocked_clients:1" in ask(node, "INFO", "clients"), "the worker has reported that job")
     if is_busy:
         job = add(node, to="heidi", seconds=1)
         wait_until(lambda: job in dict(app.started()), "the job runs")
