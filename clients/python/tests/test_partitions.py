@@ -369,9 +369,13 @@ class DeadLetters(ServerTest):
         for number, queue in enumerate([*queues, "sync", "syncing/a"]):
             self.dead_letter(clients[number % 3], queue, f"error {number % 2} of {number}")
         eventually(lambda: len(clients[0].dead_letters("*")) == 10, "all are dead letters")
+        letters = clients[0].dead_letters("sync/*")
+        self.assertCountEqual([letter.queue for letter in letters], queues)
+        # Letters from the same millisecond have no order, so their times are compared.
+        times = sorted((letter.failed_at for letter in letters), reverse=True)
         for count in (1, 2, 5, 100):
             listed = clients[0].dead_letters("sync/*", count=count)
-            self.assertEqual([letter.queue for letter in listed], queues[::-1][:count])
+            self.assertEqual([letter.failed_at for letter in listed], times[:count])
         self.assertEqual(clients[0].redrive("sync/*", find="no such error"), 0)
         self.assertEqual(clients[0].redrive("sync/*", find="error 1"), 4)
         self.assertEqual(clients[0].redrive("sync/*"), 4)
