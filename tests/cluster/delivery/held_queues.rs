@@ -56,7 +56,7 @@ fn hold(net: &mut Net, queues: usize, fetch: &str) -> Crew {
 
 #[test]
 fn pattern_workers_beside_held_queues_cause_few_messages() {
-    let queues = sized(3000, 30_000);
+    let queues = sized(600, 30_000);
     each(pairs(&["rate 1/h", "in-flight 1"], &[&[0, 1][..], &[0, 1, 2], &[2]]), |(limit, places)| {
         let mut net = cluster(3, limit);
         fill(&mut net, queues, 12, places);
@@ -74,7 +74,7 @@ fn pattern_workers_beside_held_queues_cause_few_messages() {
 
 #[test]
 fn workers_that_name_held_queues_cause_few_messages() {
-    let queues = sized(400, 1000);
+    let queues = sized(150, 1000);
     each(
         pairs(&["rate 1/h", "in-flight 1"], &[(2, &[0][..]), (12, &[0, 1, 2])]),
         |(limit, (jobs, places))| {
@@ -89,7 +89,7 @@ fn workers_that_name_held_queues_cause_few_messages() {
 
 #[test]
 fn thousands_of_queues_reach_their_rates() {
-    let (queues, seconds) = sized((1500, 20), (3000, 60));
+    let (queues, seconds) = sized((300, 20), (3000, 60));
     each([&[0, 1, 2][..], &[2]], |places| {
         let mut net = cluster(3, "rate 12/m");
         fill(&mut net, queues, 15, places);
