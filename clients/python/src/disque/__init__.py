@@ -39,7 +39,7 @@ from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy,
 from .tasks import Task, current_batch
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 __all__ = [
     "AccessDenied",
