@@ -3,7 +3,7 @@
 use disque::bus::Features;
 
 /// Each release of tests/releases/list.txt, with the bits that it has added. Retired bits are left out.
-const ADDED_BITS: [(&str, &[u32]); 10] = [
+const ADDED_BITS: [(&str, &[u32]); 11] = [
     ("0.1.0", &[0, 1, 2, 3]),
     ("3518359", &[4, 5, 6, 7]),
     ("0.2.0", &[10, 16]),
@@ -14,6 +14,7 @@ const ADDED_BITS: [(&str, &[u32]); 10] = [
     ("0.8.0", &[14, 19]),
     ("0.9.0", &[15, 17, 18]),
     ("0.10.0", &[]),
+    ("0.11.0", &[]),
 ];
 
 /// Returns the capabilities and states that a release knows.

@@ -164,6 +164,17 @@ fn data_of_0_10_0_opens_whole() {
 }
 
 #[test]
+fn data_of_0_11_0_opens_whole_with_its_marked_exemptions() {
+    open_with_dependencies("0.11.0", 48, |operator, part| {
+        shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
+        operator.run(&format!("PAUSE {part}.ended.* out bcast"));
+        for (queue, state) in [("renewed.exempt", "none"), ("renewed.other", "all"), ("ended.exempt", "out")] {
+            shows(operator, &format!("PAUSE {part}.{queue} state"), state);
+        }
+    });
+}
+
+#[test]
 fn the_row_checksums_of_0_10_0_reveal_damage() {
     for (row, damaged) in
         [("base.paused/pause/here/out", "base.paused/pause/here/all"), ("viewer/", "viewes/")]
@@ -186,7 +197,7 @@ fn open_with_member_lists(version: &str) {
 
 #[test]
 fn a_node_of_0_8_0_or_later_keeps_waiting_for_its_replicas_and_its_lost_peers() {
-    ["0.8.0", "0.9.0", "0.10.0"].into_iter().for_each(open_waiting_node);
+    ["0.8.0", "0.9.0", "0.10.0", "0.11.0"].into_iter().for_each(open_waiting_node);
 }
 
 fn open_waiting_node(version: &str) {
@@ -286,6 +297,11 @@ fn a_cluster_of_0_9_0_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_0_10_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.10.0");
+}
+
+#[test]
+fn a_cluster_of_0_11_0_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("0.11.0");
 }
 
 fn open_cluster(version: &str) {
