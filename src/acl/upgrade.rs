@@ -14,14 +14,14 @@ use crate::engine::UserRules;
 
 /// Corrects `edits`, the users whose lines in the ACL file `text` differ from `last_read`, the rules stored
 /// when the file was last read. A line that differs only because its categories now expand differently is no
-/// edit: it must not restore a deleted user or a revoked password. Its user, as found in `current`, just
-/// loses the commands that the categories no longer have.
-pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &Users, edits: &mut UserRules) {
+/// edit: it must not restore a deleted user or a revoked password. Such lines are removed from `edits`.
+///
+/// Returns their users, as found in `current`, that must lose the commands which the categories no longer have.
+pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &Users, edits: &mut UserRules) -> UserRules {
     // The users that a version before 0.2.0 would have read from this file.
-    let mut earlier = Users::default();
-    let Ok(text) = plain_text(text) else { return };
-    if earlier.load(&with_earlier_categories(&text)).is_err() {
-        return;
+    let (mut earlier, mut migrated) = (Users::default(), UserRules::new());
+    if !plain_text(text).is_ok_and(|text| earlier.load(&with_earlier_categories(&text)).is_ok()) {
+        return migrated;
     }
     edits.retain(|name, rules| {
         // A line is a real edit, and stays as it is, unless its earlier meaning equals the stored rules.
@@ -40,11 +40,13 @@ pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &U
             Form::all().filter(|form| stored.commands.contains(form) && !line.commands.contains(form));
         let lost: CommandSet =
             dropped.filter(|form| user.commands.contains(form) && has_effect(form)).collect();
-        user.commands.set(lost, false);
-        // The edit becomes the current user without the lost commands, and is dropped if none were lost.
-        *rules = user.stored_rules().into_bytes().into();
-        lost != CommandSet::NONE
+        if lost != CommandSet::NONE {
+            user.commands.set(lost, false);
+            migrated.insert(name.clone(), user.stored_rules().into_bytes().into());
+        }
+        false
     });
+    migrated
 }
 
 impl User {

@@ -3,10 +3,14 @@
 //!
 //! In this file, a row is one stored line of a queue policy or a user.
 
+use std::ops::RangeInclusive;
+
 use super::api::input::UserRules;
 use super::local::Local;
+use super::local::acl_file::AclFileCursor;
 use super::store::policy::map::Cursor;
 use crate::bus::NodesConf;
+use crate::types::UnixMillis;
 use crate::types::policy::RowRef;
 
 /// The node table, the policies and the users, as they are stored.
@@ -57,6 +61,17 @@ impl<'a> Stored<'a> {
         self.0.policies.users.in_file()
     }
 
+    /// Whether a later change has overruled an edit of the ACL file that gives a user these rules, or removes it. `since_edit`
+    /// lasts from the file's last change until now.
+    pub(crate) fn overrules_edit(
+        self,
+        name: &[u8],
+        rules: Option<&[u8]>,
+        since_edit: &RangeInclusive<UnixMillis>,
+    ) -> bool {
+        self.0.policies.users.overrules_edit(name, rules, since_edit)
+    }
+
     /// Whether there is capacity for these users. Removing or disabling a user is always possible.
     pub fn has_room_for_users(self, users: &UserRules) -> bool {
         self.0.policies.users.has_capacity_for(users)
@@ -69,7 +84,7 @@ pub(crate) struct RowWalk {
     policies: Cursor,
     users: Cursor,
     /// The cursor for the users as the ACL file last had them.
-    users_in_file: Option<Box<[u8]>>,
+    users_in_file: AclFileCursor,
 }
 
 impl RowWalk {

@@ -53,6 +53,15 @@ impl PolicyRow {
     /// The field name of rows that hold a user's ACL rules. In such a row, `queue` holds the user's name.
     pub const USER: &[u8] = b"acl-user";
 
+    /// The field name of the local rows that list the rules which a user has lost (`engine/local/acl_file.rs`).
+    #[cfg(feature = "server")]
+    pub(crate) const REPLACED_RULES: &[u8] = b"acl-user-replaced";
+
+    #[cfg(feature = "server")]
+    pub(crate) fn has_replaced_rules(&self) -> bool {
+        *self.field == *PolicyRow::REPLACED_RULES && self.stamp.is_none()
+    }
+
     /// Whether the row holds a user's ACL rules.
     pub fn is_of_user(&self) -> bool {
         *self.field == *PolicyRow::USER

@@ -200,6 +200,8 @@ pub enum Control {
     Zone(Box<[u8]>),
     /// An operator has changed users on this node.
     Users(Box<UsersChange>),
+    /// A start has found these edits in the ACL file. They lose against the changes that this node has missed.
+    UserEdits(Box<UsersChange>),
     /// The node has written its ACL file, which now has these rules for these users, or no longer has the
     /// users.
     UsersInFile(Vec<ChangedUser>),

@@ -1,5 +1,6 @@
 //! The state of this node that all higher layers share, and the few operations that need several of its parts.
 
+pub(crate) mod acl_file;
 pub(crate) mod coordinators;
 mod details;
 pub(crate) mod policies;

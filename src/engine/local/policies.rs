@@ -50,7 +50,7 @@ impl Policies {
     /// Loads the policies and users that the last run stored.
     pub(super) fn load(store: &mut Store, conf: &NodesConf) -> Policies {
         let (users, policies): (Vec<_>, Vec<_>) =
-            conf.policies.iter().cloned().partition(PolicyRow::is_of_user);
+            conf.policies.iter().cloned().partition(|row| row.is_of_user() || row.has_replaced_rules());
         store.load_policies(&policies);
         Policies { users: UserRows::new(users), keeps_pauses: conf.keeps_pauses, ..Policies::default() }
     }

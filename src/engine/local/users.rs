@@ -9,28 +9,36 @@
 //! A user's row has the user's name in its `queue` field, and a stamp that orders the changes: the later one wins.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::RangeInclusive;
 
 use crate::engine::api::input::{ChangedUser, UserRules, UsersChange};
 use crate::engine::cluster::Cluster;
+use crate::engine::local::acl_file::{AclFile, AclFileCursor};
 use crate::engine::local::policies::Policies;
 use crate::engine::store::policy::map::{Cursor, PolicyMap};
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
 
-/// How many users of the ACL file one batch of an iteration visits.
-const FILE_BATCH_SIZE: usize = 1000;
 /// An upper bound for the size of the default user's initial rules, which have no row.
 const DEFAULT_RULES_BYTES: usize = 32;
+/// A time that is later than that of every change that yields, and earlier than that of every command.
+const EARLIEST_EDIT: HybridClock = HybridClock(1 << 48);
+
+/// Where a change of users comes from, which decides the changes that it overrides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// An ACL command. It overrides every earlier change.
+    Command,
+    /// An edit of the ACL file that a start has found. It overrides only the changes that this node knows. One that the node
+    /// has missed may have revoked what the edit grants, since the file does not show when each line was written.
+    Edit,
+}
 
 /// The users that this node knows.
 #[derive(Debug, Default)]
 pub(crate) struct UserRows {
     map: PolicyMap,
-    /// The contents of the ACL file when this node last read or wrote it. Stored as rows without a stamp.
-    file: UserRules,
-    /// The changes to `file` that are not saved yet.
-    unsaved_file: Vec<PolicyRow>,
+    file: AclFile,
     /// Whether users are exchanged with other nodes, which requires the cluster secret.
     pub(crate) are_shared: bool,
     /// How often the map has changed.
@@ -43,12 +51,12 @@ impl UserRows {
     pub(crate) fn new(rows: Vec<PolicyRow>) -> UserRows {
         let (stamped, file): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.stamp.is_some());
         let changed = stamped.iter().map(|row| row.queue.clone()).collect();
-        UserRows { map: PolicyMap::new(&stamped), file: rules_in(file), changed, ..UserRows::default() }
+        UserRows { map: PolicyMap::new(&stamped), file: AclFile::new(file), changed, ..UserRows::default() }
     }
 
     /// Returns all rows to store: those of the map, then those of the ACL file.
     pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
-        self.map.rows().chain(self.rows_of_file(None))
+        self.map.rows().chain(self.file.rows())
     }
 
     /// Visits the next batch of users. Returns false if it was the last.
@@ -56,30 +64,13 @@ impl UserRows {
         self.map.visit_batch(cursor, visit)
     }
 
-    /// Visits the next batch of the ACL file's users, starting after the name in `after`. Returns false if it
-    /// was the last.
+    /// Visits the next batch of the ACL file's rows. Returns false if it was the last.
     pub(crate) fn visit_file_batch(
         &self,
-        after: &mut Option<Box<[u8]>>,
+        cursor: &mut AclFileCursor,
         visit: &mut impl FnMut(RowRef<'_>),
     ) -> bool {
-        let rows: Vec<RowRef<'_>> = self.rows_of_file(after.as_deref()).take(FILE_BATCH_SIZE).collect();
-        let has_more = rows.len() == FILE_BATCH_SIZE;
-        if let Some(last) = rows.last() {
-            *after = Some((*last.queue).into());
-        }
-        rows.into_iter().for_each(visit);
-        has_more
-    }
-
-    fn rows_of_file<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.file.range::<[u8], _>((from, Bound::Unbounded)).map(|(name, rules)| RowRef {
-            queue: (&**name).into(),
-            field: PolicyRow::USER,
-            value: Some(rules),
-            stamp: None,
-        })
+        self.file.visit_batch(cursor, visit)
     }
 
     /// Returns the users that have changed since the last call.
@@ -93,7 +84,7 @@ impl UserRows {
 
     /// Takes the rows that have changed since the last save. Returns `None` if all rows must be stored.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
-        let of_file = std::mem::take(&mut self.unsaved_file);
+        let of_file = self.file.take_unsaved();
         self.map.take_unsaved().map(|rows| rows.into_iter().chain(of_file).collect())
     }
 
@@ -104,7 +95,7 @@ impl UserRows {
 
     /// Returns the rules of all users.
     pub(crate) fn rules(&self) -> UserRules {
-        rules_in(self.map.rows().map(RowRef::into_row))
+        self.map.rows().filter_map(|row| Some((row.queue.into(), row.value?.into()))).collect()
     }
 
     /// A number that changes whenever [`Engine::users`](crate::engine::Engine::users) does.
@@ -119,7 +110,32 @@ impl UserRows {
 
     /// The contents of the ACL file when this node last read or wrote it.
     pub(crate) fn in_file(&self) -> &UserRules {
-        &self.file
+        self.file.lines()
+    }
+
+    /// Whether a later change has overruled an edit of the ACL file that gives a user these rules, or removes it. That is so if
+    /// the user has had and lost those rules, or has changed during `since_edit`.
+    pub(crate) fn overrules_edit(
+        &self,
+        name: &[u8],
+        rules: Option<&[u8]>,
+        since_edit: &RangeInclusive<UnixMillis>,
+    ) -> bool {
+        let changed_at = self.map.stamp(name, PolicyRow::USER).map(|stamp| stamp.clock.millis());
+        self.map.value(name, PolicyRow::USER) != rules
+            && (self.file.was_replaced(name, rules) || changed_at.is_some_and(|at| since_edit.contains(&at)))
+    }
+
+    /// Returns the earliest time at which an edit overrides the last known change of its user.
+    ///
+    /// An edit that changes nothing must not tie with a change that this node has missed. It only keeps the file of a new node
+    /// from overriding the user.
+    fn time_of_edit(&self, name: &[u8], rules: Option<&[u8]>) -> HybridClock {
+        if self.map.value(name, PolicyRow::USER) == rules {
+            return HybridClock(EARLIEST_EDIT.0 - 1);
+        }
+        let known = self.map.stamp(name, PolicyRow::USER);
+        known.map_or(EARLIEST_EDIT, |stamp| EARLIEST_EDIT.max(HybridClock(stamp.clock.0 + 1)))
     }
 
     /// Whether the map has capacity for these users. A full map still accepts changes to existing users, up
@@ -144,23 +160,11 @@ impl UserRows {
     }
 }
 
-fn row(name: Box<[u8]>, value: Option<Box<[u8]>>, stamp: Option<Stamp>) -> PolicyRow {
-    PolicyRow { queue: name, field: PolicyRow::USER.into(), value, stamp }
-}
-
-fn rules_in(rows: impl IntoIterator<Item = PolicyRow>) -> UserRules {
-    rows.into_iter().filter_map(|row| Some((row.queue, row.value?))).collect()
-}
-
 impl Policies {
     /// Records what the ACL file now holds for these users, and makes a save due.
     pub(crate) fn note_users_in_file(&mut self, users: Vec<ChangedUser>) {
         for (name, rules) in users {
-            match &rules {
-                Some(rules) => self.users.file.insert(name.clone(), rules.clone()),
-                None => self.users.file.remove(&name),
-            };
-            self.users.unsaved_file.push(row(name, rules, None));
+            self.users.file.set_line(name, rules);
             self.set_save_deadline(UnixMillis(0));
         }
     }
@@ -168,7 +172,11 @@ impl Policies {
     /// Applies a user's row if it is newer than this node's. It is saved in the same step, so that a restart
     /// cannot revive a removed user.
     pub(crate) fn apply_user_row(&mut self, row: &PolicyRow) {
+        let earlier = self.users.map.value(&row.queue, PolicyRow::USER).map(Box::from);
         if self.users.map.insert(row) {
+            if earlier != row.value {
+                self.users.file.note_replaced(&row.queue, earlier.as_deref());
+            }
             self.users.version += 1;
             self.users.changed.insert(row.queue.clone());
             self.set_save_deadline(UnixMillis(0));
@@ -180,6 +188,7 @@ impl Policies {
         &mut self,
         nodes: &mut Cluster,
         change: UsersChange,
+        source: Source,
         now: UnixMillis,
     ) -> Vec<PolicyRow> {
         // Tombstones of users are kept as long as there is capacity, so that an old ACL file cannot revive
@@ -188,17 +197,28 @@ impl Policies {
         if self.users.map.has_more_deletions_than(KEPT_DELETED_BYTES) {
             self.users.map.drop_old_deletions(now);
         }
-        let stamp = match change.yields {
+        let node = nodes.me();
+        let common_time = match source {
             // Normal stamps shift their milliseconds up by 16 bits, so this one loses against all of them.
-            true => Stamp { clock: HybridClock(now.0), node: nodes.me() },
-            false => self.users.map.next_stamp(now, nodes.me()),
+            _ if change.yields => Some(HybridClock(now.0)),
+            Source::Command => Some(self.users.map.next_stamp(now, node).clock),
+            Source::Edit => None,
         };
-        let set = change.set.into_iter().map(|(name, rules)| row(name, Some(rules), Some(stamp)));
-        let removed = change.removed.into_iter().map(|name| row(name, None, Some(stamp)));
-        let rows: Vec<PolicyRow> = set.chain(removed).collect();
+        let row = |name: Box<[u8]>, value: Option<Box<[u8]>>| {
+            let clock = common_time.unwrap_or_else(|| self.users.time_of_edit(&name, value.as_deref()));
+            PolicyRow {
+                queue: name,
+                field: PolicyRow::USER.into(),
+                value,
+                stamp: Some(Stamp { clock, node }),
+            }
+        };
+        let set = change.set.into_iter().map(|(name, rules)| row(name, Some(rules)));
+        let rows: Vec<PolicyRow> =
+            set.chain(change.removed.into_iter().map(|name| row(name, None))).collect();
         rows.iter().for_each(|row| self.apply_user_row(row));
         if let Some(file) = change.file {
-            self.users.file = file;
+            self.users.file.set_lines(file);
             self.users.map.mark_all_unsaved();
             nodes.mark_unsaved();
         }

@@ -25,6 +25,7 @@ use crate::engine::features::qconf::publish;
 use crate::engine::features::query::{dashboard, inspect, scan};
 use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
 use crate::engine::local::Local;
+use crate::engine::local::users::Source;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::{Runtime, WaitsFor};
 use crate::engine::store::Phase;
@@ -287,7 +288,8 @@ impl Engine {
             Control::Persist(persistence) => {
                 self.local.store.journal.set_persistent(&self.local.store.jobs, persistence)
             }
-            Control::Users(change) => publish::change_users(&mut self.local, *change, out),
+            Control::Users(change) => publish::change_users(&mut self.local, *change, Source::Command, out),
+            Control::UserEdits(change) => publish::change_users(&mut self.local, *change, Source::Edit, out),
             Control::UsersInFile(users) => self.local.policies.note_users_in_file(users),
             Control::BusClosed(is_closed) => self.local.policies.users.are_shared = is_closed,
             Control::RecordsLost => self.replicator.records_were_lost(&mut self.local, out),

@@ -4,11 +4,13 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
+use super::users::difference;
 use super::{Security, with_shown_args};
 use crate::acl::Form;
 use crate::admin::{REDACTED, trace_line};
 use crate::command::internal::CommandSpec;
 use crate::config::Configuration;
+use crate::engine::{UserRules, UsersChange};
 use crate::net::connections::Client;
 use crate::net::process::os_text;
 use crate::types::Args;
@@ -71,8 +73,24 @@ impl Security {
                 (0..args.len()).map(|at| if is_body(spec, args, at) { REDACTED } else { args.at(at) });
             trace_line(now_us, &peer, spec.name, words, &mut line);
         });
+        self.write_audit_line(&line);
+    }
+
+    /// Logs the users that a start has changed, as the commands that would have the same effect. `before` has the users as
+    /// they were stored.
+    pub(in crate::net) fn audit_start(&mut self, before: &UserRules, after: &UserRules, now_us: u64) {
+        let UsersChange { set, removed, .. } = difference(before, after);
+        let set = set.iter().map(|(name, rules)| vec![&b"ACL"[..], b"SETUSER", name, rules]);
+        for words in set.chain(removed.iter().map(|name| vec![&b"ACL"[..], b"DELUSER", name])) {
+            let mut line = Vec::new();
+            trace_line(now_us, "startup aclfile", "acl", words.into_iter(), &mut line);
+            self.write_audit_line(&line);
+        }
+    }
+
+    fn write_audit_line(&mut self, line: &[u8]) {
         // Strip the RESP framing: the leading `+` and the line ending.
-        let text = line.strip_prefix(b"+").unwrap_or(&line).trim_ascii_end();
+        let text = line.strip_prefix(b"+").unwrap_or(line).trim_ascii_end();
         let written = self.audit.as_mut().map_or(Ok(()), |file| file.write_all(&[text, b"\n"].concat()));
         if let Err(error) = written {
             tracing::error!(%error, "the audit log cannot be written");

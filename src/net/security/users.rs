@@ -4,6 +4,7 @@
 //! to the engine first, and [`Security`] then adopts the engine's users, just as it does after a change on another
 //! node.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,18 +16,24 @@ use crate::engine::internal::Engine;
 use crate::engine::{ClientId, UserRules, UsersChange};
 use crate::net::connections::Connections;
 use crate::net::process::os_text;
+use crate::types::{Millis, UnixMillis};
+
+/// How much too early the time of a file may be. The kernel advances it only with each timer tick.
+const FILE_TIME_RESOLUTION: Millis = Millis(10);
 
 impl Security {
     /// Returns the edits made to `aclfile` since this node last read or saved it. Used at startup.
     ///
     /// Only edits are applied, because ACL commands may have changed the users since the file was written. Applying
-    /// the whole file would undo those commands.
+    /// the whole file would undo those commands. So would an edit that such a command has followed.
     pub(in crate::net) fn edits_of_aclfile(
         &mut self,
         engine: &Engine,
         config: &Configuration,
+        now: UnixMillis,
     ) -> Result<UsersChange, String> {
-        let UsersFile { text, users: file } = read_users(&aclfile(config)?)?;
+        let path = aclfile(config)?;
+        let UsersFile { text, users: file } = read_users(&path)?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
         // Differences that an unfinished ACL SAVE has made are not edits. `saved` is what it was writing. A changed
         // line is an edit only if the save had other rules, and a missing line only if the save had that user.
@@ -37,8 +44,10 @@ impl Security {
         // A category, such as `+@read`, names a set of commands, and some sets have changed between releases. An
         // unchanged line can therefore look edited. This call drops such edits, or reduces them to removing the
         // commands that the category has lost.
-        migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
+        let migrated = migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
         self.check_empty_file(&text, &edits, config)?;
+        drop_overruled(&mut edits, engine, &path, now);
+        edits.set.extend(migrated);
         // Of two changes to a user, the later one normally wins throughout the cluster. The file of a node that knows
         // no users yet `yields` instead: it loses against every ACL command, so that a new node undoes none.
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
@@ -127,8 +136,34 @@ impl Security {
     }
 }
 
+/// Removes the edits of the file at `path` that later changes of their users have overruled, and warns of each.
+fn drop_overruled(edits: &mut UsersChange, engine: &Engine, path: &Path, now: UnixMillis) {
+    // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
+    let since_edit = last_change(path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
+    let applies = |name: &[u8], rules: Option<&[u8]>| {
+        let is_overruled = engine.stored().overrules_edit(name, rules, &since_edit);
+        if is_overruled {
+            tracing::warn!(
+                user = %String::from_utf8_lossy(name),
+                "an edit of aclfile is not applied, since the user has changed since; ACL SAVE updates the file, and ACL LOAD \
+                 applies all of it"
+            );
+        }
+        !is_overruled
+    };
+    edits.set.retain(|name, rules| applies(name, Some(rules)));
+    edits.removed.retain(|name| applies(name, None));
+}
+
+/// Returns when a file, or the symbolic link to it, last changed. Unlike the modification time, a copy cannot preserve that.
+fn last_change(path: &Path) -> Option<UnixMillis> {
+    let times = [std::fs::metadata(path).ok()?, std::fs::symlink_metadata(path).ok()?]
+        .map(|file| file.ctime().saturating_mul(1000).saturating_add(file.ctime_nsec() / 1_000_000));
+    times[0].max(times[1]).try_into().ok().map(UnixMillis)
+}
+
 /// Returns the change that turns `old` into `new`.
-fn difference(old: &UserRules, new: &UserRules) -> UsersChange {
+pub(super) fn difference(old: &UserRules, new: &UserRules) -> UsersChange {
     let mut set = new.clone();
     set.retain(|name, rules| old.get(name) != Some(rules));
     let removed = old.keys().filter(|name| !new.contains_key(*name)).cloned().collect();

@@ -145,7 +145,7 @@ impl Server {
 
     /// Makes the change of an ACL command, and answers the client.
     fn change_users(&mut self, slot: u32, AclChange { change, reply, user }: AclChange) {
-        match self.submit_users(change) {
+        match self.submit_users(change, Control::Users) {
             Ok(()) => {
                 // The users are stored in the node table, so the reply waits until that is saved.
                 self.connections.reply_when_saved(slot, self.storage.nodes_hold(), |connections| {
@@ -163,7 +163,7 @@ impl Server {
     fn finish_loading_users(&mut self, client: ClientId, change: Result<UsersChange, String>) {
         let slot = slot_of(client);
         if !self.connections.still_waits(slot, client) {
-            _ = change.and_then(|change| self.submit_users(change));
+            _ = change.and_then(|change| self.submit_users(change, Control::Users));
             return;
         }
         // Unblock first, because a blocked client that loses a permission is disconnected.
@@ -176,8 +176,8 @@ impl Server {
     }
 
     /// Applies a change of users to the engine, then reads the users back from it, as for a change made on another
-    /// node.
-    fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
+    /// node. `input` says where the change comes from.
+    fn submit_users(&mut self, change: UsersChange, input: fn(Box<UsersChange>) -> Control) -> Result<(), String> {
         if !self.engine.stored().has_room_for_users(&change.set) {
             return Err("The limit is reached for users, whose rules may take 4 MB in all".to_owned());
         }
@@ -187,7 +187,7 @@ impl Server {
                 "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
             );
         }
-        self.step(Input::Control(Control::Users(Box::new(change))));
+        self.step(Input::Control(input(Box::new(change))));
         // Do this even if no user changed, because the ACL file may have become empty or non-empty.
         self.adopt_users();
         Ok(())
@@ -257,8 +257,10 @@ impl Server {
         self.security.open_audit_log(&self.config)?;
         self.adopt_users();
         if self.config.aclfile.is_some() {
-            let edits = self.security.edits_of_aclfile(&self.engine, &self.config)?;
-            self.submit_users(edits)?;
+            let before = self.engine.stored().users();
+            let edits = self.security.edits_of_aclfile(&self.engine, &self.config, self.reactor.now())?;
+            self.submit_users(edits, Control::UserEdits)?;
+            self.security.audit_start(&before, &self.engine.stored().users(), self.reactor.clock().now_us());
             if !self.finish_saving_nodes() {
                 return Err(TABLE_NOT_SAVED.to_owned());
             }

@@ -3,6 +3,7 @@
 pub mod acl;
 pub mod acl_categories;
 pub mod acl_cluster;
+pub mod acl_file_edits;
 pub mod acl_http;
 pub mod attacks;
 pub mod certificates;

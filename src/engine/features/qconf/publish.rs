@@ -5,6 +5,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::input::UsersChange;
 use crate::engine::api::{Effects, PauseState, PolicyField};
 use crate::engine::local::Local;
+use crate::engine::local::users::Source;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::replication::legacy;
 use crate::engine::runtime::Event;
@@ -69,8 +70,8 @@ pub(crate) fn change_schedule(local: &mut Local, name: &[u8], values: Vec<FieldV
 }
 
 /// Applies a change of the ACL users, and broadcasts it if this node shares its users.
-pub(crate) fn change_users(local: &mut Local, change: UsersChange, out: &mut Effects) {
-    let rows = local.policies.set_users(&mut local.nodes, change, local.store.now);
+pub(crate) fn change_users(local: &mut Local, change: UsersChange, source: Source, out: &mut Effects) {
+    let rows = local.policies.set_users(&mut local.nodes, change, source, local.store.now);
     if local.policies.users.are_shared {
         send_rows(local, &rows, out);
     }

@@ -196,6 +196,11 @@ impl PolicyMap {
         self.register(name, field)?.value.as_deref()
     }
 
+    /// The stamp of the last change of a field for exactly this name.
+    pub(crate) fn stamp(&self, name: &[u8], field: &[u8]) -> Option<Stamp> {
+        Some(self.register(name, field)?.stamp)
+    }
+
     /// The names of all schedules, including recently removed ones.
     pub(crate) fn schedules(&self) -> Vec<Name> {
         self.schedules.keys().cloned().collect()

@@ -1,0 +1,246 @@
+//! Edits of `aclfile` at a start: a new edit is applied, and one that the cluster has overruled since is not.
+
+use std::fs;
+use std::time::Duration;
+
+use disque::resp::Value;
+
+use crate::clusters::{join, wait_until_joined};
+use crate::security::acl::all_text;
+use crate::support::{Scratch, Server};
+use crate::tools::{launch, launch_at, let_pass, signal, wait_until, words};
+
+const OTHER: &str = "user other on >other ~q +@all\n";
+const LEAKED: &str = "user mailer on >leaked ~q +@all\n";
+/// The server treats a file and a command that are closer in time than this as simultaneous.
+const FILE_TIME_RESOLUTION: Duration = Duration::from_millis(25);
+
+/// A node that can be stopped and started again at the same address.
+struct Node {
+    dir: Scratch,
+    port: u16,
+    server: Option<Server>,
+}
+
+fn arguments(port: &str) -> Vec<String> {
+    let files = "--aclfile users.acl --audit-log audit.log --logfile log";
+    words(&format!("--port {port} --bind 127.0.0.1 --cluster-secret 0123456789abcdef {files}"))
+}
+
+impl Node {
+    fn new() -> Node {
+        let dir = Scratch::new();
+        fs::write(dir.path().join("users.acl"), OTHER).unwrap();
+        let server = launch(dir.path(), arguments);
+        Node { dir, port: server.port, server: Some(server) }
+    }
+
+    fn server(&self) -> &Server {
+        self.server.as_ref().expect("it runs")
+    }
+
+    fn restart(&mut self) {
+        self.server = None;
+        let arguments = arguments(&self.port.to_string());
+        self.server = Some(launch_at(self.port, self.dir.path(), &arguments, b"").unwrap());
+    }
+
+    fn write_users(&self, lines: &str) {
+        fs::write(self.dir.path().join("users.acl"), format!("{OTHER}{lines}")).unwrap();
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.dir.path().join(file)).unwrap()
+    }
+
+    fn run(&self, command: &str) -> String {
+        let reply = self.server().connect().run(command);
+        assert!(!matches!(reply, Value::Error(_)), "{command}: {}", all_text(&reply));
+        all_text(&reply)
+    }
+
+    fn mailer(&self) -> String {
+        self.run("ACL GETUSER mailer")
+    }
+}
+
+fn pair() -> [Node; 2] {
+    let nodes = [Node::new(), Node::new()];
+    join(nodes.iter().map(Node::server));
+    nodes
+}
+
+/// Waits until both nodes have stored the same user `mailer`, and returns it.
+fn agreed(nodes: &[Node; 2]) -> String {
+    wait_until_joined(nodes.iter().map(Node::server));
+    wait_until("the nodes agree", || nodes[0].mailer() == nodes[1].mailer());
+    nodes.iter().for_each(|node| _ = node.run("CLUSTER SAVECONFIG"));
+    nodes[0].mailer()
+}
+
+/// The ways in which the first node takes the leaked password from its file.
+const GRANTS: [fn(&mut Node); 2] = [|node| _ = node.run("ACL LOAD"), Node::restart];
+
+/// The ways to change the user at the first node afterwards.
+const REVOCATIONS: [fn(&mut Node); 6] = [
+    |node| _ = node.run("ACL SETUSER mailer resetpass >fresh"),
+    |node| _ = node.run("ACL SETUSER mailer off"),
+    |node| _ = node.run("ACL SETUSER mailer resetkeys ~less"),
+    |node| _ = node.run("ACL DELUSER mailer"),
+    |node| {
+        node.write_users("user mailer on >fresh ~q +@all");
+        node.run("ACL LOAD");
+    },
+    |node| {
+        node.write_users("");
+        node.restart();
+    },
+];
+
+/// What happens to the second node, whose file keeps the leaked password.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Restart {
+    Kill,
+    Shutdown,
+    /// SIGHUP, which `systemctl reload` sends.
+    Reload,
+    /// It starts with a new copy of the same file, as a pod does.
+    NewCopy,
+    /// Its file gets the line only after the revocation.
+    LateFile,
+    /// It is down during the revocation, and starts with a new copy of its file.
+    MissesRevocation,
+    /// It is down during both changes, and starts with a new copy of its file.
+    MissesBoth,
+}
+
+fn a_revocation_outlasts(restart: Restart) {
+    for (row, revoke) in REVOCATIONS.into_iter().enumerate() {
+        for (column, grant) in GRANTS.into_iter().enumerate() {
+            let mut nodes = pair();
+            nodes[0].write_users(LEAKED);
+            nodes[1].write_users(if restart == Restart::LateFile { "" } else { LEAKED });
+            nodes[1].server.take_if(|_| restart == Restart::MissesBoth);
+            grant(&mut nodes[0]);
+            let leaked = if nodes[1].server.is_some() { agreed(&nodes) } else { nodes[0].mailer() };
+            nodes[1].server.take_if(|_| restart == Restart::MissesRevocation);
+            revoke(&mut nodes[0]);
+            let revoked = if nodes[1].server.is_some() { agreed(&nodes) } else { nodes[0].mailer() };
+            assert_ne!(revoked, leaked);
+            match restart {
+                Restart::Kill => {}
+                Restart::Reload => signal(nodes[1].server(), "HUP"),
+                Restart::Shutdown => {
+                    nodes[1].server().connect().send(&["SHUTDOWN"]);
+                    nodes[1].server.as_mut().map(Server::wait);
+                }
+                _ => nodes[1].write_users(LEAKED),
+            }
+            // The second start finds what the first has stored.
+            for _ in 0..2 {
+                assert!(restart != Restart::Reload || agreed(&nodes) == revoked);
+                nodes[1].restart();
+                assert_eq!(agreed(&nodes), revoked, "{restart:?}, revocation {row}, grant {column}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_revocation_outlasts_the_restart_of_another_node() {
+    [Restart::Kill, Restart::Shutdown, Restart::Reload].into_iter().for_each(a_revocation_outlasts);
+}
+
+#[test]
+fn a_revocation_outlasts_a_new_copy_of_the_outdated_file() {
+    [Restart::NewCopy, Restart::LateFile].into_iter().for_each(a_revocation_outlasts);
+}
+
+#[test]
+fn a_revocation_outlasts_the_start_of_a_node_that_has_missed_it() {
+    [Restart::MissesRevocation, Restart::MissesBoth].into_iter().for_each(a_revocation_outlasts);
+}
+
+/// This is also what protects the first start after an upgrade, since earlier releases stored no replaced rules.
+#[test]
+fn a_command_overrules_an_earlier_edit_that_was_never_loaded() {
+    let mut node = Node::new();
+    node.write_users(LEAKED);
+    let_pass(FILE_TIME_RESOLUTION);
+    node.run("ACL SETUSER mailer on >fresh");
+    let fresh = node.mailer();
+    node.restart();
+    assert_eq!(node.mailer(), fresh);
+    assert!(node.read("log").contains("an edit of aclfile is not applied"));
+}
+
+#[test]
+fn a_user_that_was_created_again_outlasts_its_removal_from_the_files() {
+    let mut nodes = pair();
+    for lines in [LEAKED, ""] {
+        nodes.iter().for_each(|node| node.write_users(lines));
+        nodes[0].run("ACL LOAD");
+        agreed(&nodes);
+        if !lines.is_empty() {
+            nodes[1].restart();
+        }
+    }
+    nodes[0].run("ACL SETUSER mailer on >fresh");
+    let fresh = agreed(&nodes);
+    nodes[1].restart();
+    assert_eq!(agreed(&nodes), fresh);
+}
+
+#[test]
+fn a_new_edit_overrides_every_kind_of_change() {
+    for revoke in REVOCATIONS {
+        let mut nodes = pair();
+        nodes.iter().for_each(|node| node.write_users(LEAKED));
+        nodes[0].run("ACL LOAD");
+        revoke(&mut nodes[0]);
+        agreed(&nodes);
+        nodes[1].write_users("user mailer on >rescue ~* +@all");
+        nodes[1].restart();
+        agreed(&nodes);
+        assert_eq!(nodes[0].server().connect().run("AUTH mailer rescue"), Value::ok());
+    }
+}
+
+#[test]
+fn a_rolling_restart_applies_a_file_and_its_rollback_and_a_new_node_undoes_neither() {
+    let mut nodes = pair();
+    for password in ["first", "second", "first"] {
+        nodes.iter().for_each(|node| node.write_users(&format!("user mailer on >{password} ~q +@all")));
+        for at in 0..2 {
+            nodes[at].restart();
+            agreed(&nodes);
+            assert_eq!(nodes[1].server().connect().run(&format!("AUTH mailer {password}")), Value::ok());
+        }
+    }
+    let mut new = Node::new();
+    new.server = None;
+    fs::remove_file(new.dir.path().join("nodes.conf")).unwrap();
+    new.write_users(LEAKED);
+    new.restart();
+    let expected = nodes[0].mailer();
+    join([nodes[0].server(), nodes[1].server(), new.server()]);
+    wait_until("the new node has the cluster's user", || new.mailer() == expected);
+}
+
+#[test]
+fn the_audit_log_names_the_users_that_a_start_has_changed() {
+    let mut node = Node::new();
+    for lines in [LEAKED, LEAKED, ""] {
+        node.write_users(lines);
+        node.restart();
+    }
+    let log = node.read("audit.log");
+    assert_eq!(
+        Vec::from_iter(log.lines().filter_map(|line| Some(line.split_once(' ')?.1))),
+        [
+            r#"[0 startup aclfile] "ACL" "SETUSER" "other" "(redacted)""#,
+            r#"[0 startup aclfile] "ACL" "SETUSER" "mailer" "(redacted)""#,
+            r#"[0 startup aclfile] "ACL" "DELUSER" "mailer""#,
+        ]
+    );
+}
