@@ -28,10 +28,11 @@ pub(crate) enum ConditionCode {
     NotReady,
     NotJoined,
     AofDamaged,
+    DuplicateId,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 18] = [
+    pub(crate) const ALL: [ConditionCode; 19] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -50,6 +51,7 @@ impl ConditionCode {
         ConditionCode::NotReady,
         ConditionCode::NotJoined,
         ConditionCode::AofDamaged,
+        ConditionCode::DuplicateId,
     ];
 
     /// The name that operators and scripts see.
@@ -73,6 +75,7 @@ impl ConditionCode {
             ConditionCode::NotReady => "not-ready",
             ConditionCode::NotJoined => "not-joined",
             ConditionCode::AofDamaged => "aof-damaged",
+            ConditionCode::DuplicateId => "duplicate-id",
         }
     }
 }

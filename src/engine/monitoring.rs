@@ -72,6 +72,11 @@ impl Monitoring<'_> {
             && self.0.rt.settings.default_replicate_min > 1
     }
 
+    /// Returns the client address of a seed that this new node cannot meet, because the process there has the same ID.
+    pub(crate) fn seed_with_duplicate_id(self) -> Option<SocketAddr> {
+        self.0.nodes.seed_with_duplicate_id()
+    }
+
     /// Whether no other node of `cluster-seeds` is running, although this one has waited for the node timeout.
     pub(crate) fn are_seeds_down(self, now: UnixMillis) -> bool {
         self.0.nodes.are_seeds_down(self.0.rt.settings.node_timeout, now)

@@ -218,6 +218,8 @@ pub enum Control {
     Seeds(Vec<SocketAddr>),
     /// The seeds that are missing from [`Control::Seeds`] because their names are not resolved.
     UnresolvedSeeds(UnresolvedSeeds),
+    /// Another process with this node's ID has answered on this link. The driver reports this in place of the PONG.
+    DuplicateId(LinkId),
     /// The driver is about to shut down. The engine sends the other nodes what they need to know in its
     /// absence.
     Shutdown,

@@ -20,7 +20,7 @@ use super::{Cluster, Event, StepContext};
 use crate::bus::internal::Message;
 use crate::bus::{Features, Gossip, Header, NodeFlags};
 use crate::engine::api::effect::SendTo;
-use crate::engine::api::input::Via;
+use crate::engine::api::input::{LinkId, Via};
 use crate::engine::api::{Effect, Outgoing};
 use crate::types::{NodeId, NodeIndex, NodeSet};
 
@@ -161,6 +161,26 @@ impl Cluster {
         step.out.push(Effect::Send { to, message: Outgoing::Other(Box::new(message)) });
     }
 
+    /// Handles the answer of another process that has this node's ID, such as a copy of the same machine image. It cannot
+    /// become a member, so its address stays a seed that is not met.
+    pub(in crate::engine) fn on_duplicate_id(&mut self, link: LinkId, step: &mut StepContext<'_>) {
+        match self.owner(link) {
+            Some(Owner::Handshake(at)) => {
+                let address = self.drop_handshake(at, step).address;
+                self.seeds.note_duplicate_id(address);
+                self.warn_of_duplicate_id(&address.client().to_string(), step);
+            }
+            Some(Owner::Node(node)) => self.lose_address(node, step),
+            None => {}
+        }
+    }
+
+    fn warn_of_duplicate_id(&mut self, from: &str, step: &StepContext<'_>) {
+        if self.warnings.own_id.is_due(step.now) {
+            tracing::warn!(from, "another node uses the ID of this one; give it a nodes.conf of its own");
+        }
+    }
+
     /// Handles a heartbeat that carries this node's own ID: either this node has connected to itself, or another
     /// node uses the same ID.
     fn on_own_id(
@@ -185,13 +205,10 @@ impl Cluster {
                 {
                     self.send_with_gossip(SendTo::Peer(link), Heartbeat::Pong, None, step);
                 }
-                if self.handshakes.is_empty() && self.warnings.own_id.is_due(step.now) {
+                if self.handshakes.is_empty() {
                     let from =
                         if let Via::Peer { from, .. } = via { from.to_string() } else { String::new() };
-                    tracing::warn!(
-                        from,
-                        "another node uses the ID of this one; give it a nodes.conf of its own"
-                    );
+                    self.warn_of_duplicate_id(&from, step);
                 }
             }
         }

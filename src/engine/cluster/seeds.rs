@@ -30,6 +30,14 @@ struct Seed {
     met: Option<NodeId>,
     /// Whether the latest connection to this address was refused.
     refuses: bool,
+    /// Whether another process with this node's ID was the last to answer there.
+    has_duplicate_id: bool,
+}
+
+impl Seed {
+    fn new(address: Address) -> Seed {
+        Seed { address, met: None, refuses: false, has_duplicate_id: false }
+    }
 }
 
 /// The seed addresses and the schedule for trying them.
@@ -65,7 +73,7 @@ impl Seeds {
     /// Starts without seeds, except for this node's previous address from `nodes.conf`.
     pub(super) fn of_last_run(myself: &NodeLine, is_new: bool, now: UnixMillis) -> Seeds {
         let address = myself.ip.and_then(|ip| Address::new(ip, myself.port, myself.bus_port));
-        let former = address.map(|address| Seed { address, met: None, refuses: false });
+        let former = address.map(Seed::new);
         // Delay the first attempt: usually no address has changed, and all members are found before then.
         let next_try = if former.is_some() { now + RETRY.delay(0_u8) } else { UnixMillis::NEVER };
         Seeds { former, next_try, is_new, ..Seeds::none() }
@@ -81,8 +89,8 @@ impl Seeds {
     fn count_unmet(&mut self) {
         // A host name may resolve to both an IPv4 and an IPv6 address, while its node listens on only one. Once
         // seeds of just one family have answered, the other family is not counted.
-        let has_answered =
-            |is_ipv4| self.list.iter().any(|seed| seed.met.is_some() && seed.address.ip.is_ipv4() == is_ipv4);
+        let answered = || self.list.iter().filter(|seed| seed.met.is_some() || seed.has_duplicate_id);
+        let has_answered = |is_ipv4| answered().any(|seed| seed.address.ip.is_ipv4() == is_ipv4);
         let counts = |is_ipv4: bool| has_answered(is_ipv4) || !has_answered(!is_ipv4);
         let unmet =
             self.list.iter().filter(|seed| seed.met.is_none() && counts(seed.address.ip.is_ipv4())).count();
@@ -114,8 +122,14 @@ impl Seeds {
     /// Records that node `id` answered at `address`.
     pub(super) fn met(&mut self, address: Address, id: NodeId) {
         for seed in self.list.iter_mut().chain(&mut self.former).filter(|seed| seed.address == address) {
-            seed.met = Some(id);
+            (seed.met, seed.has_duplicate_id) = (Some(id), false);
         }
+        self.count_unmet();
+    }
+
+    /// Records that another process with this node's ID answered at `address`.
+    pub(super) fn note_duplicate_id(&mut self, address: Address) {
+        self.list.iter_mut().filter(|seed| seed.address == address).for_each(|seed| seed.has_duplicate_id = true);
         self.count_unmet();
     }
 
@@ -144,7 +158,7 @@ impl Cluster {
             // Keep what is known of the address: the node that answered there earlier, or else the member that has it.
             let met = before.and_then(|old| old.met).or(member.map(|node| self.table.id(node)));
             if list.len() < MAX_SEEDS && !list.iter().any(|other| other.address == address) {
-                list.push(Seed { address, met, refuses: before.is_some_and(|old| old.refuses) });
+                list.push(Seed { met, ..before.copied().unwrap_or(Seed::new(address)) });
             }
         }
         (self.seeds.list, self.seeds.next_try, self.seeds.tries) = (list, step.now, 0);
@@ -164,6 +178,12 @@ impl Cluster {
     #[inline]
     pub(in crate::engine) fn unmet_seeds(&self) -> u16 {
         self.seeds.unmet
+    }
+
+    /// Returns the client address of a seed at which another process with this node's ID runs, while this node is new.
+    pub(in crate::engine) fn seed_with_duplicate_id(&self) -> Option<SocketAddr> {
+        let is_duplicate = |seed: &&Seed| seed.has_duplicate_id && seed.met.is_none() && !seed.refuses;
+        self.seeds.list.iter().find(is_duplicate).filter(|_| self.seeds.is_new).map(|seed| seed.address.client())
     }
 
     /// Whether no other seed is running, after they have had `timeout` to start: each address is this node's own, or refuses

@@ -251,6 +251,7 @@ impl Engine {
     fn control(&mut self, control: Control, out: &mut Effects) {
         match control {
             Control::Seeds(seeds) => self.in_cluster(out, |nodes, step| nodes.meet_seeds(seeds, step)),
+            Control::DuplicateId(link) => self.in_cluster(out, |nodes, step| nodes.on_duplicate_id(link, step)),
             Control::UnresolvedSeeds(unresolved) => {
                 self.local.nodes.set_unresolved_seeds(unresolved);
                 if self.is_alone() {

@@ -18,7 +18,7 @@ use super::send::LinkContext;
 use super::{MAX_INPUT_HELD, Peers};
 use crate::admin::{Cut, Dropped};
 use crate::bus::internal::{Message, decode};
-use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Notice};
+use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, InstanceId, LinkNote, Notice};
 use crate::config::Hostname;
 use crate::engine::Via;
 use crate::engine::internal::Engine;
@@ -258,6 +258,11 @@ impl Peers {
             self.set_owner(sender, cx.registry);
         }
         true
+    }
+
+    /// Whether the instance ID of a heartbeat shows that this process has not sent it.
+    pub(in crate::net) fn is_from_other_process(&self, frame: &[u8]) -> bool {
+        InstanceId::of(frame).is_some_and(|instance| instance != self.instance)
     }
 
     /// Handles a note on an outgoing link: the peer announces how clients reach it, or why it refuses this

@@ -271,7 +271,18 @@ impl Node<'_> {
                 format!("{offer}If that node is gone for good: disque --cluster remove {}", first.id),
             );
         }
+        self.diagnose_seeds(findings);
         self.diagnose_replicas(findings);
+    }
+
+    fn diagnose_seeds(&self, findings: &mut Findings) {
+        if let Some(seed) = self.engine.monitoring().seed_with_duplicate_id() {
+            findings.add(
+                ConditionCode::DuplicateId,
+                format!("cannot join its seed {seed} because both have the same ID (as in copies of a machine image)"),
+                "Keep one of these nodes. Stop the others and delete their nodes.conf before you start them again",
+            );
+        }
     }
 
     fn diagnose_replicas(&self, findings: &mut Findings) {

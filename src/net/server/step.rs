@@ -418,10 +418,14 @@ impl Server {
                     {
                         break;
                     }
-                    if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
-                        && !self.peers.take_pong(slot, &header, frame, cx)
-                    {
-                        break;
+                    if let (Via::Own(link), Message::Pong { .. }) = (via, &message) {
+                        if !self.peers.take_pong(slot, &header, frame, cx) {
+                            break;
+                        }
+                        if header.sender == self.engine.header().sender && self.peers.is_from_other_process(frame) {
+                            self.step(Input::Control(Control::DuplicateId(link)));
+                            break;
+                        }
                     }
                     if let Message::Policies { rows } = &message {
                         count += rows.len() * CHANGE_COST;

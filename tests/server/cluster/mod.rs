@@ -2,6 +2,7 @@
 
 pub mod basics;
 pub mod bus;
+pub mod copied_images;
 pub mod guide;
 pub mod rolling_changes;
 pub mod rollout_readiness;
